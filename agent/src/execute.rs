@@ -336,6 +336,7 @@ fn image_failure(error: &images::Error) -> Failure {
     use images::Error;
     let kind = match error {
         Error::Reference { .. } | Error::Hostile { .. } => FailureKind::Permanent,
+        _ if error.is_missing_image() => FailureKind::Gone,
         _ => FailureKind::Transient,
     };
     Failure {

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use cluster::view::Wait;
-use cluster::{ContainerState, Exit, Problem, StackName, StopOptions, Version};
+use cluster::view::{ServiceView, StackView, TaskView, Wait};
+use cluster::{
+    ContainerState, DesiredState, Exit, Problem, RunState, StackName, StopOptions, Timestamp,
+    UpdateState, Version, limits,
+};
+use compose_spec::Condition;
 
-use super::*;
-use crate::limits;
+use crate::convergence::*;
+use crate::step::Status;
 use crate::task_text::tests::{service, task};
 
 const NOW: Timestamp = Timestamp(100_000);
@@ -157,7 +161,7 @@ fn a_service_is_stopped_when_the_agent_reports_it() {
     check(None, remove, None, done);
 }
 
-pub fn stack(services: Vec<(&str, ServiceView)>) -> StackView {
+fn stack(services: Vec<(&str, ServiceView)>) -> StackView {
     StackView {
         name: StackName("shop".into()),
         version: Version(1),

@@ -8,7 +8,7 @@ use api::convert;
 use cluster::diff::{Difference, differences, image_difference};
 use cluster::view::StackView;
 use cluster::{
-    ApplyStack, History, Revision, RevisionNote, RevisionOrigin, Rollout, ServiceSpec, VolumeName,
+    ApplyStack, History, Revision, RevisionNote, RevisionOrigin, ServiceSpec, VolumeName,
 };
 
 use crate::client::{Client, incompatible_reply, refusal};
@@ -46,7 +46,7 @@ pub fn note(origin: RevisionOrigin, message: Option<&str>) -> RevisionNote {
 }
 
 /// Returns the name of the user who runs this process, also below `sudo`.
-fn user_name() -> String {
+pub fn user_name() -> String {
     let id = rustix::process::getuid();
     if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
         return user;
@@ -182,9 +182,13 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
         .services
         .values()
         .flat_map(|service| service.tasks.values());
-    let has_failed = |exit: &cluster::Exit| exit.code != 0;
-    let mut failed =
-        tasks.filter(|task| task.current && task.task.final_exit().is_some_and(has_failed));
+    let mut failed = tasks.filter(|view| {
+        let exit = view
+            .task
+            .container()
+            .and_then(|container| container.exit.as_ref());
+        view.current && !view.task.is_ready() && exit.is_some_and(|exit| exit.code != 0)
+    });
     let id = failed.next()?.task.id;
     let query = Query {
         tail: Some(1),
@@ -205,14 +209,4 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
 pub fn volumes_of(revision: &Revision) -> BTreeSet<VolumeName> {
     let volumes = revision.volumes.values();
     volumes.map(|spec| spec.name.clone()).collect()
-}
-
-/// Returns the revision to restore after revision `failed` could not be applied: the last successful one before it.
-/// `None` if there is none, or if the engine has restored it already.
-pub fn revision_before_failure(history: &History, failed: u64) -> Option<&Revision> {
-    let newest = history.newest()?;
-    let mut earlier = history.revisions.iter().rev();
-    let target = earlier
-        .find(|revision| revision.number < failed && revision.rollout == Rollout::Succeeded)?;
-    (!history.has_same_content(target, newest)).then_some(target)
 }

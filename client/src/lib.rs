@@ -8,7 +8,8 @@ pub mod build;
 mod client;
 mod clock;
 pub mod container_events;
-pub mod convergence;
+#[cfg(test)]
+mod convergence_tests;
 pub mod engine;
 pub mod exec_session;
 pub mod failure;
@@ -30,7 +31,6 @@ mod references;
 pub mod report;
 pub mod source;
 pub mod stack_request;
-pub mod step;
 pub mod task_text;
 pub mod watch;
 pub mod why;
@@ -40,3 +40,4 @@ pub use {api, cluster};
 
 pub use client::{Client, incompatible_reply, refusal};
 pub use clock::now_ms;
+pub use cluster::{convergence, step};

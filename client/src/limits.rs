@@ -18,14 +18,11 @@ pub const NODE_ANSWER: Duration = Duration::from_millis(1_500);
 pub const PROVIDER_OUTPUT_BYTES: u64 = 1024 * 1024;
 /// Maximum size of the error of an engine that cannot start.
 pub const ENGINE_ERROR_BYTES: usize = 16 * 1024;
-/// Milliseconds that a container without a health check must run before `--wait` accepts it. Each earlier restart doubles
-/// the time.
-pub const STEADY_MS: u64 = 1_000;
-/// Number of restarts after which `up` no longer waits for a container that exits again.
-pub const LOOP_RESTARTS: u32 = 3;
 /// Maximum time to check whether a path exists.
 pub(crate) const PATH_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes of a Dockerfile, an ignore file or a secret of a build.
 pub const DOCKERFILE_BYTES: usize = 1024 * 1024;
 /// Bytes at the end of a failed build step's output that are shown again below the error.
 pub const FAILED_STEP_BYTES: usize = 2048;
+/// Maximum time for which a listing waits for a registry.
+pub(crate) const TAG_CHECK: Duration = Duration::from_secs(1);

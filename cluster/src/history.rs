@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ApplyStack, NetworkSpec, ServiceSpec, StackName, StackSpec, Timestamp, VolumeSpec, diff, limits,
+    ApplyStack, Guard, NetworkSpec, ServiceSpec, StackName, StackSpec, Timestamp, VolumeSpec, diff,
+    limits,
 };
 
 /// The revisions of a stack. They remain for a while after the stack was removed.
@@ -23,6 +24,9 @@ pub struct History {
     /// See `Stack::config_files`.
     #[serde(default)]
     pub config_files: Vec<String>,
+    /// The supervision of the newest revision, see [`History::guard`].
+    #[serde(default)]
+    pub(crate) guard: Option<Guard>,
 }
 
 /// A revision of a stack.
@@ -150,6 +154,12 @@ impl History {
         newest.is_some_and(|newest| matches!(newest.rollout, Rollout::Running(_)))
     }
 
+    /// Returns the supervision of the newest revision while it is being applied.
+    #[must_use]
+    pub fn guard(&self) -> Option<&Guard> {
+        self.guard.as_ref().filter(|_| self.is_rolling_out())
+    }
+
     /// Returns the services of a revision with their specs and images.
     pub fn services<'a>(
         &'a self,
@@ -173,6 +183,13 @@ impl History {
                 && !(runs && self.has_same_content(revision, newest))
         });
         successful.next().or((!runs).then_some(newest))
+    }
+
+    /// Returns the revision to restore after the one with this number has failed.
+    #[must_use]
+    pub fn last_success_before(&self, number: u64) -> Option<&Revision> {
+        let mut earlier = self.revisions.iter().rev();
+        earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
     }
 
     /// Returns whether two revisions have the same services, networks, volumes and images. Unknown images are equal to
@@ -281,6 +298,7 @@ impl History {
         };
         revision.change = self.describe(&revision, new_images);
         self.revisions.push(revision);
+        self.guard = None;
         self.prune();
     }
 

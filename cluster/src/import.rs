@@ -46,6 +46,11 @@ impl Import {
             .flat_map(|stack| stack.services.values());
         let specs = services.map(|service| &service.spec);
         let specs = specs.chain(self.tasks.values().map(|task| &task.spec));
+        let specs = specs.chain(
+            self.histories
+                .values()
+                .flat_map(|history| history.specs.values()),
+        );
         specs.flat_map(|spec| spec.files.iter().map(|file| file.digest.as_str()))
     }
 

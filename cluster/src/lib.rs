@@ -10,7 +10,9 @@
 //! The log and its snapshots store these types as JSON (see [`FORMAT_VERSION`]).
 
 mod apply;
+mod apply_stack;
 mod change;
+pub mod convergence;
 mod deploy;
 pub mod diff;
 mod from_project;
@@ -30,6 +32,7 @@ mod rollout;
 mod source;
 mod stack;
 mod state;
+pub mod step;
 mod stored_file;
 mod task;
 mod time;
@@ -39,9 +42,8 @@ pub mod view;
 /// The types of [`ServiceSpec::compose`].
 pub use compose_spec;
 
-pub use change::{
-    ApplyStack, Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction,
-};
+pub use apply_stack::ApplyStack;
+pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
 pub use deploy::Constraint;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
@@ -59,8 +61,8 @@ pub use node::{
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice};
 pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
-pub use rollout::RolloutProgress;
-pub use source::{Rejection, Source, SourceAction, SourceSettings};
+pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep};
+pub use source::*;
 pub use stack::OneOff;
 pub use stack::{
     Addresses, Attachment, FileMount, Former, NetworkSpec, RunState, Service, ServiceSpec, Slot,

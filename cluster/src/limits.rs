@@ -21,7 +21,13 @@ pub const HISTORY_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Milliseconds that a container without a health check must run before it counts as ready. The time doubles with each
 /// of its first restarts.
 pub const STEADY_MS: u64 = 1_000;
-/// Restarts that double [`STEADY_MS`].
-pub const STEADY_DOUBLINGS: u32 = 3;
+/// Restarts after which a container that exits again counts as failed.
+pub const LOOP_RESTARTS: u32 = 3;
+/// Milliseconds for which a failed rollout waits for the last output of its container.
+pub const LAST_OUTPUT_MS: u64 = 3_000;
+/// Milliseconds until a sync tries again to apply a stack. The time doubles with each failure.
+pub const APPLY_RETRY_MS: u64 = 3_500;
+/// Failures that double [`APPLY_RETRY_MS`], up to 15 minutes.
+pub const APPLY_RETRY_DOUBLINGS: u32 = 8;
 /// Maximum length in bytes of a message in a status. Agents cut longer messages.
 pub const REPORTED_TEXT: usize = 4_096;

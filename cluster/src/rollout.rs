@@ -1,24 +1,101 @@
-//! Decides whether a stack has reached its newest revision: all services are ready or have completed.
+//! Decides whether a stack has reached its newest revision. The rules for each task are those of `orc up --wait`.
 
+use serde::{Deserialize, Serialize};
+
+use crate::convergence::task::task_progress;
+use crate::convergence::{Class, Goal};
 use crate::{
-    ContainerState, ContainerStatus, Health, RunState, Service, ServiceKey, StackName, State, Task,
-    Timestamp, UpdateState, limits,
+    RunState, Service, ServiceKey, StackName, State, Task, Timestamp, Update, UpdateState,
 };
 
-/// The progress of a stack towards its newest revision.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The rules for a rollout that the engine supervises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutPolicy {
+    /// Milliseconds until all services must be healthy, without the time for pulling images.
+    pub timeout_ms: u64,
+    /// Whether a failure restores the last successful revision.
+    pub rolls_back: bool,
+}
+
+impl RolloutPolicy {
+    /// Creates the rules.
+    #[must_use]
+    pub fn new(timeout: std::time::Duration, rolls_back: bool) -> Self {
+        Self {
+            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+            rolls_back,
+        }
+    }
+}
+
+/// The supervision of a running rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    /// The rules.
+    pub policy: RolloutPolicy,
+    /// When the rollout fails. After a failure: when it ends.
+    pub deadline: Timestamp,
+    /// Since when images are being pulled. The deadline moves by that time.
+    pub paused_at: Option<Timestamp>,
+    /// Why it has failed.
+    pub failure: Option<String>,
+}
+
+/// A rollout fails in two steps. Between them the engine reads the output of the failed container, which a rollback
+/// removes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutStep {
+    /// Records the reason.
+    Fail(String),
+    /// Rolls back, or keeps the failed revision.
+    End {
+        /// The last line that the failed container has printed.
+        output: Option<String>,
+    },
+}
+
+/// The progress of a stack towards its newest revision, from best to worst. Each text names a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RolloutProgress {
-    /// All services are ready or have completed.
+    /// All services are ready, have completed, or were stopped by a user.
     Ready,
     /// A service is not ready yet.
-    Waiting {
-        /// The service and what it does: `` `web` is starting ``.
-        reason: String,
-        /// Whether that is a failure. The service may still recover.
-        has_failed: bool,
+    Starting {
         /// When to check again, because the result may change with time.
         look_again: Option<Timestamp>,
+        /// The service and what it does.
+        reason: String,
     },
+    /// A container has exited, and will be restarted.
+    Restarting(String),
+    /// A container cannot start. Its agent will try again.
+    Blocked(String),
+    /// More time cannot help.
+    Failed(String),
+}
+
+impl RolloutProgress {
+    /// Returns why the stack is not ready.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        match self {
+            Self::Ready => "",
+            Self::Starting { reason, .. }
+            | Self::Restarting(reason)
+            | Self::Blocked(reason)
+            | Self::Failed(reason) => reason,
+        }
+    }
+
+    /// Returns when the progress may change only because time has passed.
+    #[must_use]
+    pub fn look_again(&self) -> Option<Timestamp> {
+        match self {
+            Self::Starting { look_again, .. } => *look_again,
+            _ => None,
+        }
+    }
 }
 
 impl State {
@@ -27,30 +104,71 @@ impl State {
         self.lookup.rolling_out()
     }
 
+    /// Returns the supervision of a stack's running rollout.
+    #[must_use]
+    pub fn guard_of(&self, stack: &StackName) -> Option<&Guard> {
+        self.histories.get(stack)?.guard()
+    }
+
     /// Returns the progress of a stack at a time. Failures come first, because they explain all other waits.
     #[must_use]
     pub fn rollout_progress(&self, stack: &StackName, now: Timestamp) -> RolloutProgress {
+        let guard = self.guard_of(stack);
+        if let Some(failure) = guard.and_then(|guard| guard.failure.clone()) {
+            return RolloutProgress::Failed(failure);
+        }
+        // A revision of `orc create` must not succeed before it has run.
+        let needs_start = guard.is_none()
+            && self
+                .histories
+                .get(stack)
+                .is_some_and(|history| history.is_rolling_out());
+        let services = self
+            .services_of_revision(stack)
+            .map(|(key, service)| match service.run {
+                RunState::Started => self.service_progress(&key, service, now),
+                _ if needs_start => starting(&key.service, "stopped", None),
+                _ => RolloutProgress::Ready,
+            });
+        services.max().unwrap_or(RolloutProgress::Ready)
+    }
+
+    /// Returns whether a task of the newest revision is waiting for a registry.
+    pub(crate) fn is_pulling(&self, stack: &StackName) -> bool {
+        self.services_of_revision(stack).any(|(key, service)| {
+            self.tasks_to_start(&key, service)
+                .any(|task| task.status.is_pulling)
+        })
+    }
+
+    /// Returns the services of the newest revision.
+    pub fn services_of_revision<'a>(
+        &'a self,
+        stack: &'a StackName,
+    ) -> impl Iterator<Item = (ServiceKey, &'a Service)> {
         let services = self
             .stacks
             .get(stack)
             .into_iter()
             .flat_map(|stack| &stack.services);
-        let mut first = RolloutProgress::Ready;
-        for (name, service) in services {
-            if service.removing || service.orphan || service.spec.one_off.is_some() {
-                continue;
-            }
-            let progress = self.service_progress(&ServiceKey::new(stack, name), service, now);
-            match progress {
-                RolloutProgress::Ready => {}
-                RolloutProgress::Waiting {
-                    has_failed: true, ..
-                } => return progress,
-                _ if first == RolloutProgress::Ready => first = progress,
-                _ => {}
-            }
-        }
-        first
+        services
+            .filter(|(_, service)| {
+                !service.removing && !service.orphan && service.spec.one_off.is_none()
+            })
+            .map(|(name, service)| (ServiceKey::new(stack, name), service))
+    }
+
+    /// Returns the tasks of a service that have its current spec and should run.
+    pub(crate) fn tasks_to_start<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+        service: &'a Service,
+    ) -> impl Iterator<Item = &'a Task> {
+        self.tasks_of(key).filter(|task| {
+            task.is_wanted()
+                && service.is_current(task)
+                && *service.run_of(task.slot) == RunState::Started
+        })
     }
 
     fn service_progress(
@@ -60,95 +178,61 @@ impl State {
         now: Timestamp,
     ) -> RolloutProgress {
         let name = &key.service;
-        if service.run != RunState::Started {
-            return waiting(format!("`{name}` is stopped"));
+        let tasks = || self.tasks_to_start(key, service);
+        let worst = tasks()
+            .map(|task| progress_of(task, now))
+            .max()
+            .unwrap_or(RolloutProgress::Ready);
+        // Surplus and outdated containers must be gone, too.
+        let is_complete = || {
+            let stays = |task: &&Task| {
+                *service.run_of(task.slot) == RunState::Started && self.is_ready(task.node)
+            };
+            let wanted = service.started_slots().count();
+            tasks().count() >= wanted
+                && self.tasks_of(key).filter(stays).count() <= wanted
+                && !service.update.as_ref().is_some_and(Update::is_active)
+        };
+        match (service.update.as_ref().map(|update| &update.state), worst) {
+            (Some(UpdateState::RollingBack(_)), _) => starting(name, "rolling back", None),
+            (_, failed @ RolloutProgress::Failed(_)) => failed,
+            (Some(UpdateState::Paused(reason)), _) => RolloutProgress::Failed(reason.clone()),
+            (_, RolloutProgress::Ready) if !is_complete() => starting(name, "starting", None),
+            (_, worst) => worst,
         }
-        match service.update.as_ref().map(|update| &update.state) {
-            Some(UpdateState::Paused(reason)) => return failed(format!("update paused: {reason}")),
-            Some(UpdateState::RollingBack(_)) => {
-                return waiting(format!("`{name}` is rolling back"));
+    }
+}
+
+fn starting(service: &str, state: &str, look_again: Option<Timestamp>) -> RolloutProgress {
+    RolloutProgress::Starting {
+        look_again,
+        reason: format!("`{service}` is {state}"),
+    }
+}
+
+fn progress_of(task: &Task, now: Timestamp) -> RolloutProgress {
+    let name = &task.service.service;
+    let progress = task_progress(task, None, Goal::Healthy, now);
+    let reason = || {
+        let verb = if task.final_exit().is_some() {
+            ""
+        } else {
+            "is "
+        };
+        let colon = if progress.note.is_empty() { "" } else { ": " };
+        format!("`{name}` {verb}{}{colon}{}", progress.word, progress.note)
+    };
+    match (progress.class, task.problem().filter(|_| !progress.bad)) {
+        (Class::Done, _) => RolloutProgress::Ready,
+        (Class::Failed, Some(problem)) => {
+            let reason = format!("`{name}` cannot start: {}", problem.message);
+            match problem.retry_at {
+                Some(_) => RolloutProgress::Blocked(reason),
+                None => RolloutProgress::Failed(reason),
             }
-            Some(UpdateState::Running | UpdateState::RolledBack(_)) | None => {}
         }
-        let mut ready = 0;
-        let mut look_again = None;
-        let current = self.tasks_of(key).filter(|task| {
-            service.is_current(task) && *service.run_of(task.slot) == RunState::Started
-        });
-        for task in current {
-            if let Some(reason) = failure(task) {
-                return failed(format!("`{name}` {reason}"));
-            }
-            let steady_at = steady_at(task);
-            if task.is_ready_or_completed() && steady_at.is_none_or(|at| at <= now) {
-                ready += 1;
-            } else if task.is_ready() {
-                look_again = look_again.into_iter().chain(steady_at).min();
-            }
-        }
-        let is_updating = service
-            .update
-            .as_ref()
-            .is_some_and(crate::Update::is_active);
-        if ready >= service.started_slots().count() && !is_updating {
-            return RolloutProgress::Ready;
-        }
-        RolloutProgress::Waiting {
-            reason: format!("`{name}` is starting"),
-            has_failed: false,
-            // The end of an update has its own time.
-            look_again: look_again.filter(|_| !is_updating),
-        }
+        (Class::Failed, None) => RolloutProgress::Failed(reason()),
+        _ if progress.bad => RolloutProgress::Restarting(reason()),
+        _ => starting(name, "starting", progress.look_again),
     }
-}
-
-fn waiting(reason: String) -> RolloutProgress {
-    RolloutProgress::Waiting {
-        reason,
-        has_failed: false,
-        look_again: None,
-    }
-}
-
-fn failed(reason: String) -> RolloutProgress {
-    RolloutProgress::Waiting {
-        reason,
-        has_failed: true,
-        look_again: None,
-    }
-}
-
-/// Returns when a running container without a health check counts as ready. Each earlier restart doubles the time.
-fn steady_at(task: &Task) -> Option<Timestamp> {
-    let container = task
-        .container()
-        .filter(|container| container.health == Health::None)?;
-    let running = task.is_ready().then_some(container.started_at).flatten()?;
-    Some(running.plus_ms(limits::STEADY_MS << container.restarts.min(limits::STEADY_DOUBLINGS)))
-}
-
-/// Returns how a task has failed, if it has.
-fn failure(task: &Task) -> Option<String> {
-    if let Some(problem) = task.problem() {
-        return Some(format!("cannot start: {}", problem.message));
-    }
-    let container = task.container()?;
-    if let Health::Unhealthy { output, .. } = &container.health {
-        return Some(format!("is unhealthy: {}", output.trim()));
-    }
-    let restarting =
-        |container: &&ContainerStatus| matches!(container.state, ContainerState::Restarting { .. });
-    let restarting = Some(container)
-        .filter(restarting)
-        .and_then(|container| container.exit.as_ref());
-    let exit = task
-        .final_exit()
-        .filter(|exit| exit.code != 0 || exit.error.is_some())
-        .or(restarting)?;
-    let error = exit.error.as_ref().map(|error| format!(": {error}"));
-    Some(format!(
-        "exited ({}){}",
-        exit.code,
-        error.unwrap_or_default()
-    ))
 }

@@ -130,6 +130,9 @@ pub struct TaskStatus {
     /// The newest generation for which the agent has confirmed the stop: nothing of it runs or will start.
     #[serde(default)]
     pub stopped_generation: Option<u64>,
+    /// Whether the task is waiting for its image, unless that is known not to exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pulling: bool,
 }
 
 /// A problem that prevents a task's progress.

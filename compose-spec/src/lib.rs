@@ -60,6 +60,7 @@
 //! - [`check_support`]: errors for attributes that the engine does not support on the request's [`Target`], a single
 //!   node or a cluster; [`support`] for one path, [`support_markdown`] for all [`attributes`].
 //! - [`json_schema`]: the JSON schema of the format, for editors.
+//! - [`manifest`]: reads `orc.yaml`, which lists the stacks of a repository.
 //! - [`render`]: diagnostics as text, with excerpts, for terminals of 80 columns.
 //! - [`Loaded::to_yaml_text`] and [`Loaded::to_json_text`]: what `config` prints. The output can be loaded again.
 //!
@@ -125,6 +126,7 @@ mod diagnostic;
 mod format;
 mod limits;
 mod load;
+pub mod manifest;
 mod merge;
 pub mod project;
 mod read;

@@ -28,3 +28,7 @@ pub(crate) const PORTS: usize = 100_000;
 pub(crate) const FINDINGS: usize = 100;
 /// The highest user or group ID, as in Docker.
 pub(crate) const USER_ID: u32 = 2_147_483_647;
+/// Stacks in `orc.yaml`.
+pub(crate) const STACKS: usize = 1_000;
+/// Paths that `discover` looks at on one level. Symbolic links can multiply them.
+pub(crate) const DISCOVERED_PATHS: usize = 100_000;

@@ -90,6 +90,11 @@ pub fn install_if_possible(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
     install(dirs).map(Some)
 }
 
+/// Returns whether the engine starts after a reboot.
+pub fn is_installed(dirs: &Dirs) -> bool {
+    Service::of(dirs).is_ok_and(|service| service.file.exists())
+}
+
 /// Removes the service. Containers keep running. Returns whether the service existed.
 ///
 /// # Errors

@@ -104,7 +104,20 @@ pub struct RejectedEntry {
     pub reason: String,
 }
 
+/// The start of the reason if a registry has answered that a tag or an image does not exist.
+pub(crate) const NOT_IN_REGISTRY: &str = "the registry does not have this";
+
 impl Error {
+    /// Returns whether an image is known not to exist, unlike one whose registry does not answer.
+    #[must_use]
+    pub fn is_missing_image(&self) -> bool {
+        match self {
+            Self::NotPresent { .. } | Self::NotFound { .. } => true,
+            Self::Registry { reason, .. } => reason.contains(NOT_IN_REGISTRY),
+            _ => false,
+        }
+    }
+
     /// Returns a closure for `map_err` after an operation on `path`. `doing` is a phrase such as "cannot write".
     pub(crate) fn file<'a, E: Into<io::Error>>(
         doing: &'static str,

@@ -6,7 +6,7 @@ use api::control::WatchEvent;
 use api::convert::WatchUpdate;
 use cluster::view::{StackView, Waits};
 use cluster::{Event, ServiceKey, StackName, State, Version};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use crate::core::StateChanges;
@@ -19,6 +19,8 @@ pub(crate) type WatchResult = Result<WatchEvent, Status>;
 #[derive(Default)]
 pub(crate) struct Hub {
     watchers: Vec<Watcher>,
+    /// Wakes parts of the engine that read the state themselves.
+    pub(crate) changed: watch::Sender<()>,
 }
 
 struct Watcher {
@@ -66,6 +68,7 @@ impl Hub {
     /// Sends the changes to the watchers of their stacks, and the new version to all watchers, because some wait for
     /// it.
     pub(crate) fn publish(&mut self, changes: &StateChanges, state: &State, waits: &Waits) {
+        self.changed.send_replace(());
         if self.watchers.is_empty() {
             return;
         }

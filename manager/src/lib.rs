@@ -30,4 +30,5 @@ pub use control::ControlService;
 pub use disk::DiskError;
 pub use dispatch::DispatchService;
 pub use manager::{Exporter, Idle, Manager, ManagerConfig, ManagerError, start};
+pub use scheduler::simulate;
 pub use sources::Sources;

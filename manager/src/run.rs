@@ -49,6 +49,8 @@ pub(crate) enum Event {
     },
     /// A service needs a part of the state.
     Read(Box<dyn FnOnce(&State) + Send>),
+    /// A service wants to be woken after each change of the state.
+    Subscribe(oneshot::Sender<watch::Receiver<()>>),
     /// A client watches one stack or all stacks.
     Watch {
         stack: Option<StackName>,
@@ -191,6 +193,7 @@ impl Loop {
                 return;
             }
             Event::Read(read) => return read(self.core.state()),
+            Event::Subscribe(answer) => return drop(answer.send(self.hub.changed.subscribe())),
             Event::Watch { stack, answer } => {
                 let _ = answer.send(self.hub.add(stack, self.core.state(), self.core.waits()));
                 return;

@@ -83,6 +83,9 @@ pub(crate) struct Global {
     // `command` shows the flag for the commands that have a plan to print.
     #[arg(long, global = true, hide = true)]
     pub(crate) dry_run: bool,
+    // `command` shows the flag for the commands that a followed stack refuses.
+    #[arg(long = "override", global = true, hide = true)]
+    pub(crate) overrides: bool,
     /// Accepted for compatibility; has no effect
     #[arg(
         long,
@@ -113,6 +116,9 @@ impl Global {
     }
 }
 
+/// Commands that a followed stack refuses without `--override`.
+const MANUAL: [&str; 7] = ["up", "create", "down", "scale", "stop", "kill", "rm"];
+
 /// Commands that print a plan with `--dry-run`.
 const PLANNED: [&str; 13] = [
     "build", "create", "down", "kill", "pause", "restart", "rm", "rollback", "scale", "start",
@@ -123,19 +129,26 @@ const PLANNED: [&str; 13] = [
 pub(crate) fn command() -> clap::Command {
     let command = Cli::command();
     let template = help::template(&command);
-    command.help_template(template).mut_subcommands(|command| {
-        if !PLANNED.contains(&command.get_name()) {
-            return command;
-        }
-        // It has the name of the global flag, and hides that.
-        let help = "Print what the command would do, without doing it";
-        command.arg(
-            Arg::new("dry_run")
-                .long("dry-run")
-                .action(ArgAction::SetTrue)
-                .help(help),
-        )
-    })
+    command
+        .help_template(template)
+        .mut_subcommands(|mut command| {
+            if MANUAL.contains(&command.get_name()) {
+                let help = "Change a stack that follows a source, and suspend it";
+                let flag = Arg::new("overrides").long("override").help(help);
+                command = command.arg(flag.action(ArgAction::SetTrue));
+            }
+            if !PLANNED.contains(&command.get_name()) {
+                return command;
+            }
+            // It has the name of the global flag, and hides that.
+            let help = "Print what the command would do, without doing it";
+            command.arg(
+                Arg::new("dry_run")
+                    .long("dry-run")
+                    .action(ArgAction::SetTrue)
+                    .help(help),
+            )
+        })
 }
 
 /// Reads a command line, the program's name first.

@@ -4,7 +4,7 @@ use client::cluster::ContainerState;
 use client::cluster::view::Wait;
 
 use super::*;
-use client::limits::STEADY_MS;
+use client::cluster::limits::STEADY_MS;
 use client::pulls::tests::{pull, task_of};
 use client::task_text::tests::{service, stack, task};
 

@@ -26,4 +26,4 @@ mod update;
 mod wait;
 
 pub use decide::{Decision, decide, decide_all};
-pub use plan::{Plan, Step, StepKind, dry_run, simulated_reports};
+pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

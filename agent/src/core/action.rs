@@ -231,7 +231,7 @@ pub enum FailureKind {
     /// The container's program could not be executed, which counts as an exit with this code (127
     /// or 126).
     Command(i32),
-    /// The container does not exist or does not run.
+    /// The container or image does not exist, or the container does not run.
     Gone,
 }
 

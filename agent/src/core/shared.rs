@@ -16,6 +16,8 @@ pub(crate) struct RetryState {
     /// `None` if a retry cannot help.
     retry_at: Option<Timestamp>,
     failures: u32,
+    /// Whether the action has failed because its object does not exist.
+    pub(crate) is_missing: bool,
 }
 
 impl RetryState {
@@ -32,6 +34,7 @@ impl RetryState {
             message: failure.message,
             retry_at: can_retry.then(|| now.plus_ms(delay_ms)),
             failures: failures.saturating_add(1),
+            is_missing: failure.kind == FailureKind::Gone,
         }
     }
 
@@ -41,6 +44,7 @@ impl RetryState {
             message,
             retry_at: None,
             failures: 1,
+            is_missing: false,
         }
     }
 

@@ -11,37 +11,59 @@ pub struct ChangeRequest {
 pub struct ChangeReply {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListReply {
-    #[prost(message, repeated, tag = "1")]
-    pub sources: ::prost::alloc::vec::Vec<SourceStatus>,
-}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SourceStatus {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// cluster::Source
-    #[prost(bytes = "vec", tag = "2")]
-    pub source_json: ::prost::alloc::vec::Vec<u8>,
-    /// 0: not checked since the engine started
-    #[prost(uint64, tag = "3")]
-    pub checked_at_ms: u64,
-    /// why the last check failed; empty if it succeeded
-    #[prost(string, tag = "4")]
-    pub error: ::prost::alloc::string::String,
+pub struct ListReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub sources_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SyncRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// cluster::Retry, or null to retry nothing
+    #[prost(bytes = "vec", tag = "2")]
+    pub retry_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SyncReply {
-    #[prost(message, optional, tag = "1")]
-    pub source: ::core::option::Option<SourceStatus>,
-    /// the first line of the newest commit's message
+    #[prost(bytes = "vec", tag = "1")]
+    pub source_json: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// cluster::SourceSettings
+    #[prost(bytes = "vec", tag = "2")]
+    pub settings_json: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanReply {
+    /// cluster::Commit
+    #[prost(bytes = "vec", tag = "1")]
+    pub commit_json: ::prost::alloc::vec::Vec<u8>,
+    /// in the order of their updates
+    #[prost(message, repeated, tag = "2")]
+    pub stacks: ::prost::alloc::vec::Vec<StackPlan>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackPlan {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// one line for each step; empty if nothing changes
     #[prost(string, tag = "2")]
-    pub subject: ::prost::alloc::string::String,
+    pub steps: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "3")]
+    pub steps_json: ::prost::alloc::vec::Vec<u8>,
+    /// why the stack would be rejected
+    #[prost(string, tag = "4")]
+    pub mistake: ::prost::alloc::string::String,
+    /// why the steps would not happen at once
+    #[prost(string, tag = "5")]
+    pub note: ::prost::alloc::string::String,
+    /// services that have no ready container for a while
+    #[prost(string, repeated, tag = "6")]
+    pub downtime: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod sources_client {
@@ -178,12 +200,14 @@ pub mod sources_client {
                 .insert(GrpcMethod::new("orc.sources.v1.Sources", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Checks a source now, also if its newest commit was rejected before. Returns when the newest commit was applied or
-        /// rejected.
+        /// Checks a source now, and retries its failures. Then sends the source after each change.
         pub async fn sync(
             &mut self,
             request: impl tonic::IntoRequest<super::SyncRequest>,
-        ) -> std::result::Result<tonic::Response<super::SyncReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SyncReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
@@ -199,6 +223,28 @@ pub mod sources_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("orc.sources.v1.Sources", "Sync"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns what a source with these options would change. The source need not exist.
+        pub async fn plan(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.sources.v1.Sources/Plan",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.sources.v1.Sources", "Plan"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -226,12 +272,22 @@ pub mod sources_server {
             &self,
             request: tonic::Request<super::ListRequest>,
         ) -> std::result::Result<tonic::Response<super::ListReply>, tonic::Status>;
-        /// Checks a source now, also if its newest commit was rejected before. Returns when the newest commit was applied or
-        /// rejected.
+        /// Server streaming response type for the Sync method.
+        type SyncStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SyncReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Checks a source now, and retries its failures. Then sends the source after each change.
         async fn sync(
             &self,
             request: tonic::Request<super::SyncRequest>,
-        ) -> std::result::Result<tonic::Response<super::SyncReply>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::SyncStream>, tonic::Status>;
+        /// Returns what a source with these options would change. The source need not exist.
+        async fn plan(
+            &self,
+            request: tonic::Request<super::PlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanReply>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct SourcesServer<T> {
@@ -398,11 +454,14 @@ pub mod sources_server {
                 "/orc.sources.v1.Sources/Sync" => {
                     #[allow(non_camel_case_types)]
                     struct SyncSvc<T: Sources>(pub Arc<T>);
-                    impl<T: Sources> tonic::server::UnaryService<super::SyncRequest>
+                    impl<
+                        T: Sources,
+                    > tonic::server::ServerStreamingService<super::SyncRequest>
                     for SyncSvc<T> {
                         type Response = super::SyncReply;
+                        type ResponseStream = T::SyncStream;
                         type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
+                            tonic::Response<Self::ResponseStream>,
                             tonic::Status,
                         >;
                         fn call(
@@ -423,6 +482,49 @@ pub mod sources_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SyncSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.sources.v1.Sources/Plan" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanSvc<T: Sources>(pub Arc<T>);
+                    impl<T: Sources> tonic::server::UnaryService<super::PlanRequest>
+                    for PlanSvc<T> {
+                        type Response = super::PlanReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sources>::plan(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

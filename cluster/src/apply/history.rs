@@ -128,6 +128,7 @@ impl Step<'_> {
             if let Some(last) = history.revisions.last_mut() {
                 end_rollout(&mut last.rollout, before);
             }
+            history.guard = None;
             history.removed_at.get_or_insert(at);
         }
         self.state
@@ -155,9 +156,8 @@ impl State {
             record_images(&mut history, running_images(self, name));
             if let Some(Rollout::Running(text)) =
                 history.revisions.last_mut().map(|last| &mut last.rollout)
-                && let RolloutProgress::Waiting { reason, .. } = self.rollout_progress(name, now)
             {
-                *text = reason;
+                self.rollout_progress(name, now).reason().clone_into(text);
             }
         }
         Some(history)
@@ -168,11 +168,11 @@ impl State {
 fn end_rollout(rollout: &mut Rollout, before: Option<RolloutProgress>) {
     if matches!(rollout, Rollout::Running(_)) {
         *rollout = match before {
-            Some(RolloutProgress::Waiting {
-                reason,
-                has_failed: true,
-                ..
-            }) => Rollout::Failed(reason),
+            Some(
+                RolloutProgress::Failed(reason)
+                | RolloutProgress::Blocked(reason)
+                | RolloutProgress::Restarting(reason),
+            ) => Rollout::Failed(reason),
             Some(RolloutProgress::Ready) => Rollout::Succeeded,
             _ => Rollout::Replaced,
         };

@@ -8,6 +8,7 @@ mod allocate;
 mod claims;
 mod conflict;
 mod decision;
+mod followed;
 mod forget;
 mod history;
 mod import;
@@ -16,6 +17,7 @@ mod one_off;
 mod replica;
 mod report;
 mod resource;
+mod rollout;
 mod run;
 mod slots;
 mod source;
@@ -45,8 +47,9 @@ impl State {
             version,
             events: BTreeSet::new(),
         };
-        match step.apply_kind(change.kind) {
+        match step.apply_protected(change.kind) {
             Ok(()) => {
+                step.update_deadlines();
                 let events = step.events;
                 if !events.is_empty() {
                     self.index = version;
@@ -90,7 +93,7 @@ struct Step<'a> {
 impl Step<'_> {
     fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         match kind {
-            ChangeKind::ApplyStack(request) => self.apply_stack(*request),
+            ChangeKind::ApplyStack(request) => self.apply_request(*request),
             ChangeKind::RemoveStack {
                 stack,
                 volumes,
@@ -161,7 +164,12 @@ impl Step<'_> {
                 version,
                 step,
             } => self.step_update(&service, version, step),
-            ChangeKind::SetSource { name, action } => self.change_source(name, action),
+            ChangeKind::SetSource { name, action } => self.change_source(name, *action),
+            ChangeKind::FailRollout {
+                stack,
+                revision,
+                step,
+            } => self.step_rollout(&stack, revision, step),
             ChangeKind::FinishRollout { stack, revision } => self.finish_rollout(&stack, revision),
             ChangeKind::OpenGate { task, version } => self.open_gate(task, version),
             ChangeKind::SetOutdated {

@@ -1,9 +1,9 @@
-//! Follows and unfollows sources, and records which of their commits were applied.
+//! Changes sources: their options, the stacks that their newest commit defines, and their suspensions.
 
-use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::{
-    ApplyStack, Event, Refusal, Rejection, RevisionOrigin, Source, SourceAction, SourceSettings,
-    StackName, limits,
+    Definitions, Event, Followed, Refusal, Rejection, Removal, Retry, Source, SourceAction,
+    StackName, StopOptions, SyncState, Timestamp, limits,
 };
 
 impl Step<'_> {
@@ -12,94 +12,218 @@ impl Step<'_> {
         name: String,
         action: SourceAction,
     ) -> Result<(), Refusal> {
-        let (at, old) = (self.at, self.state.sources.get(&name).cloned());
-        let new = match (action, old.clone()) {
-            (SourceAction::Follow(settings), Some(old)) => {
-                let content =
-                    |settings: &SourceSettings| (settings.url.clone(), settings.path.clone());
-                let is_same = content(&old.settings) == content(&settings);
-                Some(Source {
-                    applied: old.applied.filter(|_| is_same),
-                    rejected: None,
-                    settings,
-                    ..old
-                })
+        let mut source = match (self.state.sources.get(&name), &action) {
+            (Some(source), _) => source.clone(),
+            (None, SourceAction::Follow(_)) if self.state.sources.len() >= limits::SOURCES => {
+                return Err(conflict(format!(
+                    "there are {} sources, which is the limit",
+                    limits::SOURCES
+                )));
             }
-            (SourceAction::Follow(_), None) if self.state.sources.len() >= limits::SOURCES => {
-                let message = format!("there are {} sources, which is the limit", limits::SOURCES);
-                return Err(conflict(message));
+            (None, SourceAction::Follow(_)) => Source {
+                first_name: name.clone(),
+                ..Source::default()
+            },
+            (None, _) => {
+                return Err(Refusal::NotFound {
+                    object: format!("source `{name}`"),
+                });
             }
-            (SourceAction::Follow(settings), None) => Some(Source {
-                settings,
-                stack: None,
-                applied: None,
-                rejected: None,
-                created_at: at,
-            }),
-            (_, None) => return Err(not_found(&name)),
-            (SourceAction::Unfollow, _) => None,
-            (SourceAction::Reject { commit, reason }, Some(old)) => Some(Source {
-                rejected: Some(Rejection { commit, reason, at }),
-                ..old
-            }),
         };
-        if new != old {
-            match new {
-                Some(new) => _ = self.state.sources.insert(name.clone(), new),
-                None => _ = self.state.sources.remove(&name),
+        match action {
+            SourceAction::Follow(settings) if settings == source.settings => {}
+            SourceAction::Follow(settings) => {
+                (source.settings, source.version) = (settings, self.version)
             }
+            SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
+            SourceAction::Unfollow => return self.rename_source(name, None),
+            SourceAction::Suspend(None, suspension) => source.suspension = Some(suspension),
+            SourceAction::Suspend(Some(stack), suspension) => {
+                find(&mut source, &name, &stack)?.suspension = Some(suspension)
+            }
+            SourceAction::Resume(Some(stack)) => resume(&mut source, &name, &stack)?,
+            SourceAction::Resume(None) => end_suspensions(&mut source, |_| true),
+            SourceAction::EndSuspensions => end_suspensions(&mut source, |until| {
+                until.is_some_and(|until| until <= self.at)
+            }),
+            SourceAction::Retry(retry) => self.retry(&mut source, &name, retry)?,
+            SourceAction::Read {
+                version,
+                commit,
+                stacks,
+            } => {
+                check_version(|| format!("source `{name}`"), version, source.version)?;
+                source.commit = Some(commit);
+                source.mistake = stacks.map(|stacks| self.define(&mut source, stacks)).err();
+            }
+            SourceAction::Reject {
+                stack,
+                inputs,
+                reason,
+            } => reject(find(&mut source, &name, &stack)?, &inputs, reason, self.at),
+            SourceAction::Prune(stack) => self.prune(&mut source, &stack)?,
+        }
+        if self.state.sources.get(&name) != Some(&source) {
+            self.state.sources.insert(name.clone(), source);
             self.events.insert(Event::Source(name));
         }
         Ok(())
     }
 
-    /// Refuses a commit of an unknown source, and of a second source for the same stack.
-    pub(super) fn check_source(&self, request: &ApplyStack) -> Result<(), Refusal> {
-        let RevisionOrigin::Source { source, .. } = &request.note.origin else {
-            return Ok(());
-        };
-        if !self.state.sources.contains_key(source) {
-            return Err(not_found(source));
-        }
-        let stack = &request.spec.name;
-        match self.owner_of(stack).filter(|owner| *owner != source) {
-            Some(owner) => Err(conflict_with_hint(
-                format!("stack `{stack}` belongs to source `{owner}`"),
-                "choose another name in the Compose file (`name:`)",
-            )),
-            None => Ok(()),
-        }
-    }
-
-    fn owner_of(&self, stack: &StackName) -> Option<&String> {
-        let mut sources = self.state.sources.iter();
-        let owner = sources.find(|(_, source)| source.stack.as_ref() == Some(stack));
-        owner.map(|(name, _)| name)
-    }
-
-    /// Records that a commit was applied. This is part of the same change as the new spec: with two changes, a crash in
-    /// between would apply the commit twice or never.
-    pub(super) fn record_commit(&mut self, request: &ApplyStack) {
-        let RevisionOrigin::Source { source, commit } = &request.note.origin else {
-            return;
-        };
-        let Some(found) = self.state.sources.get_mut(source) else {
-            return;
-        };
-        let stack = Some(request.spec.name.clone());
-        if found.applied.as_ref() == Some(commit)
-            && found.rejected.is_none()
-            && found.stack == stack
+    /// Stores a source under another name, or removes it.
+    fn rename_source(&mut self, old: String, new: Option<String>) -> Result<(), Refusal> {
+        if let Some(new) = new
+            .as_ref()
+            .filter(|new| **new != old && self.state.sources.contains_key(*new))
         {
-            return;
+            return Err(conflict(format!("source `{new}` exists already")));
         }
-        (found.applied, found.rejected, found.stack) = (Some(commit.clone()), None, stack);
-        self.events.insert(Event::Source(source.clone()));
+        let source = self.state.sources.remove(&old);
+        self.state.sources.extend(new.zip(source));
+        self.events.insert(Event::Source(old));
+        Ok(())
+    }
+
+    /// Records the stacks of a commit, and decides about those that it lacks.
+    fn define(&self, source: &mut Source, stacks: Definitions) {
+        let Definitions {
+            changed,
+            removed,
+            prune,
+        } = stacks;
+        source
+            .stacks
+            .retain(|name, stack| stack.applied.is_some() || !removed.contains(name));
+        // New stacks do not count: a commit that replaces all stacks removes all stacks.
+        let is_kept =
+            |stack: &Followed| stack.applied.is_some() && stack.removal != Some(Removal::Due);
+        let all = source
+            .stacks
+            .values()
+            .filter(|stack| is_kept(stack))
+            .count();
+        let missing = source
+            .stacks
+            .iter_mut()
+            .filter(|(name, stack)| removed.contains(name) && is_kept(stack));
+        let missing: Vec<&mut Followed> = missing.map(|(_, stack)| stack).collect();
+        // A later commit must not answer the question in place of the user.
+        let is_asked = missing
+            .iter()
+            .any(|stack| stack.removal == Some(Removal::Unconfirmed));
+        let removal = match prune {
+            false => Removal::Orphaned,
+            true if is_asked || missing.len() * 2 > all => Removal::Unconfirmed,
+            true => Removal::Due,
+        };
+        missing
+            .into_iter()
+            .for_each(|stack| stack.removal = Some(removal));
+        for (name, definition) in changed {
+            let is_free =
+                self.state.owner_of(&name).is_none() && !self.state.stacks.contains_key(&name);
+            let stack = source.stacks.entry(name).or_default();
+            stack.is_owned |= is_free;
+            (stack.definition, stack.removal, stack.rejection) = (definition, None, None);
+        }
+    }
+
+    fn retry(&self, source: &mut Source, name: &str, mut retry: Retry) -> Result<(), Refusal> {
+        if let Some(only) = &retry.stack {
+            find(source, name, only)?;
+        }
+        let is_suspended = source.suspension.is_some();
+        for (name, stack) in &mut source.stacks {
+            if is_suspended
+                || stack.suspension.is_some()
+                || retry.stack.as_ref().is_some_and(|only| only != name)
+            {
+                continue;
+            }
+            if retry.prune && stack.removal.is_some() {
+                stack.removal = Some(Removal::Due);
+            }
+            let result = self.state.rollout_status(name, stack, self.at).state;
+            let has_failed = stack.has_applied(&stack.definition.inputs)
+                && matches!(
+                    result,
+                    SyncState::RolledBack | SyncState::Failed | SyncState::Unhealthy
+                );
+            stack
+                .images
+                .extend(retry.images.remove(name).unwrap_or_default());
+            stack.is_outdated |= has_failed || !stack.images.is_empty();
+            stack.rejection = None;
+        }
+        Ok(())
+    }
+
+    fn prune(&mut self, source: &mut Source, name: &StackName) -> Result<(), Refusal> {
+        if !self.state.can_prune(source, name) {
+            return Ok(());
+        }
+        match source
+            .stacks
+            .get_mut(name)
+            .filter(|_| self.state.stacks.contains_key(name))
+        {
+            Some(stack) => {
+                // A later commit may bring back the same files.
+                stack.is_outdated = true;
+                self.remove_stack(name, false, None, &StopOptions::default())?;
+            }
+            None => _ = source.stacks.remove(name),
+        }
+        Ok(())
     }
 }
 
-fn not_found(name: &str) -> Refusal {
-    Refusal::NotFound {
-        object: format!("source `{name}`"),
+fn find<'a>(
+    source: &'a mut Source,
+    name: &str,
+    stack: &StackName,
+) -> Result<&'a mut Followed, Refusal> {
+    source.stacks.get_mut(stack).ok_or_else(|| {
+        conflict_with_hint(
+            format!("source `{name}` has no stack `{stack}`"),
+            &format!("see `orc git ls {name}`"),
+        )
+    })
+}
+
+fn resume(source: &mut Source, name: &str, stack: &StackName) -> Result<(), Refusal> {
+    find(source, name, stack)?.suspension = None;
+    match source.suspension {
+        None => Ok(()),
+        Some(_) => Err(conflict_with_hint(
+            format!("cannot resume stack `{stack}`: its whole source is suspended"),
+            &format!("run `orc git resume {name}`"),
+        )),
     }
+}
+
+fn end_suspensions(source: &mut Source, is_over: impl Fn(Option<Timestamp>) -> bool) {
+    let stacks = source
+        .stacks
+        .values_mut()
+        .map(|stack| &mut stack.suspension);
+    for suspension in stacks.chain([&mut source.suspension]) {
+        suspension.take_if(|suspension| is_over(suspension.until));
+    }
+}
+
+fn reject(stack: &mut Followed, inputs: &str, reason: String, at: Timestamp) {
+    if stack.definition.inputs != inputs || stack.has_applied(inputs) {
+        return;
+    }
+    let before = stack
+        .rejection
+        .as_ref()
+        .map_or(0, |rejection| rejection.attempts);
+    let delay_ms = limits::APPLY_RETRY_MS << before.min(limits::APPLY_RETRY_DOUBLINGS);
+    stack.rejection = Some(Rejection {
+        reason,
+        attempts: before.saturating_add(1),
+        retry_at: at.plus_ms(delay_ms),
+    });
 }

@@ -15,7 +15,6 @@ impl Step<'_> {
             self.state.resolve_files(spec)?;
         }
         super::conflict::check_stack(self.state, &request)?;
-        self.check_source(&request)?;
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
         let rollout = self.rollout_before(&name);
@@ -45,7 +44,9 @@ impl Step<'_> {
         changed |= self.apply_networks(&request);
         changed |= self.apply_volumes(&request);
         changed |= self.record_request(&request, rollout);
-        self.record_commit(&request);
+        changed |= request
+            .rollout
+            .is_some_and(|policy| self.guard_rollout(&name, policy));
         if changed {
             if let Some(stack) = self.state.stacks.get_mut(&name) {
                 stack.version = self.version;
@@ -105,7 +106,7 @@ impl Step<'_> {
             self.store_service(key, new);
         }
         changed |= home.is_some_and(|home| self.move_home(key, home));
-        if !request.no_start {
+        if request.starts(&key.service) {
             changed |= self.request_start(key);
         }
         changed
@@ -266,13 +267,6 @@ impl Step<'_> {
     }
 }
 
-impl ApplyStack {
-    /// Returns whether the request applies to the service.
-    pub(crate) fn selects(&self, service: &str) -> bool {
-        self.services.is_empty() || self.services.iter().any(|name| name == service)
-    }
-}
-
 pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Service {
     Service {
         replicas: spec.replicas(),
@@ -336,7 +330,7 @@ fn updated_service(
     }
     new.removing = false;
     new.orphan = false;
-    if !request.no_start {
+    if request.starts(&key.service) {
         new.set_run(RunState::Started);
     } else if old.run == RunState::Absent || old.removing {
         new.set_run(RunState::Stopped(request.stop_options.clone()));

@@ -47,14 +47,15 @@ impl Step<'_> {
         let Some(update) = service.update.as_mut().filter(|update| update.is_active()) else {
             return Err(conflict(format!("service {key} is not being updated")));
         };
-        let failure = match &step {
-            UpdateStep::RollBack(reason) => Some(reason.clone()),
-            _ => None,
-        };
+        let mut failure = None;
         match step {
             UpdateStep::Fail { slot, reason } => drop(update.failed.insert(slot, reason)),
             UpdateStep::Pause(reason) => update.state = UpdateState::Paused(reason),
+            UpdateStep::RollBack(reason) if self.rollout_decides(&key.stack) => {
+                update.state = UpdateState::Paused(reason)
+            }
             UpdateStep::RollBack(reason) => {
+                failure = Some(reason.clone());
                 if update.state != UpdateState::Running {
                     return Err(conflict(format!(
                         "service {key} is already being rolled back"

@@ -16,7 +16,7 @@ use crate::yaml::node::Node;
 /// The variable that names the project.
 const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 /// Names of Compose files, in order of preference.
-const NAMES: &[&str] = &[
+pub(crate) const NAMES: &[&str] = &[
     "compose.yaml",
     "compose.yml",
     "docker-compose.yml",

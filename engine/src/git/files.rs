@@ -54,6 +54,31 @@ impl CommitFiles {
         }
     }
 
+    /// Returns the directory in which the files appear to be.
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Returns the id of the content at a path.
+    pub(super) fn id(&self, path: &Path) -> Option<String> {
+        match self.find(path).ok()?.1 {
+            Entry::File(id) => Some(id.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the names in a directory.
+    pub(super) fn children(&self, path: &Path) -> Vec<String> {
+        let directory = self.find(path).ok().map(|(found, _)| found);
+        let inside = self
+            .entries
+            .keys()
+            .filter(|path| path.parent() == directory.as_deref());
+        inside
+            .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
+            .collect()
+    }
+
     /// Returns the entry at a path, and its path without symbolic links, relative to the root.
     fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
         let outside = || {

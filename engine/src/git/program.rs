@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use cluster::Commit;
 use tokio::process::Command;
 
 /// The longest time for one call.
@@ -30,16 +31,6 @@ const CONFIG: &str = "[gc]\n\tauto = 200\n\tautoDetach = false\n\tpruneExpire = 
 pub(super) struct Head {
     pub(super) branch: String,
     pub(super) commit: String,
-}
-
-/// A commit in the local copy.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Commit {
-    pub(super) id: String,
-    /// The author's e-mail address.
-    pub(super) author: String,
-    /// The first line of the message.
-    pub(super) subject: String,
 }
 
 /// The local copy of a repository.
@@ -93,6 +84,7 @@ impl Repository {
             id: next(),
             author: next(),
             subject: next(),
+            reference: branch.to_owned(),
         })
     }
 

@@ -4,84 +4,170 @@ use api::convert::{from_json, to_json};
 use api::refusal;
 use api::sources::sources_server::Sources;
 use api::sources::{
-    ChangeReply, ChangeRequest, ListReply, ListRequest, SourceStatus, SyncReply, SyncRequest,
+    ChangeReply, ChangeRequest, ListReply, ListRequest, PlanReply, PlanRequest, SyncReply,
+    SyncRequest,
 };
-use cluster::{Source, SourceAction};
+use client::failure::Failure;
+use client::now_ms;
+use cluster::{SourceAction, SourceSettings, SourceView, State, Timestamp};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use super::Follower;
+use super::{Follower, plan, sleep_until};
+use crate::limits;
 
 type Answer<T> = Result<Response<T>, Status>;
 
 impl Follower {
-    fn status_of(&self, name: &str, source: &Source) -> SourceStatus {
-        let check = self.checks().get(name).cloned().unwrap_or_default();
-        SourceStatus {
-            name: name.to_owned(),
-            source_json: to_json(source),
-            checked_at_ms: check.at_ms,
-            error: check.error,
+    /// Returns all sources, or the one with this name.
+    async fn views(&self, only: Option<String>) -> Result<Vec<SourceView>, Status> {
+        let read = move |state: &State| -> Vec<SourceView> {
+            let names = state
+                .sources
+                .keys()
+                .filter(|name| only.as_ref().is_none_or(|only| only == *name));
+            names
+                .filter_map(|name| state.source_view(name, Timestamp(now_ms())))
+                .collect()
+        };
+        let mut views = self.0.sources.read(read).await?;
+        views
+            .iter_mut()
+            .for_each(|view| view.check = self.0.remotes.status(&view.name));
+        Ok(views)
+    }
+
+    /// Sends a source after each change, until it is removed.
+    async fn send_views(
+        &self,
+        name: String,
+        sender: &mpsc::Sender<Result<SyncReply, Status>>,
+    ) -> Result<(), Status> {
+        let mut changes = self.0.sources.changes().await?;
+        while let Some(view) = self.views(Some(name.clone())).await?.pop() {
+            // The caller notices that the client has left.
+            let _ = sender
+                .send(Ok(SyncReply {
+                    source_json: to_json(&view),
+                }))
+                .await;
+            // Hundreds of stacks change more often than a terminal can show.
+            tokio::time::sleep(limits::SYNC_VIEW_PAUSE).await;
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(view.stacks.values().filter_map(|stack| stack.look_again).min()) => {}
+            }
         }
+        Ok(())
     }
 }
 
 #[tonic::async_trait]
 impl Sources for Follower {
+    type SyncStream = ReceiverStream<Result<SyncReply, Status>>;
+
     async fn change(&self, request: Request<ChangeRequest>) -> Answer<ChangeReply> {
         let ChangeRequest { name, action_json } = request.into_inner();
         let action: SourceAction = from_json(&action_json, "the change of a source")?;
-        check_name(&name)?;
-        if let SourceAction::Follow(settings) = &action {
-            // The client has checked whether an unencrypted URL is intended.
-            client::source::check_url(&settings.url, true).map_err(Status::invalid_argument)?;
+        let changed = match &action {
+            SourceAction::Follow(settings) => {
+                check_source(&name, settings).map(|()| vec![&name])?
+            }
+            SourceAction::Rename(new) => check_name(new).map(|()| vec![&name, new])?,
+            SourceAction::Unfollow => vec![&name],
+            _ => Vec::new(),
+        };
+        self.0.sources.change(&name, action.clone()).await?;
+        if self.source(&name).await.is_err() {
+            self.forget(&name);
         }
-        let lock = self.lock_of(&name);
-        let _guard = lock.lock().await;
-        let is_removed = action == SourceAction::Unfollow;
-        self.0.sources.change(&name, action).await?;
-        self.checks().remove(&name);
-        if is_removed {
-            let removed = self.repository(&name).remove();
-            removed.map_err(|error| {
-                Status::internal(format!("cannot remove the local copy: {error}"))
-            })?;
-            // Fails if there are other sources.
-            let _ = std::fs::remove_dir(self.0.dirs.data.join("git"));
+        for name in changed {
+            self.0.remotes.settings_changed(name).await;
         }
-        self.0.changed.notify_one();
         Ok(Response::new(ChangeReply {}))
     }
 
     async fn list(&self, _: Request<ListRequest>) -> Answer<ListReply> {
-        let sources = self.0.sources.list().await?;
-        let sources = sources
-            .iter()
-            .map(|(name, source)| self.status_of(name, source));
-        Ok(Response::new(ListReply {
-            sources: sources.collect(),
-        }))
+        let sources_json = to_json(&self.views(None).await?);
+        Ok(Response::new(ListReply { sources_json }))
     }
 
-    async fn sync(&self, request: Request<SyncRequest>) -> Answer<SyncReply> {
-        let name = request.into_inner().name;
-        let commit = self.sync_source(&name, true).await;
-        let sources = self.0.sources.list().await?;
-        let Some(source) = sources.get(&name) else {
-            let object = format!("source `{name}`");
-            return Err(refusal::to_status(&cluster::Refusal::NotFound { object }));
-        };
-        Ok(Response::new(SyncReply {
-            source: Some(self.status_of(&name, source)),
-            subject: commit.subject,
+    async fn sync(&self, request: Request<SyncRequest>) -> Answer<Self::SyncStream> {
+        let SyncRequest { name, retry_json } = request.into_inner();
+        let retry = from_json(&retry_json, "the options of a sync")?;
+        let (follower, (sender, views)) = (self.clone(), mpsc::channel(1));
+        let checked = self.0.remotes.check(&name).await;
+        checked.map_err(|failure| status_of(failure, "sync", &name))?;
+        // A task of its own finishes the read, also if the client leaves.
+        tokio::spawn(async move {
+            let result = async {
+                follower.read_newest(&name, true).await?;
+                if let Some(retry) = retry {
+                    follower
+                        .0
+                        .sources
+                        .change(&name, SourceAction::Retry(retry))
+                        .await?;
+                }
+                tokio::select! {
+                    result = follower.send_views(name, &sender) => result,
+                    () = sender.closed() => Ok(()),
+                }
+            };
+            if let Err(status) = result.await {
+                let _ = sender.send(Err(status)).await;
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(views)))
+    }
+
+    async fn plan(&self, request: Request<PlanRequest>) -> Answer<PlanReply> {
+        let PlanRequest {
+            name,
+            settings_json,
+        } = request.into_inner();
+        let settings = from_json(&settings_json, "the options of a source")?;
+        check_source(&name, &settings)?;
+        let snapshot = self.0.remotes.preview(&name, &settings).await;
+        let snapshot = snapshot.map_err(|failure| status_of(failure, "plan", &name))?;
+        let (mut state, now) = (
+            self.0.sources.read(State::clone).await?,
+            Timestamp(now_ms()),
+        );
+        plan::change_source(&mut state, &name, SourceAction::Follow(settings), now)
+            .map_err(|refused| refusal::to_status(&refused))?;
+        let (source, commit_json) = (state.sources[&name].clone(), to_json(&snapshot.commit));
+        let stacks = self
+            .with_reader(&name, source, snapshot, move |reader| {
+                plan::plan(reader, state, now)
+            })
+            .await?;
+        let stacks = stacks.map_err(|mistake| status_of(Failure::new(mistake), "plan", &name))?;
+        Ok(Response::new(PlanReply {
+            commit_json,
+            stacks,
         }))
     }
 }
 
+/// Converts a failure with its hint.
+fn status_of(mut failure: Failure, verb: &str, source: &str) -> Status {
+    let hint = match &mut failure {
+        Failure::Problem(problem) => problem.hint.take(),
+        Failure::Exit(_) => None,
+    };
+    let message = format!("cannot {verb} `{source}`: {}", failure.in_one_line());
+    refusal::status(Code::FailedPrecondition, &message, hint.as_deref())
+}
+
+fn check_source(name: &str, settings: &SourceSettings) -> Result<(), Status> {
+    check_name(name)?;
+    // The client has checked whether an unencrypted URL is intended.
+    client::source::check_url(&settings.url, true).map_err(Status::invalid_argument)
+}
+
 /// Refuses names that are not safe as the name of a directory.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
 fn check_name(name: &str) -> Result<(), Status> {
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.len() <= 63

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::Follower;
+use super::remotes::Remotes;
 use super::signature::Check;
 
 /// The largest body, which is GitHub's own limit.
@@ -33,7 +33,7 @@ pub(super) struct Listeners(BTreeMap<SocketAddr, JoinSet<()>>);
 
 impl Listeners {
     /// Opens and closes listeners, so that exactly these addresses have one.
-    pub(super) async fn update(&mut self, addresses: &BTreeSet<SocketAddr>, follower: &Follower) {
+    pub(super) async fn update(&mut self, addresses: &BTreeSet<SocketAddr>, remotes: &Remotes) {
         self.0.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if self.0.contains_key(address) {
@@ -42,7 +42,7 @@ impl Listeners {
             match TcpListener::bind(address).await {
                 Ok(listener) => {
                     let mut task = JoinSet::new();
-                    task.spawn(accept(listener, follower.clone()));
+                    task.spawn(accept(listener, remotes.clone()));
                     self.0.insert(*address, task);
                 }
                 Err(error) => tracing::warn!("cannot listen on {address} for webhooks: {error}"),
@@ -51,7 +51,7 @@ impl Listeners {
     }
 }
 
-async fn accept(listener: TcpListener, follower: Follower) {
+async fn accept(listener: TcpListener, remotes: Remotes) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
@@ -62,10 +62,10 @@ async fn accept(listener: TcpListener, follower: Follower) {
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, _)) => {
-                let follower = follower.clone();
+                let remotes = remotes.clone();
                 connections.spawn(async move {
                     // The sender sees an error if the time is over.
-                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, &follower)).await;
+                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, &remotes)).await;
                     drop(place);
                 });
             }
@@ -75,16 +75,16 @@ async fn accept(listener: TcpListener, follower: Follower) {
     }
 }
 
-async fn serve(stream: TcpStream, follower: &Follower) {
-    let service = service_fn(async |request| Ok::<_, Infallible>(answer(request, follower).await));
+async fn serve(stream: TcpStream, remotes: &Remotes) {
+    let service = service_fn(async |request| Ok::<_, Infallible>(answer(request, remotes).await));
     let mut server = hyper::server::conn::http1::Builder::new();
     server.timer(TokioTimer::new()).keep_alive(false);
     // An error only means that the sender has closed the connection.
     let _ = server.serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn answer(request: Request<Incoming>, follower: &Follower) -> Response<String> {
-    let (status, text) = match receive(request, follower).await {
+async fn answer(request: Request<Incoming>, remotes: &Remotes) -> Response<String> {
+    let (status, text) = match receive(request, remotes).await {
         Ok(()) => (StatusCode::ACCEPTED, "the source will be checked\n"),
         Err(StatusCode::UNAUTHORIZED) => (
             StatusCode::UNAUTHORIZED,
@@ -97,7 +97,7 @@ async fn answer(request: Request<Incoming>, follower: &Follower) -> Response<Str
     response
 }
 
-async fn receive(request: Request<Incoming>, follower: &Follower) -> Result<(), StatusCode> {
+async fn receive(request: Request<Incoming>, remotes: &Remotes) -> Result<(), StatusCode> {
     if request.method() != Method::POST {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
     }
@@ -107,7 +107,7 @@ async fn receive(request: Request<Incoming>, follower: &Follower) -> Result<(), 
         .strip_prefix("/git/")
         .map(str::to_owned);
     let name = name.ok_or(StatusCode::NOT_FOUND)?;
-    let sources = follower.0.sources.list().await;
+    let sources = remotes.0.sources.list().await;
     let sources = sources.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     // An unknown source is checked like a wrong secret, so that attackers cannot find out which sources exist.
     let secret = sources
@@ -128,6 +128,6 @@ async fn receive(request: Request<Incoming>, follower: &Follower) -> Result<(), 
     if !check.finish() || secret.is_none_or(|secret| secret.is_empty()) {
         return Err(StatusCode::UNAUTHORIZED);
     }
-    follower.request_sync(&name);
+    remotes.request_sync(&name);
     Ok(())
 }

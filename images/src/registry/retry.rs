@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
+use crate::error::NOT_IN_REGISTRY;
 use crate::{PullProgress, limits};
 
 /// The failure of a request.
@@ -94,8 +95,8 @@ impl From<reqwest::Error> for Failure {
 
 fn describe(error: &RegistryError) -> String {
     match error.code.as_str() {
-        "MANIFEST_UNKNOWN" => return "the registry does not have this tag".to_owned(),
-        "NAME_UNKNOWN" => return "the registry does not have this image".to_owned(),
+        "MANIFEST_UNKNOWN" => return format!("{NOT_IN_REGISTRY} tag"),
+        "NAME_UNKNOWN" => return format!("{NOT_IN_REGISTRY} image"),
         _ => {}
     }
     let code = error.code.replace('_', " ").to_lowercase();

@@ -18,7 +18,7 @@ use client::pick;
 use client::watch::StackWatch;
 
 /// Flags of `orc down`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Args {
     /// Also remove the stack's named volumes with their data, and its history
     #[arg(short, long)]

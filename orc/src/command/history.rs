@@ -1,6 +1,6 @@
 //! `orc history`: lists the revisions of a stack.
 
-use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp};
+use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, short_commit};
 use serde_json::{Value, json};
 
 use super::ps;
@@ -11,9 +11,6 @@ use crate::output::table::Table;
 use crate::project;
 use client::Client;
 use client::failure::{Failure, Outcome};
-
-/// Number of characters of a commit's id that are shown.
-const COMMIT_DIGITS: usize = 7;
 
 /// Flags of `orc history`.
 #[derive(Debug, clap::Args)]
@@ -79,11 +76,6 @@ pub(super) fn age(seconds: u64) -> String {
         3600..86_400 => format!("{}h", seconds / 3600),
         _ => format!("{}d", seconds / 86_400),
     }
-}
-
-/// Returns the start of a commit's id.
-pub(super) fn short_commit(id: &str) -> String {
-    id.chars().take(COMMIT_DIGITS).collect()
 }
 
 fn origin(origin: &RevisionOrigin) -> String {

@@ -38,6 +38,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if global.dry_run {
         return target.plan("kill", |task| task.task.is_alive(), output);
     }
+    target.client.refuse_followed(&target.stack.name).await?;
     let mut to_signal = Vec::new();
     let mut to_stop = Vec::new();
     let mut stopping = Vec::new();

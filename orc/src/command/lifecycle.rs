@@ -267,6 +267,7 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
     if global.dry_run {
         return target.plan("remove", |task| args.stop || !task.task.is_alive(), output);
     }
+    target.client.refuse_followed(&target.stack.name).await?;
     if args.stop && !target.services.is_empty() {
         target
             .apply_action(&RunAction::Stop(StopOptions::default()))
@@ -314,6 +315,7 @@ pub(crate) async fn remove(
     if global.dry_run {
         return target.plan("remove", |_| true, output);
     }
+    target.client.refuse_followed(&target.stack.name).await?;
     if target.report_if_empty(output) {
         return Ok(());
     }

@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .iter()
             .any(|state| status.contains(state))
     };
-    let stacks: Vec<Stack> = client
+    let mut stacks: Vec<Stack> = client
         .list(None)
         .await?
         .iter()
@@ -54,6 +54,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if args.quiet {
         stacks.iter().for_each(|stack| output.line(&stack.name));
         return Ok(());
+    }
+    for (name, _, followed) in client.followed_stacks().await {
+        let stack = stacks.iter_mut().find(|stack| stack.name == name.0);
+        if let Some((stack, suspension)) = stack.zip(followed.suspension) {
+            stack.status += &format!(
+                ", suspended {}",
+                super::git::describe_suspension(&suspension)
+            );
+        }
     }
     let object = |stack: &Stack| json!({"Name": stack.name, "Status": stack.status, "ConfigFiles": stack.config_files});
     match &args.format {

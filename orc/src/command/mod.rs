@@ -57,7 +57,26 @@ pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
     let global = &cli.global;
     check_dry_run(&cli.command, global)?;
     warn_of_flags(global, output);
-    match cli.command {
+    if !global.overrides || global.dry_run {
+        return dispatch(cli.command, global, output);
+    }
+    let name = match cli.command {
+        Command::Up(_) => "up",
+        Command::Create(_) => "create",
+        Command::Down(_) => "down",
+        Command::Scale(_) => "scale",
+        Command::Stop(_) => "stop",
+        Command::Kill(_) => "kill",
+        Command::Rm(_) => "rm",
+        _ => return Err(Failure::new("`--override` does not work with this command")),
+    };
+    git::with_override(name, global, output, || {
+        dispatch(cli.command, global, output)
+    })
+}
+
+fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
+    match command {
         Command::Config(args) => config::run(&args, global, output),
         Command::Graph(args) => graph::run(&args, global, output),
         Command::Engine(command) => engine::run(&command, global, output),
@@ -126,6 +145,7 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
     let is_image_build =
         matches!(command, Command::Image(image) if matches!(**image, image::Command::Build(_)));
     let planned = is_image_build
+        || matches!(command, Command::Git(git::Command::Add(_)))
         || matches!(
             command,
             Build(_) | Create(_) | Down(_) | Plan(_) | Rollback(_) | Scale(_) | Up(_)
@@ -148,7 +168,7 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
         return Ok(());
     }
     Err(Failure::new("`--dry-run` does not work with this command").hint(
-        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm` and `rollback`",
+        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rollback` and `git add`",
     ))
 }
 

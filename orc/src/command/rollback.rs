@@ -1,11 +1,8 @@
 //! `orc rollback`: restores an earlier revision of a stack.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use client::cluster::{
-    ApplyStack, History, Revision, RevisionNote, RevisionOrigin, Rollout, StopOptions,
-};
+use client::cluster::{ApplyStack, History, Revision, RevisionOrigin, StopOptions};
 use serde_json::json;
 
 use super::history::no_history;
@@ -124,72 +121,6 @@ fn show_result(
             output.note(&format!("{new} restores {old}{}", volumes_text(&volumes)));
         }
     }
-}
-
-/// Returns the number of the revision that a request has created or left in place.
-pub(super) async fn newest_revision(client: &mut Client, put: &ApplyStack) -> Outcome<Option<u64>> {
-    let history = client.history(&put.spec.name.0).await?;
-    let newest = history.as_ref().and_then(|history| history.newest());
-    let newest = newest.filter(|newest| newest.rollout != Rollout::Succeeded);
-    Ok(newest.map(|newest| newest.number))
-}
-
-/// Restores the last successful revision after revision `failed` could not be applied within the time limit (`orc up
-/// --wait --rollback`). Always returns an error, which is the original failure.
-pub(super) async fn after_failure(
-    client: &mut Client,
-    watch: &mut StackWatch,
-    failed: u64,
-    timeout: Option<Duration>,
-    failure: Failure,
-    output: &Output,
-) -> Failure {
-    match restore_before(client, watch, failed, timeout, output).await {
-        Ok(Some(restored)) => failure.hint(format!("r{failed} was rolled back to r{restored}")),
-        Ok(None) => failure,
-        Err(error) => {
-            output.warning(&format!("the rollback failed: {}", error.in_one_line()));
-            failure
-        }
-    }
-}
-
-async fn restore_before(
-    client: &mut Client,
-    watch: &mut StackWatch,
-    failed: u64,
-    timeout: Option<Duration>,
-    output: &Output,
-) -> Outcome<Option<u64>> {
-    let Some(view) = watch.view().filter(|view| !view.removing).cloned() else {
-        return Ok(None);
-    };
-    let stack = view.name.0.clone();
-    let found = client
-        .history(&stack)
-        .await?
-        .ok_or_else(|| no_history(&stack))?;
-    let Some(target) = history::revision_before_failure(&found, failed) else {
-        return Ok(None);
-    };
-    let reason = match found.newest().map(|newest| &newest.rollout) {
-        Some(Rollout::Running(reason)) if !reason.is_empty() => reason.clone(),
-        _ => "it did not become healthy".to_owned(),
-    };
-    let last_words = history::last_words(client, &view).await;
-    let reason = last_words.map_or(reason.clone(), |line| format!("{reason}: {line}"));
-    let note = RevisionNote::automatic_rollback(reason);
-    let mut put = history::restore(&found, target, Some(&view), &stack, note);
-    // If the stack has changed since, the rollback would undo that.
-    put.expected = Some(view.version);
-    history::allow_pulls(client, &mut put).await?;
-    let condition = WaitCondition {
-        timeout,
-        ..WaitCondition::new(put.spec.services.keys().cloned(), Goal::Healthy)
-    };
-    output.note(&format!("r{failed} failed; restoring r{}", target.number));
-    apply(client, watch, &put, condition, output).await?;
-    Ok(Some(target.number))
 }
 
 async fn apply(

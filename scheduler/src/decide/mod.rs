@@ -163,6 +163,18 @@ impl Round<'_> {
         self.wake_at = [self.wake_at, at].into_iter().flatten().min();
     }
 
+    /// Returns a wait of a reconciled service that only a new spec can end.
+    pub(crate) fn permanent_wait(&self, service: &ServiceKey) -> Option<&str> {
+        let mut waits = self
+            .blocked
+            .get(service)?
+            .iter()
+            .map(|blocked| &blocked.wait);
+        waits
+            .find(|wait| wait.permanent)
+            .map(|wait| wait.reason.as_str())
+    }
+
     /// Records why a slot or its task waits.
     pub(crate) fn add_wait(
         &mut self,

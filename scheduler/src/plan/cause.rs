@@ -88,3 +88,17 @@ pub(super) fn of_removal(state: &State, key: &ServiceKey, service: &Service) -> 
         (false, _, _) => "scaled down",
     }
 }
+
+/// Returns the service of a task if the service should keep running, but no other task of it is ready.
+pub(super) fn interrupted_service(state: &State, id: cluster::TaskId) -> Option<String> {
+    let key = &state.tasks.get(&id).filter(|task| task.is_ready())?.service;
+    state
+        .service(key)
+        .filter(|service| !service.removing)?
+        .started_slots()
+        .next()?;
+    let mut others = state.tasks_of(key).filter(|task| task.id != id);
+    others
+        .all(|task| !task.is_ready())
+        .then(|| key.service.clone())
+}

@@ -27,6 +27,8 @@ pub use simulate::simulated_reports;
 pub struct Plan {
     /// The steps. Without steps, nothing would change.
     pub steps: Vec<Step>,
+    /// The services that lose their last ready container before a new one is ready.
+    pub downtime: BTreeSet<String>,
 }
 
 /// One step of a plan, which prints as a line.
@@ -86,7 +88,24 @@ impl fmt::Display for Step {
 ///
 /// Returns the refusal if the change would be refused.
 pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
+    let mut copy = state.clone();
+    // Users may see the plan for a followed stack, although they cannot apply it.
+    copy.sources.clear();
+    simulate(&copy, change).map(|(plan, _)| plan)
+}
+
+/// Returns what `change` would lead to, and the state after it. Further changes can be planned on that.
+///
+/// # Errors
+///
+/// Returns the refusal if the change would be refused.
+pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal> {
     let mut now = change.at;
+    let stack = match &change.kind {
+        ChangeKind::ApplyStack(request) => Some(request.spec.name.clone()),
+        ChangeKind::RemoveStack { stack, .. } => Some(stack.clone()),
+        _ => None,
+    };
     let mut planner = Planner {
         state: state.clone(),
         plan: Plan::default(),
@@ -97,7 +116,11 @@ pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
     planner.note_spec_changes(state);
     for _ in 0..PLANNED_ROUNDS {
         let touched = planner.state.take_touched();
-        let decision = decide(&planner.state, &touched, now);
+        let mut decision = decide(&planner.state, &touched, now);
+        // The plan shows why a service cannot start, not the rollback that follows.
+        decision
+            .changes
+            .retain(|kind| !matches!(kind, ChangeKind::FailRollout { .. }));
         let reports = simulated_reports(&planner.state, now);
         if decision.changes.is_empty() && reports.is_empty() {
             let updating = planner.state.services_updating().next().is_some();
@@ -105,7 +128,10 @@ pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
                 now = at;
                 continue;
             }
-            planner.note_waits(&decide_all(&planner.state, now));
+            let mut rest = decide_all(&planner.state, now);
+            rest.blocked
+                .retain(|key, _| stack.as_ref().is_none_or(|stack| key.stack == *stack));
+            planner.note_waits(&rest);
             break;
         }
         planner.take(decision, now);
@@ -113,7 +139,7 @@ pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
             planner.apply(kind, now);
         }
     }
-    Ok(planner.plan)
+    Ok((planner.plan, planner.state))
 }
 
 struct Planner {
@@ -254,7 +280,12 @@ impl Planner {
                 let cause = cause.or_else(|| cause::of_node(&self.state, service));
                 self.step(StepKind::Create, object, cause.unwrap_or_default());
             }
-            ChangeKind::SetDesired { task, desired, .. } => self.note_desired(*task, desired),
+            ChangeKind::SetDesired { task, desired, .. } => {
+                self.plan
+                    .downtime
+                    .extend(cause::interrupted_service(&self.state, *task));
+                self.note_desired(*task, desired);
+            }
             ChangeKind::Forget(Forgotten::Network(name)) => {
                 self.step(StepKind::Remove, format!("network {name}"), String::new());
             }

@@ -72,6 +72,7 @@ fn line(state: &State, change: &ChangeKind) -> String {
             format!("{verb} {}", task(id))
         }
         ChangeKind::FinishRollout { stack, revision } => format!("finish r{revision} of {stack}"),
+        ChangeKind::FailRollout { stack, .. } => format!("fail the rollout of {stack}"),
         ChangeKind::OpenGate { task: id, .. } => format!("open {}", task(id)),
         ChangeKind::SetDesired {
             task: id, desired, ..

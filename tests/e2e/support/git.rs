@@ -36,6 +36,11 @@ impl<'a> GitServer<'a> {
     /// Commits a Compose file, and pushes the commit. Returns its id.
     pub(crate) fn push(&self, file: &str, subject: &str) -> String {
         self.machine.file("source/compose.yaml", file);
+        self.commit(subject)
+    }
+
+    /// Commits the working copy, and pushes the commit. Returns its id.
+    pub(crate) fn commit(&self, subject: &str) -> String {
         let identity = "-c user.name=dev -c user.email=dev@example.org";
         let script = format!(
             "cd source && git add -A && git {identity} commit -q -m '{subject}' && git push -q -f ../served/infra.git main \

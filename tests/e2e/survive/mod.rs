@@ -17,3 +17,4 @@ mod reach;
 mod reboot;
 mod registries;
 mod secrets;
+mod syncs;

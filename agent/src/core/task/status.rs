@@ -1,7 +1,7 @@
 //! Reports the status of a task.
 
 use cluster::{
-    CheckResult, ContainerState, ContainerStatus, Health, Problem, TaskStatus, Timestamp,
+    CheckResult, ContainerState, ContainerStatus, Health, Phase, Problem, TaskStatus, Timestamp,
 };
 
 use super::health::Monitor;
@@ -49,6 +49,7 @@ impl LocalTask {
             } else {
                 self.reported.generation
             },
+            is_pulling: self.is_pulling(),
             problem,
             stopped_generation: if self.is_fully_stopped(synced) {
                 Some(generation)
@@ -56,6 +57,15 @@ impl LocalTask {
                 self.reported.stopped_generation
             },
         })
+    }
+
+    fn is_pulling(&self) -> bool {
+        let lacks_image =
+            self.image.is_none() && !self.retry.as_ref().is_some_and(|retry| retry.is_missing);
+        // The end of a pull needs no report of its own while the preparation continues.
+        let continues =
+            self.reported.is_pulling && self.retry.is_none() && self.in_progress.is_some();
+        self.phase == Phase::Preparing && (lacks_image || continues)
     }
 
     /// Returns whether the task should be stopped, and nothing runs or is about to start.

@@ -293,7 +293,8 @@ async fn prepare(
     }
     request.upload_blobs(client).await?;
     request.warn_of_shared(client, output).await?;
-    if request.put.services.is_empty() {
+    // The dependencies in a followed stack run as its commit says.
+    if request.put.services.is_empty() || client.refuse_followed(&project.name).await.is_err() {
         return Ok(());
     }
     request.check_ports(client, output).await?;

@@ -1,6 +1,7 @@
 //! `orc up`: sends the stack to the engine and shows the progress.
 
 mod args;
+mod guarded;
 mod last_output;
 mod newer_images;
 mod orphans;
@@ -21,7 +22,6 @@ pub(crate) use plan::{PlanArgs, plan, text as plan_text};
 use crate::attach::{self, Abort, AttachOptions};
 use crate::cli::Global;
 use crate::command::build::{ensure_images, mention_newer_files};
-use crate::command::rollback;
 use crate::output::Output;
 use crate::output::log::LogStyle;
 use crate::project;
@@ -70,13 +70,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     request.upload_blobs(&mut client).await?;
+    let revision = match args.rollback {
+        true => Some(guarded::newest_revision(&mut client, &request.put.spec.name.0).await?),
+        false => None,
+    };
     let since_ms = client::now_ms();
     let reply = client.apply(&request.put, false).await?;
     watch.wait_for_version(reply.version).await?;
-    let revision = match args.rollback && reply.changed {
-        true => rollback::newest_revision(&mut client, &request.put).await?,
-        false => None,
-    };
     orphans::warn(watch.view(), output);
     let on_cluster = global.dirs()?.is_node();
     if on_cluster {
@@ -84,23 +84,17 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
 
     let condition = condition(args, &request.put, before, watch.view());
+    if let Some(before) = revision
+        && guarded::wait(&mut client, &mut watch, &condition, before, output).await?
+    {
+        return Ok(());
+    }
     if args.detach || args.wait || args.no_start {
         let result = start_in_background(&client, &mut watch, &condition, output).await;
         if on_cluster {
             several_nodes::warn_of_ports(&mut client, watch.view(), output).await?;
         }
-        return match (result, revision) {
-            (Err(failure @ Failure::Problem(_)), Some(revision)) => Err(rollback::after_failure(
-                &mut client,
-                &mut watch,
-                revision,
-                condition.timeout,
-                failure,
-                output,
-            )
-            .await),
-            (result, _) => result,
-        };
+        return result;
     }
     let selected = selected_services(&request.put);
     let options = attach_options(args, &request.put, &selected, output, since_ms);
@@ -333,6 +327,7 @@ fn build_request(
         },
         renew_volumes: args.renew_anon_volumes,
         note: client::history::note(RevisionOrigin::Up, args.message.as_deref()),
+        rollout: args.rollback.then(|| guarded::policy(args.wait_timeout)),
         no_start: args.no_start,
         stop_options: grace(args),
         ..request.put

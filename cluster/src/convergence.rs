@@ -1,12 +1,12 @@
 //! Decides whether a stack has reached the goal that a command waits for, and describes each service's progress.
 //! Pure: the time is an argument.
 
-mod task;
+pub(crate) mod task;
 
 use std::collections::BTreeSet;
 
-use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{DesiredState, Health, RunState, Timestamp, UpdateState};
+use crate::view::{ServiceView, StackView, TaskView};
+use crate::{DesiredState, Health, RunState, Timestamp, UpdateState};
 use compose_spec::Condition;
 
 use crate::step::{Status, Step};
@@ -45,7 +45,7 @@ impl Goal {
 
 /// The progress of a service or task towards a goal, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
+pub(crate) enum Class {
     Done,
     Waiting,
     Working,
@@ -137,8 +137,8 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
         .values()
         .filter(|view| is_relevant(view, goal));
     let counted: Vec<&TaskView> = counted.collect();
-    let looks = counted.iter().map(|view| task_progress(view, goal, now));
-    let looks: Vec<TaskProgress> = looks.collect();
+    let look = |view: &&TaskView| task_progress(&view.task, view.waits.as_ref(), goal, now);
+    let looks: Vec<TaskProgress> = counted.iter().map(look).collect();
     let done = looks
         .iter()
         .filter(|look| look.class == Class::Done && !look.bad)
@@ -361,7 +361,3 @@ fn cannot_satisfy(service: &ServiceView, condition: Condition) -> bool {
             unhealthy || is_looping(container)
         })
 }
-
-#[cfg(test)]
-#[path = "convergence_tests.rs"]
-pub mod tests;

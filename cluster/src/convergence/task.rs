@@ -1,20 +1,20 @@
 //! Determines the progress of one task towards a goal.
 
-use cluster::view::TaskView;
-use cluster::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, Timestamp};
+use crate::view::Wait;
+use crate::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, Task, Timestamp};
 
 use super::{Class, Goal};
 use crate::limits;
 
 /// The progress of one task.
-pub(super) struct TaskProgress {
-    pub(super) class: Class,
+pub(crate) struct TaskProgress {
+    pub(crate) class: Class,
     /// The goal is reached, but the container exited with an error or is unhealthy.
-    pub(super) bad: bool,
-    pub(super) word: String,
-    pub(super) note: String,
+    pub(crate) bad: bool,
+    pub(crate) word: String,
+    pub(crate) note: String,
     /// When to check again, because the result may change with time.
-    pub(super) look_again: Option<Timestamp>,
+    pub(crate) look_again: Option<Timestamp>,
 }
 
 impl TaskProgress {
@@ -40,10 +40,14 @@ impl TaskProgress {
 }
 
 /// Returns the progress of a task towards a goal.
-pub(super) fn task_progress(view: &TaskView, goal: Goal, now: Timestamp) -> TaskProgress {
-    let task = &view.task;
+pub(crate) fn task_progress(
+    task: &Task,
+    wait: Option<&Wait>,
+    goal: Goal,
+    now: Timestamp,
+) -> TaskProgress {
     if goal == Goal::Stopped {
-        return stopping(view);
+        return stopping(task, wait);
     }
     if let Some(exit) = task.final_exit() {
         return ended(exit, goal);
@@ -58,7 +62,7 @@ pub(super) fn task_progress(view: &TaskView, goal: Goal, now: Timestamp) -> Task
         return TaskProgress::new(Class::Failed, "running").note(&problem.message);
     }
     if task.is_running() {
-        return running(view, goal, now);
+        return running(task, goal, now);
     }
     if let Some(problem) = task.problem() {
         return TaskProgress::new(Class::Failed, "failed").note(&problem.message);
@@ -77,7 +81,7 @@ pub(super) fn task_progress(view: &TaskView, goal: Goal, now: Timestamp) -> Task
     if goal == Goal::Created && task.status.phase >= Phase::Prepared {
         return TaskProgress::new(Class::Done, "created");
     }
-    if let Some(wait) = &view.waits {
+    if let Some(wait) = wait {
         let class = if wait.permanent {
             Class::Failed
         } else {
@@ -95,14 +99,14 @@ pub(super) fn task_progress(view: &TaskView, goal: Goal, now: Timestamp) -> Task
     )
 }
 
-fn stopping(view: &TaskView) -> TaskProgress {
+fn stopping(task: &Task, wait: Option<&Wait>) -> TaskProgress {
     use ContainerState::{Paused, Restarting, Running, Stopping};
-    let container = view.task.container();
+    let container = task.container();
     let runs = container
         .is_some_and(|c| matches!(c.state, Running | Paused | Restarting { .. } | Stopping));
-    let goes = matches!(view.task.desired, DesiredState::Remove(_));
-    match view.task.problem() {
-        _ if view.task.is_fully_stopped() || (goes && !runs) => {
+    let goes = matches!(task.desired, DesiredState::Remove(_));
+    match task.problem() {
+        _ if task.is_fully_stopped() || (goes && !runs) => {
             TaskProgress::new(Class::Done, "stopped")
         }
         // SIGKILL did not help, so waiting will not either.
@@ -111,7 +115,7 @@ fn stopping(view: &TaskView) -> TaskProgress {
         }
         // A task without a container may be about to start one. Its agent reports when it has stopped.
         _ => TaskProgress::new(Class::Working, "stopping")
-            .note(view.waits.as_ref().map_or("", |wait| wait.reason.as_str())),
+            .note(wait.map_or("", |wait| wait.reason.as_str())),
     }
 }
 
@@ -159,16 +163,16 @@ fn restarting(container: &ContainerStatus, goal: Goal) -> TaskProgress {
 }
 
 /// Returns whether a container keeps exiting.
-pub(super) fn is_looping(container: &ContainerStatus) -> bool {
+pub(crate) fn is_looping(container: &ContainerStatus) -> bool {
     matches!(container.state, ContainerState::Restarting { .. })
         && container.restarts >= limits::LOOP_RESTARTS
 }
 
-fn running(view: &TaskView, goal: Goal, now: Timestamp) -> TaskProgress {
+fn running(task: &Task, goal: Goal, now: Timestamp) -> TaskProgress {
     if goal == Goal::Completed {
         return TaskProgress::new(Class::Working, "running");
     }
-    let Some(container) = view.task.container() else {
+    let Some(container) = task.container() else {
         return TaskProgress::new(Class::Done, "running");
     };
     match &container.health {

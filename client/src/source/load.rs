@@ -1,0 +1,233 @@
+//! Loads `orc.yaml` and Compose files from a commit. Each error is the first mistake, with its location in the repository.
+
+use std::path::Path;
+
+use cluster::SourceSettings;
+use compose_spec::manifest::{self, Manifest, Repository, StackEntry};
+use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Sources, Target};
+
+use super::restricted;
+use crate::project::findings;
+
+/// Reads the `orc.yaml` in a directory of a repository, if there is one.
+pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
+    let directory = repository.root.join(path);
+    if !repository.files.is_dir(&directory) {
+        return Err(format!("directory `{path}` does not exist"));
+    }
+    if !repository
+        .files
+        .exists(&directory.join(manifest::FILE_NAME))
+    {
+        return Ok(None);
+    }
+    let mut sources = Sources::default();
+    let result = repository.manifest(&directory, &mut sources).map(Some);
+    result.map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+}
+
+/// Loads the stacks of a source.
+pub struct StackLoader<'a> {
+    /// The files of the commit.
+    pub files: &'a dyn Files,
+    /// The root of the repository in `files`.
+    pub root: &'a Path,
+    /// The options of the source.
+    pub settings: &'a SourceSettings,
+    /// Where the stacks will run.
+    pub target: Target,
+}
+
+impl StackLoader<'_> {
+    /// Loads a stack. Without a name, it is named as Compose names it. No variable comes from this process.
+    pub fn load(&self, name: Option<&str>, entry: &StackEntry) -> Result<Loaded, String> {
+        let directory = self
+            .root
+            .join(&entry.path)
+            .components()
+            .as_path()
+            .to_owned();
+        let working_directory = [("PWD".to_owned(), directory.display().to_string())];
+        let request = LoadRequest {
+            files: entry.files.clone(),
+            project_name: name.map(str::to_owned),
+            env: working_directory
+                .into_iter()
+                .chain(entry.env.clone())
+                .chain(self.settings.env.clone())
+                .collect(),
+            env_files: entry.env_files.clone(),
+            profiles: entry.profiles.clone(),
+            target: self.target,
+            working_dir: directory,
+            ..LoadRequest::default()
+        };
+        let loaded = compose_spec::load(&request, self.files);
+        // The loader also looks in parent directories, whose files belong to other stacks.
+        let has_names = !entry.files.is_empty() || loaded.environment.contains_key("COMPOSE_FILE");
+        if !has_names && !manifest::has_compose_file(self.files, &request.working_dir) {
+            return Err(format!(
+                "there is no Compose file in `./{}`",
+                entry.path.display()
+            ));
+        }
+        let mut all = restricted::check(&loaded, self.root, self.settings.restricted);
+        all.extend(findings(&loaded, &request));
+        if let Some(error) = first_error(&all, &loaded.sources, self.root) {
+            return Err(error);
+        }
+        match &loaded.project {
+            Some(project) if !project.services.is_empty() => Ok(loaded),
+            _ => Err("the Compose files have no enabled services".to_owned()),
+        }
+    }
+}
+
+/// Returns a diagnostic with its location in the repository: `web/compose.yaml:7:9: ...`.
+pub fn located(finding: &Diagnostic, loaded: &Loaded, root: &Path) -> String {
+    describe(finding, &loaded.sources, root)
+}
+
+fn first_error(findings: &[Diagnostic], sources: &Sources, root: &Path) -> Option<String> {
+    let error = findings.iter().find(|finding| finding.is_error())?;
+    Some(describe(error, sources, root))
+}
+
+fn describe(finding: &Diagnostic, sources: &Sources, root: &Path) -> String {
+    let location = finding.span.map(|span| {
+        format!(
+            "{}:{}:{}: ",
+            sources.path(span.file).display(),
+            span.line,
+            span.column
+        )
+    });
+    // Other hints are too long for a row of a table.
+    let suggestion = finding
+        .hint
+        .as_ref()
+        .and_then(|hint| Some(format!("; {}", &hint[hint.find("did you mean")?..])));
+    let text = location.unwrap_or_default() + &finding.message + &suggestion.unwrap_or_default();
+    text.replace(&format!("{}/", root.display()), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use compose_spec::MemoryFiles;
+
+    use super::*;
+
+    fn load(text: &str, entry: &StackEntry, settings: &SourceSettings) -> Result<Loaded, String> {
+        let root = Path::new("/source/infra");
+        let files = &MemoryFiles::fixture(root, text);
+        StackLoader {
+            files,
+            root,
+            settings,
+            target: Target::Cluster,
+        }
+        .load(None, entry)
+    }
+
+    #[test]
+    fn variables_come_only_from_the_options_the_manifest_and_the_commit() {
+        let variable = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let entry = StackEntry {
+            env: [variable("A", "entry"), variable("B", "entry")].into(),
+            ..StackEntry::new("".into())
+        };
+        let settings = SourceSettings {
+            env: [variable("A", "flag")].into(),
+            ..SourceSettings::default()
+        };
+        let text = "services: {web: {image: '$A-$B-$C-${PATH:-unset}'}}\n--- .env\nA=file\nB=file\nC=file\n";
+        let project = load(text, &entry, &settings).unwrap().project.unwrap();
+        assert_eq!(project.name, "infra");
+        assert_eq!(
+            project.services["web"].image.as_deref(),
+            Some("flag-entry-file-unset")
+        );
+    }
+
+    #[test]
+    fn mistakes_have_their_location_in_the_repository() {
+        let check = |text: &str, expect: &str| {
+            let error = load(
+                text,
+                &StackEntry::new("web".into()),
+                &SourceSettings::default(),
+            )
+            .unwrap_err();
+            assert!(error.starts_with(expect), "{error}");
+        };
+        check(
+            "--- web/compose.yaml\nservices:\n  web:\n    image: a\n    depends_on: [cache]\n",
+            "web/compose.yaml:4:18: service `web` depends on `cache`",
+        );
+        check(
+            "--- web/compose.yaml\nservices: {db: {provider: {type: sh}}}",
+            "web/compose.yaml:1:27: service `db`: `provider` runs a program",
+        );
+        check(
+            "services: {web: {image: a}}\n--- web/README\n",
+            "there is no Compose file in `./web`",
+        );
+    }
+
+    #[test]
+    fn a_restricted_source_gets_no_access_to_a_node() {
+        let settings = SourceSettings {
+            restricted: true,
+            ..SourceSettings::default()
+        };
+        let mistake = |service: &str, rest: &str| {
+            let text = format!("services: {{web: {{image: a, {service}}}}}\n{rest}");
+            load(&text, &StackEntry::new("".into()), &settings).err()
+        };
+        let harmless = "volumes: ['./html:/a', 'v:/b'], cap_add: [CAP_CHOWN], security_opt: [no-new-privileges], ports: ['80:80']";
+        assert_eq!(mistake(harmless, "volumes: {v: }"), None);
+        let attributes = [
+            "privileged: true",
+            "network_mode: host",
+            "pid: host",
+            "pid: 'container:other'",
+            "ipc: host",
+            "uts: host",
+            "cgroup: host",
+            "devices: [/dev/null]",
+            "device_cgroup_rules: ['b *:* rwm']",
+            "gpus: all",
+            "cap_add: [sys_admin]",
+            "security_opt: ['systempaths=unconfined']",
+            "volumes: ['/etc:/a']",
+            "volumes: ['/source/infra/../../etc:/a']",
+            "volumes_from: ['container:other']",
+            "use_api_socket: true",
+            "post_start: [{command: id, privileged: true}]",
+            "build: {context: ., network: host}",
+            "build: /etc",
+        ];
+        let resources = [
+            (
+                "volumes: ['v:/a']",
+                "volumes: {v: {driver_opts: {type: none, o: bind, device: /}}}",
+            ),
+            ("volumes: ['v:/a']", "volumes: {v: {name: other_root}}"),
+            (
+                "networks: [n]",
+                "networks: {n: {external: true, name: host}}",
+            ),
+        ];
+        for (service, rest) in attributes
+            .map(|service| (service, ""))
+            .into_iter()
+            .chain(resources)
+        {
+            let error = mistake(service, rest).unwrap_or_default();
+            assert!(
+                error.starts_with("compose.yaml:") && error.contains("restricted"),
+                "{service} {rest}: {error}"
+            );
+        }
+    }
+}

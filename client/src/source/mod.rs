@@ -1,0 +1,145 @@
+//! Sources: the requests of `orc git`, and loading a stack from the files of a commit.
+
+mod load;
+mod remote;
+mod restricted;
+mod tags;
+
+use api::convert::{from_json, to_json};
+use api::sources::sources_client::SourcesClient;
+use api::sources::{ChangeRequest, ListRequest, PlanRequest, StackPlan, SyncReply, SyncRequest};
+use cluster::{Commit, FollowedView, Retry, SourceAction, SourceSettings, StackName};
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+pub use cluster::SourceView;
+pub use load::{StackLoader, located, manifest};
+pub use remote::*;
+pub use tags::is_moved;
+
+use crate::client::{Client, incompatible_reply, refusal};
+use crate::engine::dirs::Dirs;
+use crate::failure::{Context, Failure, Outcome};
+
+/// The part of the engine that follows sources.
+pub struct Sources(SourcesClient<Channel>);
+
+/// The states of a source during a sync.
+pub struct SyncWatch(Streaming<SyncReply>);
+
+impl Sources {
+    /// Connects to the running engine.
+    pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
+        let channel = api::unix::connect(&dirs.socket()).await;
+        let channel = channel.doing(|| "cannot reach the engine".to_owned())?;
+        Ok(Self(api::sources_client(channel)))
+    }
+
+    /// Adds, changes or removes a source.
+    pub async fn change(&mut self, name: &str, action: &SourceAction) -> Outcome {
+        let request = ChangeRequest {
+            name: name.to_owned(),
+            action_json: to_json(action),
+        };
+        let reply = self.0.change(request).await;
+        reply
+            .map(drop)
+            .map_err(|status| refusal(&format!("cannot change source `{name}`"), &status))
+    }
+
+    /// Returns all sources.
+    pub async fn list(&mut self) -> Outcome<Vec<SourceView>> {
+        let reply = self.0.list(ListRequest {}).await;
+        let reply = reply.map_err(|status| refusal("cannot list the sources", &status))?;
+        from_json(&reply.into_inner().sources_json, "the sources")
+            .map_err(|status| incompatible_reply(&status))
+    }
+
+    /// Checks a source now. Fails if its newest commit cannot be fetched.
+    pub async fn sync(&mut self, name: &str, retry: Option<&Retry>) -> Outcome<SyncWatch> {
+        let request = SyncRequest {
+            name: name.to_owned(),
+            retry_json: to_json(&retry),
+        };
+        let reply = self.0.sync(request).await;
+        let reply = reply.map_err(|status| refusal(&format!("cannot sync `{name}`"), &status))?;
+        Ok(SyncWatch(reply.into_inner()))
+    }
+
+    /// Returns the commit that a source with these options would apply, and the plan for each stack.
+    pub async fn plan(
+        &mut self,
+        name: &str,
+        settings: &SourceSettings,
+    ) -> Outcome<(Commit, Vec<StackPlan>)> {
+        let request = PlanRequest {
+            name: name.to_owned(),
+            settings_json: to_json(settings),
+        };
+        let reply = self.0.plan(request).await;
+        let reply = reply
+            .map_err(|status| refusal(&format!("cannot plan `{name}`"), &status))?
+            .into_inner();
+        let commit = from_json(&reply.commit_json, "a commit")
+            .map_err(|status| incompatible_reply(&status))?;
+        Ok((commit, reply.stacks))
+    }
+}
+
+impl SyncWatch {
+    /// Returns the next state. No state is lost if the call is cancelled.
+    pub async fn next(&mut self) -> Outcome<SourceView> {
+        let reply = self
+            .0
+            .message()
+            .await
+            .map_err(|status| refusal("cannot follow the sync", &status))?;
+        let reply =
+            reply.ok_or_else(|| Failure::new("cannot follow the sync: the source was removed"))?;
+        from_json(&reply.source_json, "a source").map_err(|status| incompatible_reply(&status))
+    }
+}
+
+impl Client {
+    /// Returns all stacks that belong to a source, with the source's name. Commands about stacks also work without a
+    /// manager, so the list is empty if none answers.
+    pub async fn followed_stacks(&self) -> Vec<(StackName, String, FollowedView)> {
+        let list = async { Sources::connect(&self.dirs).await?.list().await };
+        let stacks = list
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .flat_map(|source| {
+                let owned = source
+                    .stacks
+                    .into_iter()
+                    .filter(|(_, stack)| stack.is_owned);
+                owned.map(move |(name, stack)| (name, source.name.clone(), stack))
+            });
+        stacks.collect()
+    }
+
+    /// Returns the name of a stack's source and the stack's state, if it has a source.
+    pub async fn followed(&self, stack: &str) -> Option<(String, FollowedView)> {
+        let mut stacks = self.followed_stacks().await.into_iter();
+        stacks
+            .find(|(name, ..)| name.0 == stack)
+            .map(|(_, source, view)| (source, view))
+    }
+
+    /// Fails if users may not change a stack. The engine refuses each change anyway; this is for commands with several
+    /// steps, which must not stop halfway.
+    pub async fn refuse_followed(&self, stack: &str) -> Outcome {
+        match self
+            .followed(stack)
+            .await
+            .and_then(|(_, view)| view.refusal)
+        {
+            Some(refused) => Err(refusal(
+                "cannot change the stack",
+                &api::refusal::to_status(&refused),
+            )),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Finds the attributes that a followed stack must not have.
+
+use std::path::{Component, Path};
+
+use compose_spec::{Build, Code, Diagnostic, Loaded, MountKind, SecurityOption, Service};
+
+/// Capabilities that affect only the container. Files add them back after `cap_drop: [ALL]`.
+const HARMLESS_CAPABILITIES: [&str; 12] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "NET_BIND_SERVICE",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+
+/// Returns errors for providers, and in a restricted source for everything that gives access to a node.
+pub(super) fn check(loaded: &Loaded, root: &Path, is_restricted: bool) -> Vec<Diagnostic> {
+    let Some(project) = &loaded.project else {
+        return Vec::new();
+    };
+    let error = |kind: &str, name: &str, attribute: &str, reason: &str| {
+        let section = format!("{kind}s");
+        let path: Vec<&str> = [section.as_str(), name]
+            .into_iter()
+            .chain(attribute.split('.'))
+            .collect();
+        Diagnostic::error(
+            Code::Unsupported,
+            loaded.place_of(&path),
+            format!("{kind} `{name}`: `{attribute}` {reason}"),
+        )
+    };
+    let providers = project
+        .services
+        .iter()
+        .filter(|(_, service)| service.provider.is_some());
+    let reason = "runs a program on the manager, which a followed stack cannot do";
+    let mut errors: Vec<_> = providers
+        .map(|(name, _)| error("service", name, "provider", reason))
+        .collect();
+    if !is_restricted {
+        return errors;
+    }
+    let mut refuse = |kind, name, attributes: &[(&str, bool)]| {
+        let used = attributes.iter().filter(|(_, gives_access)| *gives_access);
+        let reason = "can give access to the node, and the source is restricted";
+        errors.extend(used.map(|(attribute, _)| error(kind, name, attribute, reason)));
+    };
+    for (name, service) in &project.services {
+        refuse("service", name, &privileges(service));
+        refuse("service", name, &host_objects(service, root));
+        if let Some(build) = &service.build {
+            refuse("service", name, &build_attributes(build, root));
+        }
+    }
+    for (key, volume) in &project.volumes {
+        // A volume of another stack may be a directory of the node.
+        let is_renamed = volume
+            .name
+            .as_ref()
+            .is_some_and(|name| *name != format!("{}_{key}", project.name));
+        refuse(
+            "volume",
+            key,
+            &[
+                ("external", volume.external),
+                ("name", is_renamed),
+                ("driver_opts", !volume.driver_opts.is_empty()),
+            ],
+        );
+    }
+    for (key, network) in &project.networks {
+        let is_virtual = matches!(network.driver.as_deref(), None | Some("bridge" | "overlay"));
+        refuse(
+            "network",
+            key,
+            &[
+                ("name", network.name.as_deref() == Some("host")),
+                ("driver", !is_virtual),
+            ],
+        );
+    }
+    errors
+}
+
+fn privileges(service: &Service) -> [(&'static str, bool); 7] {
+    let is_harmless = |name: &String| {
+        HARMLESS_CAPABILITIES.contains(&name.to_uppercase().trim_start_matches("CAP_"))
+    };
+    let weakens = |option: &String| {
+        use SecurityOption::{Seccomp, SystemPaths, WritableCgroups};
+        matches!(
+            option.parse(),
+            Ok(Seccomp(false) | SystemPaths(false) | WritableCgroups(true))
+        )
+    };
+    [
+        ("privileged", service.privileged),
+        (
+            "pre_start",
+            service.pre_start.iter().any(|hook| hook.privileged),
+        ),
+        (
+            "post_start",
+            service.post_start.iter().any(|hook| hook.privileged),
+        ),
+        (
+            "pre_stop",
+            service.pre_stop.iter().any(|hook| hook.privileged),
+        ),
+        ("cap_add", !service.cap_add.iter().all(is_harmless)),
+        ("security_opt", service.security_opt.iter().any(weakens)),
+        ("runtime", service.runtime.is_some()),
+    ]
+}
+
+fn host_objects(service: &Service, root: &Path) -> [(&'static str, bool); 15] {
+    // A container of another stack may have the access itself.
+    let is_foreign = |mode: &String| mode == "host" || mode.starts_with("container:");
+    let joins = |mode: &Option<String>| mode.as_ref().is_some_and(is_foreign);
+    let binds = service
+        .volumes
+        .iter()
+        .filter(|mount| mount.kind == MountKind::Bind);
+    let reserved = service
+        .deploy
+        .as_ref()
+        .and_then(|deploy| deploy.resources.as_ref()?.reservations.as_ref());
+    [
+        ("network_mode", joins(&service.network_mode)),
+        ("pid", joins(&service.pid)),
+        ("ipc", joins(&service.ipc)),
+        ("uts", joins(&service.uts)),
+        ("userns_mode", joins(&service.userns_mode)),
+        ("cgroup", joins(&service.cgroup)),
+        ("cgroup_parent", service.cgroup_parent.is_some()),
+        ("devices", !service.devices.is_empty()),
+        (
+            "device_cgroup_rules",
+            !service.device_cgroup_rules.is_empty(),
+        ),
+        ("gpus", !service.gpus.is_empty()),
+        (
+            "deploy.resources.reservations.devices",
+            reserved.is_some_and(|reserved| !reserved.devices.is_empty()),
+        ),
+        (
+            "volumes",
+            binds
+                .flat_map(|mount| &mount.source)
+                .any(|path| !is_inside(path, root)),
+        ),
+        (
+            "volumes_from",
+            service
+                .volumes_from
+                .iter()
+                .any(|name| name.starts_with("container:")),
+        ),
+        ("use_api_socket", service.use_api_socket),
+        (
+            "logging.options.syslog-address",
+            service
+                .logging
+                .as_ref()
+                .is_some_and(|logging| logging.options.contains_key("syslog-address")),
+        ),
+    ]
+}
+
+fn build_attributes(build: &Build, root: &Path) -> [(&'static str, bool); 9] {
+    let is_on_node = |path: &String| {
+        let is_image = path.starts_with("docker-image://") || path.starts_with("service:");
+        !is_image && !is_inside(path, root)
+    };
+    [
+        ("build.context", build.context.iter().any(is_on_node)),
+        (
+            "build.additional_contexts",
+            build.additional_contexts.values().any(is_on_node),
+        ),
+        ("build.privileged", build.privileged),
+        ("build.entitlements", !build.entitlements.is_empty()),
+        ("build.network", build.network.as_deref() == Some("host")),
+        ("build.ssh", !build.ssh.is_empty()),
+        (
+            "build.cache_from",
+            build
+                .cache_from
+                .iter()
+                .any(|cache| cache.contains("type=local")),
+        ),
+        ("build.cache_to", !build.cache_to.is_empty()),
+        // They could replace the image of a privileged service.
+        ("build.tags", !build.tags.is_empty()),
+    ]
+}
+
+fn is_inside(path: &str, root: &Path) -> bool {
+    let path = Path::new(path);
+    path.starts_with(root) && path.components().all(|part| part != Component::ParentDir)
+}

@@ -1,0 +1,33 @@
+//! Finds tags that point to another image than the one that a stack runs.
+
+use api::node::ImageResolveRequest;
+
+use crate::{Client, limits, project};
+
+/// Returns whether a tag points to another image than `id`, on this node or in a registry that answers quickly.
+pub async fn is_moved(mut client: Client, tag: &str, id: &str) -> bool {
+    let found = client
+        .images(Some(tag.to_owned()))
+        .await
+        .unwrap_or_default();
+    let Some(local) = found.first().filter(|_| !tag.contains('@')) else {
+        return false;
+    };
+    if local.id != id || local.digests.is_empty() {
+        return local.id != id;
+    }
+    let docker_config = project::docker_config()
+        .unwrap_or_default()
+        .display()
+        .to_string();
+    let request = ImageResolveRequest {
+        reference: tag.to_owned(),
+        docker_config,
+    };
+    let Ok(Ok(name)) = tokio::time::timeout(limits::TAG_CHECK, client.resolve_image(request)).await
+    else {
+        return false;
+    };
+    name.split_once('@')
+        .is_some_and(|(_, digest)| local.digests.iter().all(|known| !known.ends_with(digest)))
+}

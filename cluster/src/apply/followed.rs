@@ -1,0 +1,186 @@
+//! Changes of followed stacks: applies commits, and refuses manual changes.
+
+use std::sync::Arc;
+
+use compose_spec::manifest::ManualCommand;
+
+use crate::apply::{Step, conflict};
+use crate::{
+    AppliedCommit, ApplyStack, ChangeKind, Event, Followed, Refusal, RevisionOrigin, RunAction,
+    RunState, ServiceKey, StackName, State, SyncState, Task,
+};
+
+impl Step<'_> {
+    /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
+    pub(super) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+        let (stacks, command) = manual_change(self.state, &kind);
+        let mut changed = Vec::new();
+        for name in stacks {
+            let Some((owner, source, stack)) = self.state.owner_of(name) else {
+                continue;
+            };
+            if command.is_none_or(|command| !stack.definition.allow_manual.contains(&command)) {
+                source.refusal_of_changes(owner, name).map_or(Ok(()), Err)?;
+                changed.push((owner.clone(), name.clone()));
+            }
+        }
+        self.apply_kind(kind)?;
+        for (source, name) in changed {
+            self.change_followed(source, &name, |stack| stack.is_outdated = true);
+        }
+        Ok(())
+    }
+
+    /// Applies a request for a stack. If it comes from a source, "this commit is applied" is part of the same change:
+    /// with two changes, a crash in between would apply the commit twice or never.
+    pub(super) fn apply_request(&mut self, mut request: ApplyStack) -> Result<(), Refusal> {
+        let RevisionOrigin::Source { source, commit } = request.note.origin.clone() else {
+            return self.apply_stack(request);
+        };
+        let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
+        let due = self.state.sources.get(&source).and_then(|source| {
+            let stack = source
+                .stacks
+                .get(&name)
+                .filter(|stack| stack.definition.inputs == inputs)?;
+            let status = self.state.sync_status(source, &name, stack, self.at);
+            (status.state == SyncState::Applying).then_some(stack)
+        });
+        let stack = due.ok_or_else(|| {
+            conflict(format!(
+                "stack `{name}` of source `{source}` has changed during the sync"
+            ))
+        })?;
+        self.complete_request(&mut request, stack);
+        let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
+        self.apply_stack(request)?;
+        let former_owner = former_owner.filter(|owner| *owner != source);
+        if let Some(other) = former_owner.and_then(|owner| self.state.sources.get_mut(&owner)) {
+            other.stacks.remove(&name);
+        }
+        let newest = self
+            .state
+            .histories
+            .get(&name)
+            .and_then(|history| history.newest());
+        let revision = newest.map_or(0, |newest| newest.number);
+        let applied = Some(AppliedCommit {
+            commit,
+            inputs,
+            revision,
+            at: self.at,
+        });
+        self.change_followed(source, &name, |stack| {
+            let definition = std::mem::take(&mut stack.definition);
+            *stack = Followed {
+                definition,
+                is_owned: true,
+                applied,
+                ..Followed::default()
+            };
+        });
+        Ok(())
+    }
+
+    /// Adds what the state knows about a followed stack to the request of a sync.
+    fn complete_request(&self, request: &mut ApplyStack, stack: &Followed) {
+        request.remove_orphans = true;
+        request.rollout = Some(stack.definition.policy);
+        for (name, spec) in &mut request.spec.services {
+            let old = self
+                .state
+                .service(&ServiceKey::new(&request.spec.name, name));
+            let has_same_tag = old.is_some_and(|old| old.spec.compose.image == spec.compose.image);
+            if let Some(id) = stack.images.get(name).filter(|_| has_same_tag) {
+                Arc::make_mut(spec).image_id = Some(id.clone());
+                request.force_recreate.insert(name.clone());
+                request.newer_images.insert(name.clone());
+            }
+        }
+        self.keep_manual_changes(request, |command| {
+            stack.definition.allow_manual.contains(&command)
+        });
+    }
+
+    /// Makes an automatic request keep the results of some commands. Unchanged jobs do not run again either.
+    pub(super) fn keep_manual_changes(
+        &self,
+        request: &mut ApplyStack,
+        keeps: impl Fn(ManualCommand) -> bool,
+    ) {
+        for (name, spec) in &request.spec.services {
+            let key = ServiceKey::new(&request.spec.name, name);
+            let Some(old) = self.state.service(&key).filter(|old| !old.removing) else {
+                continue;
+            };
+            let is_global = old.spec.is_global() || spec.is_global();
+            if keeps(ManualCommand::Scale) && !is_global && old.replicas != old.spec.replicas() {
+                request.scale.insert(name.clone(), old.replicas);
+            }
+            let is_left_alone = match old.run == RunState::Started && old.stopped_slots.is_empty() {
+                true => self.state.tasks_of(&key).all(Task::has_completed),
+                false => keeps(ManualCommand::Stop) && old.run != RunState::Absent,
+            };
+            request
+                .not_started
+                .extend(is_left_alone.then(|| name.clone()));
+        }
+    }
+
+    fn change_followed(
+        &mut self,
+        source: String,
+        name: &StackName,
+        change: impl FnOnce(&mut Followed),
+    ) {
+        let found = self.state.sources.get_mut(&source);
+        if let Some(stack) = found.and_then(|source| source.stacks.get_mut(name)) {
+            change(stack);
+            self.events.insert(Event::Source(source));
+        }
+    }
+}
+
+/// Returns the stacks whose spec a user's request changes, and the entry of `allow_manual` that permits it.
+fn manual_change<'a>(
+    state: &State,
+    kind: &'a ChangeKind,
+) -> (Vec<&'a StackName>, Option<ManualCommand>) {
+    let (services, action): (Vec<&ServiceKey>, _) = match kind {
+        ChangeKind::ApplyStack(request) if request.note.origin == RevisionOrigin::Up => {
+            return (vec![&request.spec.name], None);
+        }
+        ChangeKind::RemoveStack { stack, .. } => return (vec![stack], None),
+        ChangeKind::Scale { replicas } => {
+            return (
+                replicas.keys().map(|key| &key.stack).collect(),
+                Some(ManualCommand::Scale),
+            );
+        }
+        ChangeKind::SetRun { services, action } => (services.iter().collect(), action),
+        ChangeKind::SetReplicaRun { replicas, action } => {
+            (replicas.iter().map(|(key, _)| key).collect(), action)
+        }
+        _ => return (Vec::new(), None),
+    };
+    let command = match action {
+        RunAction::Stop(options) if options.signal.is_none() => Some(ManualCommand::Stop),
+        RunAction::Stop(_) | RunAction::Remove(_) => None,
+        RunAction::Start | RunAction::Restart(_) | RunAction::RestartNoDeps(_) => {
+            return (Vec::new(), None);
+        }
+    };
+    let is_in_spec = |key: &&ServiceKey| {
+        state
+            .service(key)
+            .is_some_and(|service| service.spec.one_off.is_none())
+    };
+    (
+        services
+            .into_iter()
+            .filter(is_in_spec)
+            .map(|key| &key.stack)
+            .collect(),
+        command,
+    )
+}

@@ -1,0 +1,147 @@
+//! Rollouts with a deadline: their clock, their failure, and the rollback of the whole stack.
+
+use std::collections::BTreeSet;
+
+use crate::apply::{Step, conflict};
+use crate::{
+    Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep, StackName, limits,
+};
+
+impl Step<'_> {
+    /// Gives the newest revision a deadline, unless it has one or has succeeded. Returns whether it did.
+    pub(super) fn guard_rollout(&mut self, name: &StackName, mut policy: RolloutPolicy) -> bool {
+        let Some(history) = self.state.histories.get_mut(name) else {
+            return false;
+        };
+        let has_guard = history
+            .guard()
+            .is_some_and(|guard| guard.failure.is_none() && guard.policy == policy);
+        let newest = history.revisions.last_mut();
+        let Some(newest) =
+            newest.filter(|newest| !has_guard && newest.rollout != Rollout::Succeeded)
+        else {
+            return false;
+        };
+        // A failed rollback is reported, not repeated.
+        policy.rolls_back &= newest.note.failure.is_none();
+        newest.rollout = Rollout::Running(String::new());
+        history.guard = Some(Guard {
+            policy,
+            deadline: self.at.plus_ms(policy.timeout_ms),
+            paused_at: None,
+            failure: None,
+        });
+        self.state.lookup.update_history(name, Some(history));
+        true
+    }
+
+    /// Stops the clocks of the changed stacks while they pull images. Otherwise a registry that is down would roll back a
+    /// good commit for good.
+    pub(super) fn update_deadlines(&mut self) {
+        let changed = self.events.iter().filter_map(|event| match event {
+            Event::Task(_, key) | Event::TaskGone(_, key) | Event::Service(key) => Some(&key.stack),
+            Event::Stack(name) => Some(name),
+            _ => None,
+        });
+        for name in changed.collect::<BTreeSet<_>>() {
+            if self
+                .state
+                .guard_of(name)
+                .is_none_or(|guard| guard.failure.is_some())
+            {
+                continue;
+            }
+            let is_pulling = self.state.is_pulling(name);
+            let Some(guard) = self
+                .state
+                .histories
+                .get_mut(name)
+                .and_then(|history| history.guard.as_mut())
+            else {
+                continue;
+            };
+            if is_pulling {
+                guard.paused_at.get_or_insert(self.at);
+            } else if let Some(since) = guard.paused_at.take() {
+                guard.deadline = guard.deadline.plus_ms(self.at.ms_since(since));
+            }
+        }
+    }
+
+    pub(super) fn step_rollout(
+        &mut self,
+        name: &StackName,
+        revision: u64,
+        step: RolloutStep,
+    ) -> Result<(), Refusal> {
+        let stale = || {
+            conflict(format!(
+                "revision r{revision} of stack `{name}` is not being applied"
+            ))
+        };
+        let history = self.state.histories.get_mut(name).filter(|history| {
+            history.is_rolling_out()
+                && history
+                    .newest()
+                    .is_some_and(|newest| newest.number == revision)
+        });
+        let guard = history
+            .and_then(|history| history.guard.as_mut())
+            .ok_or_else(stale)?;
+        match (step, guard.failure.clone()) {
+            (RolloutStep::Fail(reason), None) => {
+                (guard.failure, guard.paused_at) = (Some(reason), None);
+                guard.deadline = self.at.plus_ms(limits::LAST_OUTPUT_MS);
+            }
+            (RolloutStep::End { output }, Some(mut reason)) => {
+                reason.extend(output.map(|line| format!(": {line}")));
+                let policy = guard.policy;
+                self.end_failed_rollout(name, policy, reason);
+            }
+            _ => return Err(stale()),
+        }
+        self.touch_stack(name);
+        Ok(())
+    }
+
+    /// Restores the last successful revision if there is one and the policy asks for it. Otherwise records the failure.
+    fn end_failed_rollout(&mut self, name: &StackName, policy: RolloutPolicy, mut reason: String) {
+        let history = self
+            .state
+            .history(name, self.at)
+            .filter(|_| policy.rolls_back);
+        let request = history.and_then(|history| {
+            let target = history.last_success_before(history.newest()?.number)?;
+            let note = RevisionNote::automatic_rollback(reason.clone());
+            (!history.has_same_content(target, history.newest()?))
+                .then(|| history.restore(name, target, note))
+        });
+        if let Some(mut request) = request {
+            request.rollout = Some(policy);
+            self.keep_manual_changes(&mut request, |_| true);
+            match self.apply_stack(request) {
+                Ok(()) => return,
+                Err(refusal) => reason += &format!("; cannot roll back: {refusal}"),
+            }
+        }
+        if let Some(history) = self.state.histories.get_mut(name) {
+            if let Some(newest) = history.revisions.last_mut() {
+                newest.rollout = Rollout::Failed(reason);
+            }
+            self.state.lookup.update_history(name, Some(history));
+        }
+    }
+
+    /// Returns whether a failed update of one service is left to the rollout of its stack.
+    pub(super) fn rollout_decides(&self, name: &StackName) -> bool {
+        let newest = self
+            .state
+            .histories
+            .get(name)
+            .and_then(|history| history.newest());
+        let is_rollback = newest.is_some_and(|newest| newest.note.failure.is_some());
+        self.state
+            .guard_of(name)
+            .is_some_and(|guard| guard.policy.rolls_back || is_rollback)
+    }
+}

@@ -1,0 +1,100 @@
+//! The request that applies a stack's spec.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, RevisionNote, RolloutPolicy, StackSpec, StopOptions, Version};
+
+/// The request of `orc up`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ApplyStack {
+    /// The spec to apply.
+    pub spec: StackSpec,
+    /// Applies the spec only if the stack still has this version; `None` applies it to any version.
+    pub expected: Option<Version>,
+    /// The services named on the command line, with their dependencies; empty means all services in `spec`.
+    pub services: Vec<String>,
+    /// Whether `spec` holds only a part of the file. Services that are missing in it are not orphans then.
+    #[serde(default)]
+    pub partial: bool,
+    /// All services in the file, including those that `spec` leaves out because their profile is disabled or because
+    /// nobody asked for them. They are not orphans.
+    #[serde(default)]
+    pub declared_services: BTreeSet<String>,
+    /// The replicas given with `--scale`, by service.
+    pub scale: BTreeMap<String, u32>,
+    /// Services whose containers are recreated even if nothing changed (`--force-recreate`,
+    /// `--always-recreate-deps`).
+    pub force_recreate: BTreeSet<String>,
+    /// The services in `force_recreate` whose image name now refers to another image.
+    #[serde(default)]
+    pub newer_images: BTreeSet<String>,
+    /// `--renew-anon-volumes`: replaced containers get new anonymous volumes instead of those of their predecessors.
+    #[serde(default)]
+    pub renew_volumes: bool,
+    /// `--no-recreate`: existing services are not changed.
+    pub no_recreate: bool,
+    /// `--remove-orphans`: services that are missing in the file are removed.
+    pub remove_orphans: bool,
+    /// Creates containers without starting them (`orc create`, `up --no-start`).
+    pub no_start: bool,
+    /// How to stop tasks that are replaced.
+    pub stop_options: StopOptions,
+    /// Absolute paths of the Compose files on the user's machine, for display only.
+    #[serde(default)]
+    pub config_files: Vec<String>,
+    /// The node where `orc up` ran, which has the files of the project.
+    #[serde(default)]
+    pub origin: Option<NodeId>,
+    /// The author of the request and the reason, for the stack's history.
+    #[serde(default)]
+    pub note: RevisionNote,
+    /// Existing services to treat as with `no_start`: their stopped and exited containers stay as they are.
+    #[serde(default)]
+    pub not_started: BTreeSet<String>,
+    /// The rules for the rollout; `None` if it has no deadline.
+    #[serde(default)]
+    pub rollout: Option<RolloutPolicy>,
+    /// For a stack of a source: the inputs that `spec` was loaded from, see [`crate::Definition::inputs`].
+    #[serde(default)]
+    pub inputs: String,
+}
+
+impl ApplyStack {
+    /// Creates a request that applies all of `spec`, without any option.
+    #[must_use]
+    pub fn new(spec: StackSpec) -> Self {
+        Self {
+            spec,
+            expected: None,
+            services: Vec::new(),
+            partial: false,
+            declared_services: BTreeSet::new(),
+            scale: BTreeMap::new(),
+            force_recreate: BTreeSet::new(),
+            newer_images: BTreeSet::new(),
+            renew_volumes: false,
+            no_recreate: false,
+            remove_orphans: false,
+            no_start: false,
+            stop_options: StopOptions::default(),
+            config_files: Vec::new(),
+            origin: None,
+            note: RevisionNote::default(),
+            not_started: BTreeSet::new(),
+            rollout: None,
+            inputs: String::new(),
+        }
+    }
+
+    /// Returns whether the request applies to the service.
+    pub(crate) fn selects(&self, service: &str) -> bool {
+        self.services.is_empty() || self.services.iter().any(|name| name == service)
+    }
+
+    /// Returns whether the request starts the stopped and exited containers of an existing service.
+    pub(crate) fn starts(&self, service: &str) -> bool {
+        !self.no_start && !self.not_started.contains(service)
+    }
+}

@@ -1,0 +1,275 @@
+//! Sources: repositories and directories that the engine follows.
+//!
+//! A sync has two parts. The engine reads a commit, and records what it defines ([`SourceAction::Read`]). All further steps
+//! follow from the state alone (`sync`), so another manager can continue at any moment.
+
+mod settings;
+mod sync;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_spec::manifest::ManualCommand;
+use serde::{Deserialize, Serialize};
+
+pub use settings::*;
+pub use sync::{SyncDecision, SyncStep};
+pub use view::{FollowedView, SourceView, SyncState};
+
+use crate::{RolloutPolicy, StackName, Timestamp, Version};
+
+/// Number of characters of a commit's id that are shown.
+const COMMIT_DIGITS: usize = 7;
+
+/// A repository or directory whose stacks the engine keeps up to date.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The user's options.
+    pub settings: SourceSettings,
+    /// The last change of the options.
+    pub version: Version,
+    /// The name that it was added with. A stack that was named after the source keeps this name.
+    pub first_name: String,
+    /// The newest commit that the engine has read.
+    pub commit: Option<Commit>,
+    /// Why no stack of that commit is updated.
+    pub mistake: Option<String>,
+    /// Set while none of its stacks is updated.
+    pub suspension: Option<Suspension>,
+    /// The stacks that it defines, and those that it no longer defines but that still run.
+    pub stacks: BTreeMap<StackName, Followed>,
+}
+
+/// A commit of a repository, or a state of a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    /// The full id.
+    pub id: String,
+    /// The author's e-mail address.
+    pub author: String,
+    /// The first line of the message.
+    pub subject: String,
+    /// The branch or tag that leads to it.
+    pub reference: String,
+}
+
+/// A stack of a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Followed {
+    /// Its definition in the newest commit that has one.
+    pub definition: Definition,
+    /// Whether it belongs to this source. Otherwise another source or `orc up` has it.
+    pub is_owned: bool,
+    /// The last definition that was applied.
+    pub applied: Option<AppliedCommit>,
+    /// Whether it must be applied although its files are unchanged, because a user changed it or asked for that.
+    pub is_outdated: bool,
+    /// The ids of the images that `orc git sync --pull` has requested, by service.
+    pub images: BTreeMap<String, String>,
+    /// Why the engine could not apply the definition.
+    pub rejection: Option<Rejection>,
+    /// Set if the newest commit no longer defines it.
+    pub removal: Option<Removal>,
+    /// Set while it is not updated.
+    pub suspension: Option<Suspension>,
+}
+
+/// A stack as a commit defines it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The digest of its inputs: its entry in `orc.yaml`, its variables and all files that it uses.
+    pub inputs: String,
+    /// The first mistake in its files, with the location.
+    pub mistake: Option<String>,
+    /// The stacks to update first.
+    pub depends_on: BTreeSet<StackName>,
+    /// The rules for its rollouts.
+    pub policy: RolloutPolicy,
+    /// The commands that users may still run.
+    pub allow_manual: BTreeSet<ManualCommand>,
+}
+
+/// The last commit that was applied to a stack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedCommit {
+    /// The commit's id.
+    pub commit: String,
+    /// See [`Definition::inputs`].
+    pub inputs: String,
+    /// The revision that it has led to. All later ones are rollbacks or manual changes.
+    pub revision: u64,
+    /// When it was applied.
+    pub at: Timestamp,
+}
+
+/// A failed attempt to apply valid files. The cause may pass, like a port that is in use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejection {
+    /// The reason.
+    pub reason: String,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// The time of the next attempt.
+    pub retry_at: Timestamp,
+}
+
+/// The future of a stack that its source no longer defines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Removal {
+    /// It keeps running, because `prune` is off.
+    Orphaned,
+    /// It keeps running until a user confirms, because many stacks were removed.
+    Unconfirmed,
+    /// It is taken down.
+    Due,
+}
+
+/// A time in which syncs leave a stack alone, and users may change it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Suspension {
+    /// The user who asked for it.
+    pub by: String,
+    /// The start.
+    pub at: Timestamp,
+    /// The end; `None` means until `orc git resume`.
+    pub until: Option<Timestamp>,
+    /// The reason; may be empty.
+    pub reason: String,
+}
+
+/// The stacks of a commit, as the difference to the state. The log then grows with the change, not with the repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definitions {
+    /// The stacks that are new or have changed.
+    pub changed: BTreeMap<StackName, Definition>,
+    /// The stacks that the commit lacks.
+    pub removed: BTreeSet<StackName>,
+    /// Whether removed stacks are taken down.
+    pub prune: bool,
+}
+
+/// The request of `orc git sync`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    /// The only stack to retry; `None` means all.
+    pub stack: Option<StackName>,
+    /// Whether to take down stacks that the source no longer defines.
+    pub prune: bool,
+    /// See [`Followed::images`].
+    pub images: BTreeMap<StackName, BTreeMap<String, String>>,
+}
+
+/// A change of a source: first requests of users, then steps of a sync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "few actions exist at a time")]
+pub enum SourceAction {
+    /// Adds a source, or changes its options.
+    Follow(SourceSettings),
+    /// Gives the source another name.
+    Rename(String),
+    /// Removes the source. Its stacks keep running.
+    Unfollow,
+    /// Suspends a stack, or else the whole source.
+    Suspend(Option<StackName>, Suspension),
+    /// Resumes a stack, or else the source with all its stacks.
+    Resume(Option<StackName>),
+    /// Allows another attempt for stacks that were rejected, have failed or were rolled back.
+    Retry(Retry),
+
+    /// Records what a commit defines.
+    Read {
+        /// The version of the options that it was read with.
+        version: Version,
+        /// The commit.
+        commit: Commit,
+        /// Its stacks, or the mistake that concerns them all.
+        stacks: Result<Definitions, String>,
+    },
+    /// Records that a stack could not be applied.
+    Reject {
+        /// The stack.
+        stack: StackName,
+        /// See [`Definition::inputs`].
+        inputs: String,
+        /// The reason.
+        reason: String,
+    },
+    /// Ends the suspensions whose time is over.
+    EndSuspensions,
+    /// Takes down a stack that the source no longer defines, or forgets it once it is gone.
+    Prune(StackName),
+}
+
+impl Source {
+    /// Returns the action that records a commit with all its stacks, and whether it has `prune`.
+    #[must_use]
+    pub fn read(
+        &self,
+        commit: Commit,
+        stacks: Result<(BTreeMap<StackName, Definition>, bool), String>,
+    ) -> SourceAction {
+        let stacks = stacks.map(|(mut changed, prune)| {
+            let removed = self
+                .stacks
+                .keys()
+                .filter(|name| !changed.contains_key(name));
+            let removed = removed.cloned().collect();
+            changed.retain(|name, new| {
+                let old = self.stacks.get(name);
+                old.is_none_or(|old| old.removal.is_some() || old.definition != *new)
+            });
+            Definitions {
+                changed,
+                removed,
+                prune,
+            }
+        });
+        SourceAction::Read {
+            version: self.version,
+            commit,
+            stacks,
+        }
+    }
+
+    /// Returns the suspension that applies to one of its stacks.
+    pub(crate) fn suspension_of<'a>(&'a self, stack: &'a Followed) -> Option<&'a Suspension> {
+        stack.suspension.as_ref().or(self.suspension.as_ref())
+    }
+}
+
+impl Followed {
+    /// Returns whether these inputs were applied, and need not be applied again. That stays true after a rollback.
+    #[must_use]
+    pub fn has_applied(&self, inputs: &str) -> bool {
+        let applied = self.applied.as_ref().filter(|_| !self.is_outdated);
+        applied.is_some_and(|applied| applied.inputs == inputs)
+    }
+}
+
+/// Returns the start of a commit's id.
+#[must_use]
+pub fn short_commit(id: &str) -> &str {
+    id.get(..COMMIT_DIGITS).unwrap_or(id)
+}
+
+/// Returns the stacks so that each one comes after its dependencies.
+pub fn start_order<'a>(
+    stacks: impl Iterator<Item = (&'a StackName, &'a BTreeSet<StackName>)>,
+) -> Vec<&'a StackName> {
+    let mut rest: BTreeMap<_, _> = stacks.collect();
+    let mut order = Vec::new();
+    // Stacks of different commits can form a cycle.
+    while let Some(first) = rest.keys().next().copied() {
+        let free = rest
+            .iter()
+            .find(|(_, needs)| needs.iter().all(|needed| !rest.contains_key(needed)));
+        let next = free.map_or(first, |(name, _)| *name);
+        rest.remove(next);
+        order.push(next);
+    }
+    order
+}

@@ -1,0 +1,304 @@
+//! The decisions of a sync. Services have no replicas unless a test scales them, so they need no agents.
+
+use serde_json::json;
+
+use super::*;
+use crate::{
+    ApplyStack, Change, ChangeKind, FileDigests, Forgotten, Refusal, RevisionOrigin, RolloutStep,
+    RunAction, RunState, ServiceKey, StackSpec, State, StopOptions, limits,
+};
+
+struct Bench {
+    state: State,
+    now: Timestamp,
+    allow_manual: BTreeSet<ManualCommand>,
+}
+
+fn name(text: &str) -> StackName {
+    StackName(text.to_owned())
+}
+
+impl Bench {
+    /// Follows a source whose stacks are all healthy.
+    fn new(stacks: &str) -> Self {
+        let mut bench = Self {
+            state: State::new(),
+            now: Timestamp(0),
+            allow_manual: BTreeSet::new(),
+        };
+        bench.act(SourceAction::Follow(SourceSettings::default()));
+        bench.push(stacks);
+        bench.converge();
+        bench
+    }
+
+    fn change(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+        self.state.apply(Change { at: self.now, kind }).map(drop)
+    }
+
+    fn act(&mut self, action: SourceAction) {
+        self.change(ChangeKind::SetSource {
+            name: "infra".into(),
+            action: Box::new(action),
+        })
+        .unwrap();
+    }
+
+    /// Reads a commit with `prune`. `b2a` is stack `b` in version 2, which depends on `a`. Version `!` has a mistake.
+    fn push(&mut self, stacks: &str) {
+        let stacks = stacks.split_whitespace().map(|word| {
+            let definition = Definition {
+                inputs: word[1..2].to_owned(),
+                mistake: word.contains('!').then(|| "typo".to_owned()),
+                depends_on: word[2..]
+                    .chars()
+                    .map(|other| StackName(other.into()))
+                    .collect(),
+                policy: RolloutPolicy {
+                    timeout_ms: 1_000,
+                    rolls_back: true,
+                },
+                allow_manual: self.allow_manual.clone(),
+            };
+            (name(&word[..1]), definition)
+        });
+        self.act(self.state.sources["infra"].read(Commit::default(), Ok((stacks.collect(), true))));
+    }
+
+    fn decide(&self) -> SyncDecision {
+        self.state
+            .decide_sync(&self.state.sources["infra"], self.now)
+    }
+
+    fn apply(&mut self, stack: &str, inputs: &str) -> Result<(), Refusal> {
+        let project = json!({"name": stack, "services": {"web": {"image": inputs, "scale": 0, "network_mode": "none"}}});
+        let spec = StackSpec::from_project(
+            &serde_json::from_value(project).unwrap(),
+            &FileDigests::default(),
+        );
+        let mut request = ApplyStack {
+            inputs: inputs.to_owned(),
+            ..ApplyStack::new(spec.unwrap())
+        };
+        request.note.origin = RevisionOrigin::Source {
+            source: "infra".into(),
+            commit: inputs.into(),
+        };
+        self.change(ChangeKind::ApplyStack(Box::new(request)))
+    }
+
+    fn revision(&self, stack: &StackName) -> u64 {
+        self.state.histories[stack].newest().unwrap().number
+    }
+
+    /// Performs all steps, and lets all rollouts succeed. Returns the rounds: `+a` applies a stack, `-a` takes it down.
+    fn converge(&mut self) -> String {
+        let mut rounds = Vec::new();
+        while let steps @ [_, ..] = self.decide().steps.as_slice() {
+            rounds.push(
+                steps
+                    .iter()
+                    .map(|step| self.perform(step))
+                    .collect::<String>(),
+            );
+            assert!(rounds.len() < 100, "{rounds:?}");
+        }
+        rounds.retain(|round| !round.is_empty());
+        rounds.join(" ")
+    }
+
+    fn perform(&mut self, step: &SyncStep) -> String {
+        step.action()
+            .into_iter()
+            .for_each(|action| self.act(action));
+        match step.clone() {
+            SyncStep::Apply { stack, inputs } => {
+                self.apply(&stack.0, &inputs).unwrap();
+                // Without a new revision, there is no rollout.
+                let _ = self.change(ChangeKind::FinishRollout {
+                    revision: self.revision(&stack),
+                    stack: stack.clone(),
+                });
+                format!("+{stack}")
+            }
+            SyncStep::Prune(stack) if self.state.stacks.contains_key(&stack) => {
+                self.change(ChangeKind::Forget(Forgotten::Service(ServiceKey::new(
+                    &stack, "web",
+                ))))
+                .unwrap();
+                self.change(ChangeKind::Forget(Forgotten::Stack(stack.clone())))
+                    .unwrap();
+                format!("-{stack}")
+            }
+            _ => String::new(),
+        }
+    }
+
+    fn fail(&mut self, stack: &str) {
+        let revision = self.revision(&name(stack));
+        for step in [
+            RolloutStep::Fail("exited".into()),
+            RolloutStep::End { output: None },
+        ] {
+            self.change(ChangeKind::FailRollout {
+                stack: name(stack),
+                revision,
+                step,
+            })
+            .unwrap();
+        }
+    }
+
+    /// Returns the stacks that are not healthy.
+    fn problems(&self) -> String {
+        let stacks = self
+            .state
+            .source_view("infra", self.now)
+            .unwrap()
+            .stacks
+            .into_iter();
+        let others = stacks.filter(|(_, stack)| stack.state != SyncState::Healthy);
+        others
+            .map(|(name, stack)| format!("{name} {}", stack.state))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+}
+
+#[test]
+fn commits_lead_to_steps_in_order() {
+    let check = |before: &str, commits: &[&str], steps: &str, problems: &str| {
+        let mut bench = Bench::new(before);
+        commits.iter().for_each(|commit| bench.push(commit));
+        assert_eq!(
+            [bench.converge(), bench.problems()],
+            [steps, problems],
+            "{before} {commits:?}"
+        );
+    };
+    check("", &["a1b b1 c1"], "+b+c +a", "");
+    check("a1 b1", &["a1 b2"], "+b", "");
+    check("a1", &["a2", "a3", "a4"], "+a", "");
+    check("a1", &["a!", "a1"], "", "");
+    check("a1 b1a c1", &["a! b2a c2"], "+c", "a rejected, b waiting");
+    check("a1 b1a", &["a! b1a"], "", "a rejected");
+    check("a1 b1a c1b", &["a2 b1a c2b"], "+a +c", "");
+    check("a1 b1", &["a1"], "-b", "");
+    check("a1 b1a c1 d1", &["c1 d1"], "-b -a", "");
+    check("a1 b1a c1 d1", &["a1 c1 d1", "c1 d1"], "-b -a", "");
+    check("a1", &[""], "", "a needs confirmation");
+    check("a1", &["b1"], "+b", "a needs confirmation");
+    check(
+        "a1 b1 c1",
+        &["c1"],
+        "",
+        "a needs confirmation, b needs confirmation",
+    );
+    check("a1 b1 c1", &["c1", "b1 c1"], "", "a needs confirmation");
+    check("a1 b1 c1", &["", "a1 b1 c1"], "", "");
+}
+
+#[test]
+fn rolled_back_content_returns_only_on_request() {
+    let mut bench = Bench::new("a1 b1a");
+    bench.push("a2 b2a c1");
+    for (stack, inputs) in [("a", "2"), ("c", "1")] {
+        bench.apply(stack, inputs).unwrap();
+        bench.fail(stack);
+    }
+    bench.push("a2 b2a c1 d1");
+    assert_eq!(
+        [bench.converge(), bench.problems()],
+        ["+d", "a rolled back, b waiting, c failed"]
+    );
+    bench.act(SourceAction::Retry(Retry::default()));
+    assert_eq!([bench.converge(), bench.problems()], ["+a+c +b", ""]);
+}
+
+#[test]
+fn late_and_repeated_requests_are_refused() {
+    let mut bench = Bench::new("a1 b1a");
+    bench.push("a3 b3a");
+    bench.apply("a", "2").expect_err("an older commit");
+    bench.apply("b", "3").expect_err("before its dependency");
+    bench.apply("a", "3").unwrap();
+    bench.fail("a");
+    bench.apply("a", "3").expect_err("a second time");
+}
+
+#[test]
+fn a_refused_stack_is_retried_with_back_off() {
+    let mut bench = Bench::new("a1");
+    bench.push("a2");
+    for factor in [1, 2, 4] {
+        bench.act(SourceAction::Reject {
+            stack: name("a"),
+            inputs: "2".into(),
+            reason: "port in use".into(),
+        });
+        let due = bench.now.plus_ms(factor * limits::APPLY_RETRY_MS);
+        assert_eq!(
+            bench.decide(),
+            SyncDecision {
+                steps: Vec::new(),
+                wake_at: Some(due)
+            }
+        );
+        bench.now = due;
+    }
+    assert_eq!(bench.converge(), "+a");
+}
+
+#[test]
+fn a_suspension_holds_up_updates_and_pruning_until_its_end() {
+    let mut bench = Bench::new("a1 b1");
+    let until = Some(Timestamp(500));
+    bench.act(SourceAction::Suspend(
+        None,
+        Suspension {
+            until,
+            ..Suspension::default()
+        },
+    ));
+    bench.push("a2");
+    assert_eq!(
+        bench.decide(),
+        SyncDecision {
+            steps: Vec::new(),
+            wake_at: until
+        }
+    );
+    bench.now = Timestamp(500);
+    assert_eq!(bench.converge(), "+a-b");
+}
+
+#[test]
+fn syncs_and_rollbacks_keep_allowed_manual_changes() {
+    let mut bench = Bench::new("a1");
+    let web = ServiceKey::new(&name("a"), "web");
+    let scale = ChangeKind::Scale {
+        replicas: [(web.clone(), 3)].into(),
+    };
+    let stop = |signal| ChangeKind::SetRun {
+        services: vec![web.clone()],
+        action: RunAction::Stop(StopOptions {
+            signal,
+            grace_ms: None,
+        }),
+    };
+    assert!(bench.change(scale.clone()).is_err() && bench.change(stop(None)).is_err());
+    bench.allow_manual = [ManualCommand::Scale, ManualCommand::Stop].into();
+    bench.push("a2");
+    bench.change(scale).unwrap();
+    bench.change(stop(None)).unwrap();
+    bench
+        .change(stop(Some("9".into())))
+        .expect_err("`kill` is not `stop`");
+    bench.apply("a", "2").unwrap();
+    bench.fail("a");
+    let service = bench.state.service(&web).unwrap();
+    assert_eq!(
+        (service.replicas, &service.run),
+        (3, &RunState::Stopped(StopOptions::default()))
+    );
+}

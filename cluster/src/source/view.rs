@@ -1,0 +1,217 @@
+//! Sources and their stacks as users see them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Commit, Followed, Source, SourceCheck, SourceSettings, Suspension, short_commit};
+use crate::{Refusal, RevisionOrigin, ServiceKey, StackName, State, Timestamp};
+
+/// The state of a followed stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SyncState {
+    /// The newest commit cannot be applied.
+    Rejected,
+    /// An earlier revision was restored.
+    RolledBack,
+    /// The rollout has failed, and its revision stays.
+    Failed,
+    /// The rollout has succeeded, but a service does not work now.
+    Unhealthy,
+    /// It is taken down once a user confirms that.
+    Unconfirmed,
+    /// Syncs leave it alone.
+    Suspended,
+    /// A stack that it depends on is not healthy at the newest commit.
+    Waiting,
+    /// The engine loads, builds and applies it.
+    Applying,
+    /// Its rollout is running.
+    Updating,
+    /// It is being taken down.
+    Removing,
+    /// It runs, but its source no longer defines it.
+    Orphaned,
+    /// It matches the newest commit, and all services work.
+    Healthy,
+}
+
+impl fmt::Display for SyncState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Rejected => "rejected",
+            Self::RolledBack => "rolled back",
+            Self::Failed => "failed",
+            Self::Unhealthy => "unhealthy",
+            Self::Unconfirmed => "needs confirmation",
+            Self::Suspended => "suspended",
+            Self::Waiting => "waiting",
+            Self::Applying => "applying",
+            Self::Updating => "updating",
+            Self::Removing => "removing",
+            Self::Orphaned => "orphaned",
+            Self::Healthy => "healthy",
+        })
+    }
+}
+
+/// A source with the state of its stacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceView {
+    /// Its name.
+    pub name: String,
+    /// Its options.
+    pub settings: SourceSettings,
+    /// Its last check, which the engine fills in.
+    pub check: SourceCheck,
+    /// See [`Source::commit`].
+    pub commit: Option<Commit>,
+    /// See [`Source::mistake`].
+    pub mistake: Option<String>,
+    /// See [`Source::suspension`].
+    pub suspension: Option<Suspension>,
+    /// Its stacks.
+    pub stacks: BTreeMap<StackName, FollowedView>,
+}
+
+/// A followed stack with its state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowedView {
+    /// The state.
+    pub state: SyncState,
+    /// The reason for the state; may be empty.
+    pub detail: String,
+    /// Whether the state will change without the help of a user.
+    pub is_progressing: bool,
+    /// When the state may change only because time has passed.
+    pub look_again: Option<Timestamp>,
+    /// When its running rollout fails.
+    pub deadline: Option<Timestamp>,
+    /// The commit that it runs, and since when.
+    pub running: Option<(String, Timestamp)>,
+    /// The number of replicas that are ready or have completed, and the number of all.
+    pub replicas: (usize, usize),
+    /// The name and the id of the image of each service that is not built.
+    pub images: BTreeMap<String, (String, String)>,
+    /// See [`super::Definition::depends_on`].
+    pub depends_on: BTreeSet<StackName>,
+    /// See [`Followed::is_owned`].
+    pub is_owned: bool,
+    /// See [`Followed::is_outdated`].
+    pub is_outdated: bool,
+    /// Its own suspension, or that of its source.
+    pub suspension: Option<Suspension>,
+    /// The answer to a manual change, unless users may change it.
+    pub refusal: Option<Refusal>,
+}
+
+impl State {
+    /// Returns a source with the state of its stacks.
+    #[must_use]
+    pub fn source_view(&self, name: &str, now: Timestamp) -> Option<SourceView> {
+        let source = self.sources.get(name)?;
+        let stacks = source.stacks.iter().map(|(stack, followed)| {
+            let mut view = self.followed_view(source, stack, followed, now);
+            if view.state == SyncState::Unconfirmed {
+                view.detail += &format!("; take it down with `orc git sync {name} --prune`");
+            }
+            view.refusal = source.refusal_of_changes(name, stack);
+            (stack.clone(), view)
+        });
+        Some(SourceView {
+            name: name.to_owned(),
+            settings: source.settings.clone(),
+            check: SourceCheck::default(),
+            commit: source.commit.clone(),
+            mistake: source.mistake.clone(),
+            suspension: source.suspension.clone(),
+            stacks: stacks.collect(),
+        })
+    }
+
+    fn followed_view(
+        &self,
+        source: &Source,
+        name: &StackName,
+        stack: &Followed,
+        now: Timestamp,
+    ) -> FollowedView {
+        let mut status = self.sync_status(source, name, stack, now);
+        if let (Some(applied), Some(newest), None) =
+            (&stack.applied, &source.commit, &source.mistake)
+            && status.state == SyncState::Healthy
+            && applied.commit != newest.id
+        {
+            status.detail = format!("unchanged in {}", short_commit(&newest.id));
+        }
+        let history = self.histories.get(name).filter(|_| stack.is_owned);
+        let services = history.and_then(|history| Some(history.services(history.newest()?)));
+        let (mut images, mut replicas) = (BTreeMap::new(), (0, 0));
+        for (service, spec, id) in services.into_iter().flatten() {
+            if let (Some(image), Some(id), None) = (&spec.compose.image, id, &spec.compose.build) {
+                images.insert(service.clone(), (image.clone(), id.to_owned()));
+            }
+            let key = ServiceKey::new(name, service);
+            if let Some(service) = self.service(&key) {
+                let tasks = self.tasks_to_start(&key, service);
+                replicas.0 += tasks.filter(|task| task.is_ready_or_completed()).count();
+                replicas.1 += service.started_slots().count();
+            }
+        }
+        FollowedView {
+            state: status.state,
+            detail: status.detail,
+            is_progressing: status.is_progressing,
+            look_again: status.look_again,
+            running: self.running_commit(name, stack),
+            deadline: self.guard_of(name).map(|guard| guard.deadline),
+            replicas,
+            images,
+            depends_on: stack.definition.depends_on.clone(),
+            is_owned: stack.is_owned,
+            is_outdated: stack.is_outdated,
+            suspension: source.suspension_of(stack).cloned(),
+            refusal: None,
+        }
+    }
+
+    /// Returns the commit whose content a stack runs. After a rollback, that is an earlier one than the last applied.
+    fn running_commit(&self, name: &StackName, stack: &Followed) -> Option<(String, Timestamp)> {
+        let (applied, history) = (stack.applied.as_ref()?, self.histories.get(name)?);
+        let newest = history.newest()?;
+        if newest.number == applied.revision {
+            return Some((applied.commit.clone(), applied.at));
+        }
+        history
+            .revisions
+            .iter()
+            .rev()
+            .find_map(|revision| match &revision.note.origin {
+                RevisionOrigin::Source { commit, .. }
+                    if history.has_same_content(revision, newest) =>
+                {
+                    Some((commit.clone(), newest.at))
+                }
+                _ => None,
+            })
+    }
+}
+
+impl Source {
+    /// Returns the answer to a manual change of a stack, unless users may change it. `name` is the source's name.
+    pub(crate) fn refusal_of_changes(&self, name: &str, stack: &StackName) -> Option<Refusal> {
+        let followed = self.stacks.get(stack)?;
+        let commit = short_commit(&self.commit.as_ref()?.id);
+        let is_protected = followed.is_owned
+            && followed.removal.is_none()
+            && self.suspension_of(followed).is_none();
+        is_protected.then(|| Refusal::Conflict {
+            message: format!("cannot change stack `{stack}`: it follows source `{name}` at {commit}"),
+            hint: Some(format!(
+                "push a commit, or add `--override`, which suspends the stack until `orc git resume {name}/{stack}`"
+            )),
+        })
+    }
+}

@@ -1,0 +1,368 @@
+//! `orc.yaml`, the manifest: it lists the stacks of a repository.
+
+mod keys;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+pub use keys::json_schema;
+
+use crate::diagnostic::report::Report;
+use crate::read::discover::{NAMES, normal_name};
+use crate::read::paths;
+use crate::yaml::node::Node;
+use crate::{
+    Code, Condition, Dependency, DependencyGraph, Diagnostic, Duration, Files, NAME_HINT, Sources,
+    Span, is_project_name, limits, unknown_name_hint, yaml,
+};
+
+/// The name of the file.
+pub const FILE_NAME: &str = "orc.yaml";
+/// The time in which a stack must become healthy, unless it has its own.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The content of `orc.yaml`, with its defaults and discovered stacks filled in.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// Whether stacks that are removed from the file are taken down.
+    pub prune: bool,
+    /// The stacks by name.
+    pub stacks: BTreeMap<String, StackEntry>,
+}
+
+/// A stack of the manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StackEntry {
+    /// Its directory, relative to the root of the repository.
+    pub path: PathBuf,
+    /// Its Compose files, relative to that directory; empty means the usual names.
+    pub files: Vec<PathBuf>,
+    /// The enabled profiles.
+    pub profiles: Vec<String>,
+    /// Files with variables, relative to its directory; empty means `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// Variables, which take precedence over those files.
+    pub env: BTreeMap<String, String>,
+    /// The stacks to update first.
+    pub depends_on: BTreeSet<String>,
+    /// The time in which it must become healthy.
+    pub timeout: Duration,
+    /// Whether a failed rollout restores the last successful revision.
+    pub rolls_back: bool,
+    /// The commands that users may still run.
+    pub allow_manual: BTreeSet<ManualCommand>,
+}
+
+/// A command that `allow_manual` can permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ManualCommand {
+    /// `orc scale`.
+    Scale,
+    /// `orc stop`.
+    Stop,
+}
+
+impl StackEntry {
+    /// Returns the entry without any key for a directory.
+    #[must_use]
+    pub fn new(path: PathBuf) -> Self {
+        Self::read(path, "", &[])
+    }
+
+    /// Reads mappings that were checked. Later ones take precedence.
+    fn read(path: PathBuf, name: &str, layers: &[&Node]) -> Self {
+        let text = |key| value(layers, key).and_then(Node::as_str);
+        let texts = |key| items(layers, key).iter().filter_map(Node::to_text);
+        let variables = layers
+            .iter()
+            .filter_map(|layer| layer.get("env"))
+            .flat_map(Node::entries);
+        let commands = [
+            ("scale", ManualCommand::Scale),
+            ("stop", ManualCommand::Stop),
+        ]
+        .into_iter();
+        let allowed = commands.filter(|(word, _)| texts("allow_manual").any(|text| text == *word));
+        Self {
+            path,
+            files: texts("files").map(PathBuf::from).collect(),
+            profiles: texts("profiles").collect(),
+            env_files: texts("env_files").map(PathBuf::from).collect(),
+            env: variables
+                .map(|(key, entry)| (key.to_owned(), entry.node.to_text().unwrap_or_default()))
+                .collect(),
+            // The defaults also apply to the stack that they name.
+            depends_on: texts("depends_on").filter(|other| other != name).collect(),
+            timeout: text("timeout")
+                .and_then(keys::duration)
+                .unwrap_or(DEFAULT_TIMEOUT),
+            rolls_back: text("failure_action") != Some("keep"),
+            allow_manual: allowed.map(|(_, command)| command).collect(),
+        }
+    }
+}
+
+fn value<'a>(layers: &[&'a Node], key: &str) -> Option<&'a Node> {
+    layers.iter().rev().find(|layer| layer.has(key))?.get(key)
+}
+
+fn items<'a>(layers: &[&'a Node], key: &str) -> &'a [Node] {
+    value(layers, key)
+        .and_then(Node::as_seq)
+        .unwrap_or_default()
+}
+
+/// The files of a repository.
+pub struct Repository<'a> {
+    /// The files.
+    pub files: &'a dyn Files,
+    /// The directory that contains them all.
+    pub root: &'a Path,
+    /// Returns the names in a directory.
+    pub children: &'a dyn Fn(&Path) -> Vec<String>,
+}
+
+/// Returns whether a directory has a Compose file with one of the usual names.
+pub fn has_compose_file(files: &dyn Files, directory: &Path) -> bool {
+    NAMES
+        .iter()
+        .any(|name| files.is_file(&directory.join(name)))
+}
+
+impl Repository<'_> {
+    /// Reads the manifest in a directory, and adds its text to `sources`.
+    ///
+    /// # Errors
+    /// Returns the mistakes in the file, in the order of their locations.
+    pub fn manifest(
+        &self,
+        directory: &Path,
+        sources: &mut Sources,
+    ) -> Result<Manifest, Vec<Diagnostic>> {
+        let path = directory.join(FILE_NAME);
+        let content = self
+            .files
+            .read(&path, limits::FILE_BYTES)
+            .map_err(|error| {
+                vec![Diagnostic::error(
+                    Code::File,
+                    None,
+                    format!("cannot read `{FILE_NAME}`: {error}"),
+                )]
+            })?;
+        let file = sources.add(
+            &path,
+            FILE_NAME.to_owned(),
+            String::from_utf8_lossy(&content).into_owned(),
+        );
+        let mut report = Report::default();
+        let documents = yaml::parse(sources.text(file), file, &mut report).unwrap_or_default();
+        if let Some(second) = documents
+            .iter()
+            .skip(1)
+            .find(|document| !document.is_null())
+        {
+            report.error(
+                Code::Schema,
+                second.span,
+                "the file must have only one document",
+            );
+        }
+        let top = documents
+            .first()
+            .inspect(|top| keys::check(top, &mut report));
+        let top = top.filter(|_| report.errors() == 0);
+        let manifest = top.map(|top| self.resolve(top, directory, &mut report));
+        match report.errors() {
+            0 => Ok(manifest.unwrap_or_default()),
+            _ => Err(report.finish()),
+        }
+    }
+
+    fn resolve(&self, top: &Node, directory: &Path, report: &mut Report) -> Manifest {
+        let mut directories = self.discover(top, directory, report);
+        let listed = top.get("stacks");
+        for (name, entry) in listed.into_iter().flat_map(Node::entries) {
+            if !is_project_name(name) {
+                let message = format!("`{name}` is not a valid stack name");
+                report.add(Diagnostic::error(Code::Value, entry.key, message).hint(NAME_HINT));
+            }
+            let given = entry
+                .node
+                .get("path")
+                .and_then(|path| Some((path.to_text()?, path.span)));
+            if given.is_some() || !directories.contains_key(name) {
+                let (text, span) = given.unwrap_or_else(|| (name.to_owned(), entry.key));
+                directories.insert(
+                    name.to_owned(),
+                    self.directory(directory, &text, span, report),
+                );
+            }
+        }
+        if directories.len() > limits::STACKS {
+            report.error(
+                Code::Limit,
+                top.span,
+                format!("there are more than {} stacks", limits::STACKS),
+            );
+            return Manifest::default();
+        }
+        let mut stacks = BTreeMap::new();
+        for (name, path) in &directories {
+            let own = listed.and_then(|listed| listed.get(name));
+            let layers: Vec<&Node> = top.get("defaults").into_iter().chain(own).collect();
+            for item in items(&layers, "depends_on") {
+                let other = item.to_text().unwrap_or_default();
+                if other == *name && own.is_some_and(|own| own.has("depends_on")) {
+                    report.error(
+                        Code::Consistency,
+                        item.span,
+                        format!("stack `{name}` depends on itself"),
+                    );
+                } else if !directories.contains_key(&other) && !report.is_full() {
+                    let message =
+                        format!("stack `{name}` depends on `{other}`, which is not defined");
+                    let hint =
+                        unknown_name_hint("stacks", &other, directories.keys().map(String::as_str));
+                    report.add(Diagnostic::error(Code::Consistency, item.span, message).hint(hint));
+                }
+            }
+            let path = path.strip_prefix(self.root).unwrap_or(path).to_owned();
+            stacks.insert(name.clone(), StackEntry::read(path, name, &layers));
+        }
+        check_cycles(&stacks, top, report);
+        Manifest {
+            prune: top.get("prune").and_then(Node::as_bool).unwrap_or(false),
+            stacks,
+        }
+    }
+
+    /// Returns the absolute path of a directory, which must exist.
+    fn directory(&self, base: &Path, text: &str, span: Span, report: &mut Report) -> PathBuf {
+        let path = paths::absolute(base, Path::new(text));
+        if text.starts_with('/') || !path.starts_with(self.root) {
+            report.error(
+                Code::Value,
+                span,
+                format!("`{text}` is outside the repository"),
+            );
+        } else if !self.files.is_dir(&path) {
+            report.error(
+                Code::File,
+                span,
+                format!("directory `{text}` does not exist"),
+            );
+        }
+        path
+    }
+
+    /// Returns the directories with a Compose file that match `discover`, by the name of their stack.
+    fn discover(&self, top: &Node, base: &Path, report: &mut Report) -> BTreeMap<String, PathBuf> {
+        let mut stacks = BTreeMap::new();
+        let Some((pattern, span)) = top
+            .get("discover")
+            .and_then(|node| Some((node.to_text()?, node.span)))
+        else {
+            return stacks;
+        };
+        let parts: Vec<&str> = pattern.split('/').collect();
+        let (fixed, rest) =
+            parts.split_at(parts.iter().take_while(|part| !part.contains('*')).count());
+        if pattern.contains("**") {
+            report.error(
+                Code::Value,
+                span,
+                "`**` is not supported; write `*` for each level",
+            );
+        }
+        let mut found = vec![self.directory(base, &fixed.join("/"), span, report)];
+        for part in rest.iter().filter(|part| !part.is_empty()) {
+            let matching = found.iter().flat_map(|directory| {
+                let names = (self.children)(directory).into_iter();
+                names
+                    .filter(|name| matches(part, name))
+                    .map(|name| directory.join(name))
+            });
+            found = matching.take(limits::DISCOVERED_PATHS).collect();
+            if found.len() == limits::DISCOVERED_PATHS {
+                report.error(
+                    Code::Limit,
+                    span,
+                    format!("`{pattern}` matches too many paths"),
+                );
+                return stacks;
+            }
+        }
+        for path in found
+            .into_iter()
+            .filter(|path| has_compose_file(self.files, path))
+        {
+            let name = normal_name(&path.file_name().unwrap_or_default().to_string_lossy());
+            let shown = path
+                .strip_prefix(self.root)
+                .unwrap_or(&path)
+                .display()
+                .to_string();
+            if name.is_empty() {
+                report.error(
+                    Code::Value,
+                    span,
+                    format!("cannot name a stack after `{shown}`"),
+                );
+            } else if stacks.insert(name.clone(), path).is_some() {
+                report.error(
+                    Code::Consistency,
+                    span,
+                    format!("`{shown}` is a second stack named `{name}`"),
+                );
+            }
+        }
+        stacks
+    }
+}
+
+/// Returns whether a name matches a pattern with `*`. As in a shell, `*` does not match a leading dot.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((first, pattern)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let (middle, last) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+    let inner = name
+        .strip_prefix(first)
+        .and_then(|rest| rest.strip_suffix(last));
+    let rest = inner.and_then(|inner| {
+        middle
+            .split('*')
+            .try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))
+    });
+    rest.is_some() && !(first.is_empty() && name.starts_with('.'))
+}
+
+fn check_cycles(stacks: &BTreeMap<String, StackEntry>, top: &Node, report: &mut Report) {
+    let how = Dependency {
+        condition: Condition::Healthy,
+        restart: false,
+        required: true,
+    };
+    let edges = stacks.iter().flat_map(|(name, stack)| {
+        stack
+            .depends_on
+            .iter()
+            .map(move |other| (name.as_str(), other.as_str(), how))
+    });
+    if let Some(cycle) =
+        DependencyGraph::from_edges(stacks.keys().map(String::as_str), edges).cycle()
+    {
+        let first = cycle.0.first().map_or("", String::as_str);
+        report.error(
+            Code::Consistency,
+            top.locate(&["stacks", first, "depends_on"]),
+            cycle.to_string(),
+        );
+    }
+}

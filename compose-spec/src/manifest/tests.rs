@@ -1,0 +1,127 @@
+//! Valid manifests, and the locations of mistakes.
+
+use super::*;
+use crate::MemoryFiles;
+
+const PATHS: [&str; 5] = [
+    "/r/apps/blog/compose.yaml",
+    "/r/apps/db/docker-compose.yml",
+    "/r/apps/.old/compose.yaml",
+    "/r/apps/notes/README",
+    "/r/prod/db/compose.yaml",
+];
+
+fn read(text: &str) -> Result<Manifest, String> {
+    let mut files = MemoryFiles::new();
+    PATHS.iter().for_each(|path| files.insert(path, ""));
+    files.insert("/r/prod/orc.yaml", text);
+    let children = |directory: &Path| {
+        let below = PATHS.iter().filter_map(|path| {
+            Path::new(path)
+                .strip_prefix(directory)
+                .ok()?
+                .iter()
+                .next()?
+                .to_str()
+        });
+        below
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
+    };
+    let repository = Repository {
+        files: &files,
+        root: Path::new("/r"),
+        children: &children,
+    };
+    repository
+        .manifest(Path::new("/r/prod"), &mut Sources::default())
+        .map_err(|errors| {
+            let span = errors[0].span.unwrap();
+            format!("{}:{}: {}", span.line, span.column, errors[0].message)
+        })
+}
+
+#[test]
+fn stacks_are_listed_or_discovered() {
+    let check = |text: &str, expect: &str| {
+        let stacks = read(text).unwrap().stacks;
+        let paths: Vec<_> = stacks
+            .iter()
+            .map(|(name, stack)| format!("{name}={}", stack.path.display()))
+            .collect();
+        assert_eq!(paths.join(" "), expect, "{text}");
+    };
+    check("", "");
+    check("stacks:\n  db:\n", "db=prod/db");
+    check("stacks: {news: {path: ../apps/blog}}", "news=apps/blog");
+    check("discover: ../apps/*", "blog=apps/blog db=apps/db");
+    check("discover: ../*/b*o*", "blog=apps/blog");
+    check("discover: '*'", "db=prod/db");
+    check(
+        "discover: ../apps/*\nstacks: {blog: {timeout: 1s}, db: {path: db}}",
+        "blog=apps/blog db=prod/db",
+    );
+}
+
+#[test]
+fn own_keys_take_precedence_over_defaults() {
+    let text = "discover: ../apps/*
+defaults: {timeout: 2m, env: {A: 1, B: 2}, depends_on: [db], profiles: [a]}
+stacks: {blog: {env: {B: own}, profiles: [], failure_action: keep, allow_manual: [stop]}}";
+    let stacks = read(text).unwrap().stacks;
+    let blog = StackEntry {
+        env: [("A".into(), "1".into()), ("B".into(), "own".into())].into(),
+        depends_on: ["db".into()].into(),
+        timeout: Duration::from_secs(120),
+        rolls_back: false,
+        allow_manual: [ManualCommand::Stop].into(),
+        ..StackEntry::new("apps/blog".into())
+    };
+    assert_eq!(stacks["blog"], blog);
+    assert!(stacks["db"].depends_on.is_empty() && stacks["db"].profiles == ["a"]);
+}
+
+#[test]
+fn mistakes_have_a_location() {
+    let check = |text: &str, expect: &str| assert_eq!(read(text).unwrap_err(), expect);
+    check("prnue: true", "1:1: unknown key `prnue`");
+    check("prune: 1", "1:8: `prune` must be `true` or `false`");
+    check("defaults: {path: db}", "1:12: unknown key `path`");
+    check(
+        "defaults: {timeout: 5}",
+        "1:21: `timeout` must be a time such as `90s` or `5m`",
+    );
+    check(
+        "defaults: {allow_manual: [up]}",
+        "1:27: `allow_manual` must be `scale` or `stop`",
+    );
+    check("stacks: [db]", "1:9: `stacks` must be a mapping");
+    check("stacks:\n  web:\n", "2:3: directory `web` does not exist");
+    check(
+        "stacks: {DB: {path: db}}",
+        "1:10: `DB` is not a valid stack name",
+    );
+    check(
+        "stacks: {db: {path: ../..}}",
+        "1:21: `../..` is outside the repository",
+    );
+    check(
+        "stacks: {db: {depends_on: [x]}}",
+        "1:28: stack `db` depends on `x`, which is not defined",
+    );
+    check(
+        "stacks: {db: {depends_on: [db]}}",
+        "1:28: stack `db` depends on itself",
+    );
+    check(
+        "stacks: {a: {path: db, depends_on: [db]}, db: {depends_on: [a]}}",
+        "1:36: dependency cycle: a -> db -> a",
+    );
+    check("discover: aps/*", "1:11: directory `aps` does not exist");
+    check(
+        "discover: ../*/*",
+        "1:11: `prod/db` is a second stack named `db`",
+    );
+}

@@ -1,0 +1,118 @@
+//! Records the inputs of a stack: all paths that loading it has looked at, including those that were missing.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use cluster::compose_spec::Files;
+
+use super::files::CommitFiles;
+
+/// A path, and the property that the loader has used.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    /// The content of a file or of a whole directory.
+    Content(PathBuf),
+    /// Only whether it is a file or a directory, and where it leads.
+    Kind(PathBuf),
+}
+
+/// The inputs of a stack.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inputs(Vec<Input>);
+
+impl Inputs {
+    /// Returns a text that is the same for two commits if and only if the inputs are.
+    pub(super) fn describe(&self, files: &CommitFiles) -> String {
+        let line = |input: &Input| {
+            let (Input::Content(path) | Input::Kind(path)) = input;
+            let relative = |path: &Path| {
+                path.strip_prefix(files.root())
+                    .unwrap_or(path)
+                    .display()
+                    .to_string()
+            };
+            let value = match input {
+                Input::Content(_) => files.id(path).unwrap_or_default(),
+                Input::Kind(_) => {
+                    let target = relative(&files.real_path(path));
+                    format!("{} {} {target}", files.is_file(path), files.is_dir(path))
+                }
+            };
+            format!("{}\0{value}\0", relative(path))
+        };
+        self.0.iter().map(line).collect()
+    }
+}
+
+/// The files of a commit, which record each access.
+pub(super) struct Recorder<'a> {
+    commit: &'a CommitFiles,
+    inputs: RefCell<BTreeSet<Input>>,
+    has_failed: Cell<bool>,
+}
+
+impl<'a> Recorder<'a> {
+    pub(super) fn new(commit: &'a CommitFiles) -> Self {
+        Self {
+            commit,
+            inputs: RefCell::default(),
+            has_failed: Cell::new(false),
+        }
+    }
+
+    /// Returns the files without recording.
+    pub(super) fn commit(&self) -> &'a CommitFiles {
+        self.commit
+    }
+
+    /// Records that the stack depends on the content of a file or directory, or on its absence.
+    pub(super) fn depend_on(&self, path: &Path) {
+        self.inputs
+            .borrow_mut()
+            .insert(Input::Content(path.to_owned()));
+    }
+
+    /// Returns whether a file could not be read for a reason that may pass.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.get()
+    }
+
+    pub(super) fn into_inputs(self) -> Inputs {
+        Inputs(self.inputs.into_inner().into_iter().collect())
+    }
+
+    fn look_at(&self, path: &Path) -> &CommitFiles {
+        self.inputs
+            .borrow_mut()
+            .insert(Input::Kind(path.to_owned()));
+        self.commit
+    }
+}
+
+impl Files for Recorder<'_> {
+    fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        self.depend_on(path);
+        let result = self.commit.read(path, limit);
+        if result
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::Other)
+        {
+            self.has_failed.set(true);
+        }
+        result
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        self.look_at(path).is_file(path)
+    }
+
+    fn is_dir(&self, path: &Path) -> bool {
+        self.look_at(path).is_dir(path)
+    }
+
+    fn real_path(&self, path: &Path) -> PathBuf {
+        self.look_at(path).real_path(path)
+    }
+}

@@ -1,0 +1,218 @@
+//! Reads the stacks that a commit defines. A stack is loaded only if one of its inputs has changed. All functions block.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use client::failure::Failure;
+use client::source::{self, StackLoader};
+use cluster::compose_spec::Target;
+use cluster::compose_spec::manifest::{Repository, StackEntry};
+use cluster::{Commit, Definition, RevisionNote, RevisionOrigin, RolloutPolicy, Source, StackName};
+use ring::digest::{SHA256, digest};
+
+use super::files::CommitFiles;
+use super::inputs::{Inputs, Recorder};
+use super::prepare::{Prepared, prepare};
+
+/// A stack as it was last loaded.
+pub(super) struct Known {
+    pub(super) entry: StackEntry,
+    inputs: Inputs,
+    pub(super) definition: Definition,
+    /// Its request, until that is applied.
+    pub(super) prepared: Option<Box<Prepared>>,
+    /// Whether a file could not be read for a reason that may pass.
+    pub(super) is_incomplete: bool,
+}
+
+/// The stacks of a source as they were last loaded.
+pub(super) type KnownStacks = BTreeMap<StackName, Known>;
+
+/// Reads one commit of a source.
+pub(super) struct CommitReader<'a> {
+    pub(super) name: &'a str,
+    pub(super) source: &'a Source,
+    pub(super) commit: &'a Commit,
+    pub(super) files: CommitFiles,
+    pub(super) target: Target,
+}
+
+impl CommitReader<'_> {
+    /// Updates the known stacks. Returns their definitions and the value of `prune`, or the mistake that concerns them all.
+    pub(super) fn read(
+        &self,
+        known: &mut KnownStacks,
+    ) -> Result<(BTreeMap<StackName, Definition>, bool), String> {
+        let path = &self.source.settings.path;
+        let children = |directory: &Path| self.files.children(directory);
+        let repository = Repository {
+            files: &self.files,
+            root: self.files.root(),
+            children: &children,
+        };
+        let manifest = source::manifest(&repository, path)?;
+        let prune = manifest.as_ref().is_some_and(|manifest| manifest.prune);
+        let entries: Vec<(Option<StackName>, StackEntry)> = match manifest {
+            Some(manifest) => manifest
+                .stacks
+                .into_iter()
+                .map(|(name, entry)| (Some(StackName(name)), entry))
+                .collect(),
+            None => vec![(None, StackEntry::new(path.into()))],
+        };
+        let (mut before, mut loaded) = (std::mem::take(known), 0);
+        for (name, entry) in entries {
+            let old = match &name {
+                Some(name) => before.remove_entry(name),
+                None => before.pop_first(),
+            };
+            let is_unchanged = |old: &Known| {
+                !old.is_incomplete
+                    && old.definition.inputs == self.digest(name.as_ref(), &entry, &old.inputs)
+            };
+            if let Some((name, old)) = old.filter(|(_, old)| is_unchanged(old)) {
+                // Its request names the old commit.
+                known.insert(
+                    name,
+                    Known {
+                        prepared: None,
+                        ..old
+                    },
+                );
+                continue;
+            }
+            loaded += 1;
+            let (name, mut new) = self.load(name, entry)?;
+            let followed = self.source.stacks.get(&name);
+            new.prepared.take_if(|_| {
+                followed.is_some_and(|stack| stack.has_applied(&new.definition.inputs))
+            });
+            known.insert(name, new);
+        }
+        let commit = cluster::short_commit(&self.commit.id);
+        tracing::info!(
+            "source `{}` at {commit}: loaded {loaded} of {} stacks",
+            self.name,
+            known.len()
+        );
+        let definitions = known
+            .iter()
+            .map(|(name, stack)| (name.clone(), stack.definition.clone()));
+        Ok((definitions.collect(), prune))
+    }
+
+    /// Loads a stack, and records its inputs. Fails only if a mistake hides the name of the stack.
+    fn load(
+        &self,
+        listed: Option<StackName>,
+        entry: StackEntry,
+    ) -> Result<(StackName, Known), String> {
+        let files = Recorder::new(&self.files);
+        let mut result = self.prepare(&files, listed.as_ref(), &entry);
+        let mut defined = self
+            .source
+            .stacks
+            .iter()
+            .filter(|(_, stack)| stack.removal.is_none());
+        let only = defined
+            .next()
+            .filter(|_| defined.next().is_none())
+            .map(|(name, _)| name);
+        let name = match (&listed, &result, only) {
+            (Some(name), ..) | (None, Err(_), Some(name)) => name.clone(),
+            (None, Err(mistake), None) => return Err(mistake.clone()),
+            (None, Ok(prepared), Some(old))
+                if self.is_renamed_with_source(old, &prepared.request.put.spec.name) =>
+            {
+                result = self.prepare(&files, only, &entry);
+                old.clone()
+            }
+            (None, Ok(prepared), _) => prepared.request.put.spec.name.clone(),
+        };
+        let (is_incomplete, inputs) = (files.has_failed(), files.into_inputs());
+        let definition = Definition {
+            inputs: self.digest(listed.as_ref(), &entry, &inputs),
+            mistake: result.as_ref().err().cloned(),
+            depends_on: entry.depends_on.iter().cloned().map(StackName).collect(),
+            policy: RolloutPolicy::new(entry.timeout.to_std(), entry.rolls_back),
+            allow_manual: entry.allow_manual.clone(),
+        };
+        Ok((
+            name,
+            Known {
+                entry,
+                inputs,
+                definition,
+                prepared: result.ok(),
+                is_incomplete,
+            },
+        ))
+    }
+
+    /// Returns whether a stack would get another name, and so empty volumes, only because its source was renamed.
+    fn is_renamed_with_source(&self, old: &StackName, new: &StackName) -> bool {
+        let is_named_after =
+            |stack: &StackName, source: &str| stack.0 == source.to_lowercase().replace('.', "");
+        old != new && is_named_after(old, &self.source.first_name) && is_named_after(new, self.name)
+    }
+
+    /// Creates the request that applies a stack.
+    pub(super) fn prepare(
+        &self,
+        files: &Recorder<'_>,
+        name: Option<&StackName>,
+        entry: &StackEntry,
+    ) -> Result<Box<Prepared>, String> {
+        let root = files.commit().root();
+        let loader = StackLoader {
+            files,
+            root,
+            settings: &self.source.settings,
+            target: self.target,
+        };
+        let loaded = loader.load(name.map(|name| name.0.as_str()), entry)?;
+        let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
+        let mut prepared = prepare(files, &loaded, project)
+            .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
+        prepared
+            .request
+            .check(self.target == Target::Cluster)
+            .map_err(Failure::in_one_line)?;
+        let put = &mut prepared.request.put;
+        let paths = loaded
+            .files
+            .iter()
+            .map(|path| path.strip_prefix(root).unwrap_or(path));
+        put.config_files = paths
+            .map(|path| format!("{}:{}", self.name, path.display()))
+            .collect();
+        put.note = RevisionNote {
+            author: self.commit.author.clone(),
+            origin: RevisionOrigin::Source {
+                source: self.name.to_owned(),
+                commit: self.commit.id.clone(),
+            },
+            message: self.commit.subject.clone(),
+            failure: None,
+        };
+        Ok(Box::new(prepared))
+    }
+
+    /// Returns the digest of everything that loading a stack depends on.
+    fn digest(&self, listed: Option<&StackName>, entry: &StackEntry, inputs: &Inputs) -> String {
+        let settings = &self.source.settings;
+        let all = (
+            listed,
+            entry,
+            &settings.env,
+            settings.restricted,
+            inputs.describe(&self.files),
+        );
+        let sum = digest(&SHA256, &api::convert::to_json(&all));
+        sum.as_ref()
+            .iter()
+            .take(16)
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
+    }
+}

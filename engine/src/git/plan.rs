@@ -1,0 +1,102 @@
+//! Plans a sync on a copy of the state. Each stack sees the networks, volumes and ports of those before it.
+
+use api::convert::to_json;
+use api::sources::StackPlan;
+use cluster::{
+    Change, ChangeKind, Refusal, SourceAction, StackName, State, StopOptions, SyncState, Timestamp,
+    start_order,
+};
+
+use super::load::{CommitReader, KnownStacks};
+
+/// Returns the plan for each stack of a commit, and for those that it lacks. `state` must have the source. This blocks.
+pub(super) fn plan(
+    reader: &CommitReader<'_>,
+    mut state: State,
+    now: Timestamp,
+) -> Result<Vec<StackPlan>, String> {
+    let mut known = KnownStacks::new();
+    let read = reader
+        .source
+        .read(reader.commit.clone(), Ok(reader.read(&mut known)?));
+    change_source(&mut state, reader.name, read, now).map_err(|refusal| refusal.to_string())?;
+    let real = state
+        .source_view(reader.name, now)
+        .map(|view| view.stacks)
+        .unwrap_or_default();
+    // The plan shows what happens once nothing has to wait.
+    if let Some(source) = state.sources.get_mut(reader.name) {
+        source.suspension = None;
+        for stack in source.stacks.values_mut() {
+            (stack.suspension, stack.rejection) = (None, None);
+            stack.definition.depends_on.clear();
+        }
+    }
+    let mut free = state
+        .source_view(reader.name, now)
+        .map(|view| view.stacks)
+        .unwrap_or_default();
+    let mut order = start_order(real.iter().map(|(name, stack)| (name, &stack.depends_on)));
+    // Removed stacks come first, because they free their ports.
+    order.sort_by_key(|name| known.contains_key(name));
+    let mut plans = Vec::new();
+    for (name, view) in order.into_iter().filter_map(|name| free.remove_entry(name)) {
+        let mut plan = StackPlan {
+            stack: name.0.clone(),
+            ..StackPlan::default()
+        };
+        match view.state {
+            SyncState::Rejected => plan.mistake.clone_from(&view.detail),
+            _ if real[&name].suspension.is_some() => plan.note = SyncState::Suspended.to_string(),
+            SyncState::Orphaned | SyncState::Unconfirmed | SyncState::RolledBack => {
+                plan.note = format!("{}: {}", view.state, view.detail)
+            }
+            _ => {}
+        }
+        if let Some(kind) = change_of(name, view.state, &mut known) {
+            match manager::simulate(&state, Change { at: now, kind }) {
+                Ok((steps, after)) => {
+                    (plan.steps, plan.steps_json) = (steps.to_string(), to_json(&steps.steps));
+                    plan.downtime = steps.downtime.into_iter().collect();
+                    state = after;
+                }
+                Err(refusal) => plan.mistake = refusal.to_string(),
+            }
+        }
+        plans.push(plan);
+    }
+    Ok(plans)
+}
+
+/// Returns the change that a sync requests for a stack in this state.
+fn change_of(stack: StackName, state: SyncState, known: &mut KnownStacks) -> Option<ChangeKind> {
+    match state {
+        SyncState::Applying => {
+            let known = known.remove(&stack)?;
+            let mut put = known.prepared?.request.put;
+            put.inputs = known.definition.inputs;
+            Some(ChangeKind::ApplyStack(Box::new(put)))
+        }
+        SyncState::Removing | SyncState::Unconfirmed => Some(ChangeKind::RemoveStack {
+            stack,
+            volumes: false,
+            only: None,
+            stop_options: StopOptions::default(),
+        }),
+        _ => None,
+    }
+}
+
+/// Changes a source in a copy of the state.
+pub(super) fn change_source(
+    state: &mut State,
+    name: &str,
+    action: SourceAction,
+    at: Timestamp,
+) -> Result<(), Refusal> {
+    let kind = ChangeKind::SetSource {
+        name: name.to_owned(),
+        action: Box::new(action),
+    };
+    state.apply(Change { at, kind }).map(drop)
+}

@@ -1,0 +1,202 @@
+//! `orc git ls`: lists the sources, or the stacks of one source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Client;
+use client::cluster::{FollowedView, Suspension, SyncState, Timestamp, short_commit};
+use client::failure::Outcome;
+use client::source::{SourceView, Sources, is_moved};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use super::{find, suspend};
+use crate::cli::Global;
+use crate::command::history::age;
+use crate::command::ps::time;
+use crate::output::Output;
+use crate::output::form::Form;
+use crate::output::table::Table;
+
+/// Flags of `orc git ls`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Output format: table, json, or a Go template like `{{.State}}`
+    #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = Form::parse)]
+    format: Form,
+    /// List the stacks of this source
+    source: Option<String>,
+}
+
+/// Prints the list.
+pub(super) async fn run(
+    args: &Args,
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let now = Timestamp(client::now_ms());
+    let (table, objects) = match &args.source {
+        None => list_sources(&sources.list().await?, now),
+        Some(name) => {
+            let mut view = find(sources, name).await?;
+            mention_moved_tags(&mut view, &Client::connect(&global.dirs()?).await?).await;
+            for problem in problems(&view, now) {
+                output.warning(&format!("source `{name}`: {problem}"));
+            }
+            list_stacks(&view, now)
+        }
+    };
+    match &args.format {
+        Form::Json => output.line(&Value::from(objects).to_string()),
+        Form::Template(template) => output.data(&template.render(&objects)?),
+        Form::Table => output.data(&table.render_within(output.width())),
+    }
+    Ok(())
+}
+
+fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
+    let mut table = Table::new(&[
+        "SOURCE", "URL", "REF", "COMMIT", "CHECKED", "STACKS", "STATE",
+    ]);
+    let mut objects = Vec::new();
+    for view in views {
+        let (url, commit, state) = (
+            &view.settings.url,
+            view.commit.clone().unwrap_or_default(),
+            summary(view, now),
+        );
+        let checked = Some(Timestamp(view.check.at_ms)).filter(|at| at.0 > 0);
+        objects.push(json!({
+            "Source": view.name,
+            "Url": url,
+            "Ref": commit.reference,
+            "Path": view.settings.path,
+            "Commit": commit.id,
+            "CheckedAt": checked.map(time),
+            "Stacks": view.stacks.len(),
+            "State": state,
+            "Suspension": view.suspension.as_ref().map(suspension_object),
+        }));
+        table.row([
+            view.name.clone(),
+            url.split_once("://")
+                .map_or(url.as_str(), |(_, rest)| rest.trim_end_matches(".git"))
+                .to_owned(),
+            commit.reference,
+            short_commit(&commit.id).to_owned(),
+            checked.map_or_else(
+                || "never".to_owned(),
+                |at| format!("{} ago", age(now.ms_since(at) / 1000)),
+            ),
+            view.stacks.len().to_string(),
+            state,
+        ]);
+    }
+    (table, objects)
+}
+
+fn list_stacks(view: &SourceView, now: Timestamp) -> (Table, Vec<Value>) {
+    let mut table = Table::new(&["STACK", "COMMIT", "AGE", "STATE", "DETAIL"]);
+    let mut objects = Vec::new();
+    for (name, stack) in &view.stacks {
+        let (commit, since) = stack.running.clone().unzip();
+        objects.push(json!({
+            "Stack": name,
+            "Commit": commit,
+            "AppliedAt": since.map(time),
+            "State": stack.state.to_string(),
+            "Detail": detail(stack),
+            "Deadline": stack.deadline.map(time),
+            "Suspension": stack.suspension.as_ref().map(suspension_object),
+        }));
+        table.row([
+            name.0.clone(),
+            commit.as_deref().map_or("-", short_commit).to_owned(),
+            since.map_or_else(|| "-".to_owned(), |at| age(now.ms_since(at) / 1000)),
+            stack.state.to_string(),
+            detail(stack),
+        ]);
+    }
+    (table, objects)
+}
+
+fn suspension_object(suspension: &Suspension) -> Value {
+    json!({"By": suspension.by, "At": time(suspension.at), "Until": suspension.until.map(time), "Reason": suspension.reason})
+}
+
+/// Returns the reason for the state of a stack.
+pub(super) fn detail(stack: &FollowedView) -> String {
+    stack
+        .suspension
+        .as_ref()
+        .map_or_else(|| stack.detail.clone(), suspend::describe)
+}
+
+/// Returns why no stack of a source is updated.
+fn problems(view: &SourceView, now: Timestamp) -> impl Iterator<Item = String> {
+    let mistake = view.commit.as_ref().zip(view.mistake.as_ref());
+    let mistake = mistake
+        .map(|(commit, mistake)| format!("rejected {}: {mistake}", short_commit(&commit.id)));
+    view.check.problem(now).into_iter().chain(mistake)
+}
+
+/// Returns everything about a source that is not as it should be, or else `healthy`.
+fn summary(view: &SourceView, now: Timestamp) -> String {
+    let mut parts: Vec<String> = problems(view, now).collect();
+    let mut counts: BTreeMap<SyncState, usize> = BTreeMap::new();
+    parts.extend(
+        view.suspension
+            .iter()
+            .map(|suspension| format!("suspended {}", suspend::describe(suspension))),
+    );
+    for (name, stack) in &view.stacks {
+        match stack.state {
+            SyncState::Suspended if stack.suspension != view.suspension => {
+                parts.push(format!("`{name}` suspended {}", detail(stack)))
+            }
+            SyncState::Suspended | SyncState::Healthy => {}
+            state => *counts.entry(state).or_default() += 1,
+        }
+    }
+    parts.extend(counts.iter().map(|(state, count)| match state {
+        SyncState::Unconfirmed => format!(
+            "{count} removed: confirm with `orc git sync {} --prune`",
+            view.name
+        ),
+        _ => format!("{count} {state}"),
+    }));
+    match &view.commit {
+        _ if !parts.is_empty() => parts.join("; "),
+        None => "waiting for the first sync".to_owned(),
+        Some(_) if view.stacks.is_empty() => "no stacks".to_owned(),
+        Some(_) => SyncState::Healthy.to_string(),
+    }
+}
+
+async fn mention_moved_tags(view: &mut SourceView, client: &Client) {
+    let healthy = view
+        .stacks
+        .values_mut()
+        .filter(|stack| stack.state == SyncState::Healthy);
+    let healthy: Vec<&mut FollowedView> = healthy.collect();
+    let images: BTreeSet<_> = healthy
+        .iter()
+        .flat_map(|stack| stack.images.values().cloned())
+        .collect();
+    let checks = images.into_iter().map(|(tag, id)| {
+        let client = client.clone();
+        async move { is_moved(client, &tag, &id).await.then_some((tag, id)) }
+    });
+    let moved: BTreeSet<_> = checks
+        .collect::<JoinSet<_>>()
+        .join_all()
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+    for stack in healthy {
+        if let Some((tag, _)) = stack.images.values().find(|image| moved.contains(image)) {
+            stack.detail = format!("tag `{tag}` has moved; apply it with `orc git sync --pull`");
+        }
+    }
+}

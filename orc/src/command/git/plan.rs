@@ -1,0 +1,121 @@
+//! `orc git plan`: shows what a commit would change.
+
+use client::api::sources::StackPlan;
+use client::cluster::{SourceSettings, short_commit};
+use client::failure::{Failure, Outcome};
+use client::source::Sources;
+use serde_json::{Value, json};
+
+use super::find;
+use crate::output::Output;
+
+/// The exit code if anything would change.
+const CHANGES: u8 = 2;
+
+/// Flags of `orc git plan`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Branch, tag or commit [default: the one that the source follows]
+    #[arg(long = "ref", value_name = "REF")]
+    reference: Option<String>,
+    /// Output format; `markdown` is for a comment on a merge request
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+    /// The source
+    source: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Format {
+    #[default]
+    Table,
+    Markdown,
+    Json,
+}
+
+/// Prints the plan. The exit code is 2 if anything would change, and 1 if a stack would be rejected.
+pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> Outcome {
+    let mut settings = find(sources, &args.source).await?.settings;
+    settings.branch = args.reference.clone().or(settings.branch);
+    match show(&args.source, &settings, args.format, sources, output).await? {
+        true => Err(Failure::Exit(CHANGES)),
+        false => Ok(()),
+    }
+}
+
+/// Prints the plan for a source with these options. Returns whether anything would change.
+pub(super) async fn show(
+    name: &str,
+    settings: &SourceSettings,
+    format: Format,
+    sources: &mut Sources,
+    output: &Output,
+) -> Outcome<bool> {
+    let (commit, stacks) = sources.plan(name, settings).await?;
+    let changed = stacks
+        .iter()
+        .filter(|stack| !stack.steps.is_empty())
+        .count();
+    let rejected = stacks
+        .iter()
+        .filter(|stack| !stack.mistake.is_empty())
+        .count();
+    let noun = if stacks.len() == 1 { "stack" } else { "stacks" };
+    let mut summary = format!(
+        "`{name}` at {}: {changed} of {} {noun} would change",
+        short_commit(&commit.id),
+        stacks.len()
+    );
+    if rejected > 0 {
+        summary += &format!(", {rejected} would be rejected");
+    }
+    let sections = stacks
+        .iter()
+        .map(|stack| (&stack.stack, lines(stack)))
+        .filter(|(_, lines)| !lines.is_empty());
+    match format {
+        Format::Table => {
+            sections.for_each(|(stack, lines)| {
+                output.line(&format!("{stack}\n  {}", lines.join("\n  ")))
+            });
+            output.line(&summary);
+        }
+        Format::Markdown => {
+            output.line(&format!("### {summary}"));
+            // Text from the repository cannot leave an indented block, but could close a fence.
+            sections.for_each(|(stack, lines)| {
+                output.line(&format!("\n#### `{stack}`\n\n    {}", lines.join("\n    ")))
+            });
+        }
+        Format::Json => {
+            let stacks: Value = stacks.iter().map(object).collect();
+            output.line(&json!({"source": name, "commit": commit.id, "changed": changed > 0, "stacks": stacks}).to_string());
+        }
+    }
+    match rejected {
+        0 => Ok(changed > 0),
+        _ => Err(Failure::Exit(1)),
+    }
+}
+
+fn lines(stack: &StackPlan) -> Vec<String> {
+    let mistake = stack
+        .mistake
+        .lines()
+        .map(|line| format!("rejected: {line}"));
+    let rest = stack
+        .note
+        .lines()
+        .chain(stack.steps.lines())
+        .map(str::to_owned);
+    let downtime = stack
+        .downtime
+        .iter()
+        .map(|service| format!("downtime: `{service}` stops before its new version is ready"));
+    mistake.chain(rest).chain(downtime).collect()
+}
+
+fn object(stack: &StackPlan) -> Value {
+    let steps: Vec<Value> = serde_json::from_slice(&stack.steps_json).unwrap_or_default();
+    json!({"stack": stack.stack, "steps": steps, "downtime": stack.downtime, "mistake": stack.mistake, "note": stack.note})
+}

@@ -1,0 +1,153 @@
+//! `orc git suspend`, `orc git resume` and `--override`: times in which users change a followed stack themselves.
+
+use client::cluster::{SourceAction, StackName, Suspension, Timestamp};
+use client::failure::Outcome;
+use client::source::Sources;
+use client::{Client, now_ms};
+
+use super::options::parse_interval;
+use super::{Selection, sync};
+use crate::cli::Global;
+use crate::command::history::age;
+use crate::command::ps::time;
+use crate::command::runtime;
+use crate::output::{Output, ProgressMode};
+use crate::project;
+
+/// Flags of `orc git suspend`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Resume after this time, such as `2h`
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_interval)]
+    duration_ms: Option<u64>,
+    /// Reason, for `orc git ls`
+    #[arg(short, long, value_name = "REASON")]
+    message: Option<String>,
+    /// A source, or one of its stacks
+    #[arg(value_name = "SOURCE[/STACK]")]
+    selection: Selection,
+}
+
+/// Flags of `orc git resume`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ResumeArgs {
+    /// Do not wait until the stacks are healthy
+    #[arg(short, long)]
+    detach: bool,
+    /// A source, or one of its stacks [default: everything that is suspended]
+    #[arg(value_name = "SOURCE[/STACK]")]
+    selection: Option<Selection>,
+}
+
+/// Suspends a source or a stack.
+pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> Outcome {
+    let Selection { source, stack } = &args.selection;
+    let suspension = suspension(args.message.clone().unwrap_or_default(), args.duration_ms);
+    let end = end(&suspension);
+    sources
+        .change(source, &SourceAction::Suspend(stack.clone(), suspension))
+        .await?;
+    output.note(&match stack {
+        Some(stack) => format!("stack `{stack}` is suspended until {end}"),
+        None => format!("source `{source}` is suspended until {end}"),
+    });
+    Ok(())
+}
+
+/// Ends suspensions, and waits until the stacks match their commit.
+pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Output) -> Outcome {
+    let mut selections = Vec::from_iter(args.selection.clone());
+    if selections.is_empty() {
+        let mut views = sources.list().await?;
+        views.retain(|view| {
+            view.suspension.is_some()
+                || view.stacks.values().any(|stack| stack.suspension.is_some())
+        });
+        selections.extend(views.into_iter().map(|view| Selection {
+            source: view.name,
+            stack: None,
+        }));
+    }
+    if selections.is_empty() {
+        output.note("nothing is suspended");
+    }
+    for Selection { source, stack } in &selections {
+        sources
+            .change(source, &SourceAction::Resume(stack.clone()))
+            .await?;
+    }
+    for Selection { source, stack } in &selections {
+        sync::wait(
+            sources.sync(source, None).await?,
+            stack.as_ref(),
+            args.detach,
+            output,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Suspends the stack of a command if it follows a source, and runs the command. A command that fails before it has changed
+/// anything leaves no suspension.
+pub(crate) fn with_override(
+    name: &str,
+    global: &Global,
+    output: &Output,
+    command: impl FnOnce() -> Outcome,
+) -> Outcome {
+    let stack = project::stack(global, &Output::new(ProgressMode::Quiet, global.ansi))?.name;
+    let (dirs, runtime) = (global.dirs()?, runtime()?);
+    let client = runtime.block_on(Client::connect(&dirs))?;
+    let followed = || runtime.block_on(client.followed(&stack));
+    let Some((source, _)) = followed().filter(|(_, view)| view.refusal.is_some()) else {
+        return command();
+    };
+    let change = |action| {
+        runtime.block_on(async {
+            Sources::connect(&dirs)
+                .await?
+                .change(&source, &action)
+                .await
+        })
+    };
+    let only = Some(StackName(stack.clone()));
+    change(SourceAction::Suspend(
+        only.clone(),
+        suspension(format!("orc {name} --override"), None),
+    ))?;
+    let result = command();
+    if result.is_err() && followed().is_some_and(|(_, view)| !view.is_outdated) {
+        change(SourceAction::Resume(only))?;
+    } else {
+        output.warning(&format!("stack `{stack}` is suspended, and gets no commits until `orc git resume {source}/{stack}`"));
+    }
+    result
+}
+
+fn suspension(reason: String, duration_ms: Option<u64>) -> Suspension {
+    let at = Timestamp(now_ms());
+    Suspension {
+        by: client::history::user_name(),
+        at,
+        until: duration_ms.map(|ms| at.plus_ms(ms)),
+        reason,
+    }
+}
+
+fn end(suspension: &Suspension) -> String {
+    suspension
+        .until
+        .map_or_else(|| "`orc git resume`".to_owned(), time)
+}
+
+/// Returns the user, the start, the end and the reason of a suspension.
+pub(crate) fn describe(suspension: &Suspension) -> String {
+    let Suspension { by, at, reason, .. } = suspension;
+    let since = age(Timestamp(now_ms()).ms_since(*at) / 1000);
+    let colon = if reason.is_empty() { "" } else { ": " };
+    format!(
+        "by {by} {since} ago, until {}{colon}{reason}",
+        end(suspension)
+    )
+}

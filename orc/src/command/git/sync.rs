@@ -1,0 +1,238 @@
+//! `orc git sync`: applies the newest commit now, and waits for the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::Client;
+use client::cluster::{FollowedView, Retry, StackName, SyncState, short_commit};
+use client::failure::{Failure, Outcome};
+use client::nodes::Nodes;
+use client::source::{SourceView, Sources, SyncWatch};
+
+use super::{Selection, find, ls};
+use crate::cli::Global;
+use crate::command::image;
+use crate::output::Output;
+use crate::output::progress::{Status, Step, Widths};
+
+/// Flags of `orc git sync`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Do not wait until the stacks are healthy
+    #[arg(short, long)]
+    detach: bool,
+    /// Take down the stacks that the source no longer defines; their volumes stay
+    #[arg(long)]
+    prune: bool,
+    /// Pull the images, and update services whose tag has moved
+    #[arg(long)]
+    pull: bool,
+    /// A source, or one of its stacks [default: all sources]
+    #[arg(value_name = "SOURCE[/STACK]")]
+    selection: Option<Selection>,
+}
+
+/// Syncs sources. Fails unless each of their stacks matches its commit.
+pub(super) async fn run(
+    args: &Args,
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let (views, only) = match &args.selection {
+        Some(selection) => (
+            vec![find(sources, &selection.source).await?],
+            selection.stack.as_ref(),
+        ),
+        None => (sources.list().await?, None),
+    };
+    if views.is_empty() {
+        output.note("there are no sources; follow one with `orc git add URL`");
+    }
+    let mut failures = Vec::new();
+    for view in &views {
+        let sync = async {
+            let mut retry = Retry {
+                stack: only.cloned(),
+                prune: args.prune,
+                ..Retry::default()
+            };
+            if args.pull {
+                retry.images = pull(view, only, global, output).await?;
+            }
+            wait(
+                sources.sync(&view.name, Some(&retry)).await?,
+                only,
+                args.detach,
+                output,
+            )
+            .await
+        };
+        failures.extend(sync.await.err());
+    }
+    output.missing(&failures)
+}
+
+fn selected<'a>(
+    view: &'a SourceView,
+    only: Option<&'a StackName>,
+) -> impl Iterator<Item = (&'a StackName, &'a FollowedView)> {
+    view.stacks
+        .iter()
+        .filter(move |(name, _)| only.is_none_or(|only| only == *name))
+}
+
+/// Pulls the images of stacks. Returns the new id for each service whose tag has moved.
+async fn pull(
+    view: &SourceView,
+    only: Option<&StackName>,
+    global: &Global,
+    output: &Output,
+) -> Outcome<BTreeMap<StackName, BTreeMap<String, String>>> {
+    let mut client = Client::connect(&global.dirs()?).await?;
+    let images = selected(view, only).flat_map(|(_, stack)| stack.images.values());
+    let mut tags = Vec::new();
+    for tag in images.map(|(tag, _)| tag).collect::<BTreeSet<_>>() {
+        // An image without a digest was created on this node.
+        let local = client.images(Some(tag.clone())).await?;
+        tags.extend(
+            local
+                .iter()
+                .all(|image| !image.digests.is_empty())
+                .then(|| tag.clone()),
+        );
+    }
+    image::pull(&Nodes::local(&client), &tags, true, output).await?;
+    let mut moved: BTreeMap<StackName, BTreeMap<_, _>> = BTreeMap::new();
+    for (name, stack) in selected(view, only) {
+        for (service, (tag, id)) in &stack.images {
+            if let Some(new) = client
+                .images(Some(tag.clone()))
+                .await?
+                .pop()
+                .filter(|new| new.id != *id)
+            {
+                moved
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(service.clone(), new.id);
+            }
+        }
+    }
+    Ok(moved)
+}
+
+/// Shows the progress of a sync until no stack makes any. With `detach`, waits only until the specs are applied.
+pub(super) async fn wait(
+    mut watch: SyncWatch,
+    only: Option<&StackName>,
+    detach: bool,
+    output: &Output,
+) -> Outcome {
+    let mut view = watch.next().await?;
+    let mut renderer = output.progress();
+    let labels = selected(&view, only).map(|(name, _)| name.0.as_str());
+    renderer.reserve(Widths::of(
+        labels.chain([view.name.as_str()]),
+        std::iter::empty(),
+    ));
+    let is_awaited = |stack: &FollowedView| {
+        stack.is_progressing && (!detach || stack.state == SyncState::Applying)
+    };
+    let mut shown = BTreeSet::new();
+    while view.mistake.is_none() {
+        let commit = view.commit.clone().unwrap_or_default();
+        let subject =
+            Some(format!(" \"{}\"", commit.subject)).filter(|_| !commit.subject.is_empty());
+        let note = format!(
+            "at {}{}",
+            short_commit(&commit.id),
+            subject.unwrap_or_default()
+        );
+        renderer.update(
+            "",
+            Step::done(&view.name, &format!("following {}", commit.reference), note),
+        );
+        shown.extend(selected(&view, only).map(|(name, _)| name.clone()));
+        for name in &shown {
+            let line = match view.stacks.get(name) {
+                Some(stack) => step(name, stack, is_awaited(stack)),
+                None => Step::done(&name.0, "removed", String::new()),
+            };
+            renderer.update(&name.0, line);
+        }
+        if !selected(&view, only).any(|(_, stack)| is_awaited(stack)) {
+            break;
+        }
+        match tokio::time::timeout(renderer.interval().unwrap_or(Duration::MAX), watch.next()).await
+        {
+            Ok(next) => view = next.inspect_err(|_| renderer.finish())?,
+            Err(_) => renderer.tick(),
+        }
+    }
+    renderer.finish();
+    verdict(&view, only, renderer.shows_full_texts())
+}
+
+fn has_failed(stack: &FollowedView) -> bool {
+    match stack.state {
+        SyncState::Healthy | SyncState::Orphaned => false,
+        SyncState::RolledBack => true,
+        _ => !stack.is_progressing,
+    }
+}
+
+fn step(name: &StackName, stack: &FollowedView, is_awaited: bool) -> Step {
+    let (state, (ready, all)) = (stack.state, stack.replicas);
+    let text = match state {
+        SyncState::Healthy | SyncState::Updating | SyncState::Unhealthy => {
+            format!("{state} {ready}/{all}")
+        }
+        _ => state.to_string(),
+    };
+    let mut step = Step::done(&name.0, &text, ls::detail(stack));
+    if is_awaited {
+        step.status = Status::Working;
+    } else if has_failed(stack) {
+        step.status = Status::Failed;
+    } else if step.note.is_empty() && !stack.depends_on.is_empty() {
+        let names: Vec<String> = stack
+            .depends_on
+            .iter()
+            .map(|name| format!("`{name}`"))
+            .collect();
+        step.nodes = format!("after {}", names.join(", "));
+    }
+    step
+}
+
+/// Fails unless all selected stacks match the commit. The reasons are left out if they are on the screen.
+fn verdict(view: &SourceView, only: Option<&StackName>, is_brief: bool) -> Outcome {
+    let name = &view.name;
+    let commit = view
+        .commit
+        .as_ref()
+        .map_or("", |commit| short_commit(&commit.id));
+    if let Some(mistake) = &view.mistake {
+        return Err(
+            Failure::new(format!("cannot sync `{name}`: {commit}: {mistake}"))
+                .hint("no stack was changed; push a corrected commit"),
+        );
+    }
+    let failed = selected(view, only).filter(|(_, stack)| has_failed(stack));
+    let failed: Vec<String> = failed
+        .map(|(name, stack)| format!("stack `{name}`: {}, {}", stack.state, ls::detail(stack)))
+        .collect();
+    let stacks = match failed.len() {
+        0 => return Ok(()),
+        1 => "1 stack is".to_owned(),
+        count => format!("{count} stacks are"),
+    };
+    Err(Failure::new(format!(
+        "cannot sync `{name}`: {stacks} not healthy at {commit}"
+    ))
+    .causes(failed.into_iter().filter(|_| !is_brief))
+    .hint(format!(
+        "the engine keeps following the source; see `orc git ls {name}`"
+    )))
+}
