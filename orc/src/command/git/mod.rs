@@ -27,7 +27,8 @@ use crate::output::Output;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Follow a repository or directory, and run the stacks in it
-    Add(Lazy<add::Args>),
+    // Its `--dry-run` must be defined before the global one, so it cannot be lazy.
+    Add(Box<add::Args>),
     /// List the sources, or the stacks of one source
     Ls(Lazy<ls::Args>),
     /// Apply the newest commit now, retry failures, and wait
