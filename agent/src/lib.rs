@@ -16,8 +16,10 @@ mod backend;
 mod build;
 pub mod core;
 mod execute;
+mod heartbeat;
 pub mod limits;
 mod machine;
+mod needs;
 mod node;
 mod obtain;
 mod outbox;
@@ -101,6 +103,9 @@ pub enum Error {
     /// The agent's store failed.
     #[error("cannot open the agent's own state")]
     Store(#[from] store::Error),
+    /// The system has no thread left.
+    #[error("cannot start the thread for heartbeats")]
+    Heartbeats(#[source] std::io::Error),
 }
 
 /// A running agent.
@@ -123,13 +128,13 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let images = containers.images().clone();
     let runtime: backend::Containers = Arc::new(containers.clone());
     let store = Store::open(&config.data_dir.join("agent.redb"))?;
-    let found = adopt::find(&*runtime, &net, &store).await?;
     let credentials = credentials(&config);
 
     let (events, inbox) = run::channel();
     let tracker = pull_tracker::PullTracker::default();
     let identity = config.member.as_ref().map(|member| &member.identity);
     let peers = peers::Peers::new(identity.cloned());
+    let heartbeats = heartbeat::Heartbeats::start(&config, containers.clone(), &peers, &events)?;
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
         images: images.clone(),
@@ -148,7 +153,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let (port_problems, known_port_problems) = watch::channel(Vec::new());
     let main_loop = run::Loop {
         node: config.node,
-        found,
+        found: adopt::find(&*runtime, &net, &store).await?,
         store,
         peers: peers.clone(),
         executor,
@@ -157,11 +162,11 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         inbox,
         stopped: stopped.clone(),
     };
-    let routes = net.route_changes();
     let builder = build::Builder::new(containers, &net, &tracker, config.data_dir.join("build"));
     let node = NodeService {
         runtime,
         builder,
+        manager: manager.clone(),
         images,
         net,
         credentials,
@@ -174,19 +179,19 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         manager,
         node: config.node,
         machine: machine_of(config),
-        routes,
+        routes: node.net.route_changes(),
         port_problems: known_port_problems,
         outbox,
         events,
+        heartbeats,
         known: known_sender,
         stopped,
     };
-    let tasks = vec![tokio::spawn(main_loop.run()), tokio::spawn(session.run())];
     Ok(Agent {
         node,
         known,
         stop,
-        tasks,
+        tasks: vec![tokio::spawn(main_loop.run()), tokio::spawn(session.run())],
     })
 }
 
@@ -290,7 +295,7 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
     machine.describe()
 }
 
-pub use overlay_net::overlay_device;
+pub use overlay_net::{has_vxlan, overlay_device};
 
 /// Formats an error and its causes in one line.
 pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {

@@ -18,6 +18,8 @@ pub const RETRY_LONGEST_MS: u64 = 60_000;
 /// The time between leaving the load balancer and the stop signal, if another replica takes over.
 /// Requests that are already on their way still reach the server.
 pub const DRAIN_MS: u64 = 100;
+/// The same for a task that moves to another node. The load balancers of all nodes must learn of that first.
+pub const MOVE_DRAIN_MS: u64 = 1_000;
 /// The default time between the stop signal and SIGKILL, as in Docker.
 pub const STOP_GRACE_MS: u64 = 10_000;
 /// A container should exit at once after SIGKILL. After this time, the agent reports a problem and
@@ -66,7 +68,21 @@ pub const STORE_DELAY_MS: u64 = 500;
 pub const SESSION_FIRST_MS: u64 = 50;
 /// The longest delay before an attempt to reopen a session. The actual delay is random, at least
 /// half of this.
-pub const SESSION_LONGEST_MS: u64 = 8_000;
+pub const SESSION_LONGEST_MS: u64 = 2_000;
+/// The time between heartbeats until the leader names one.
+pub const HEARTBEAT_MS: u64 = 1_000;
+/// Heartbeats without an answer after which the agent checks the other nodes itself.
+pub const UNANSWERED_HEARTBEATS: u32 = 2;
+/// How long the port of a node may take to answer a probe.
+pub const PORT_PROBE_MS: u64 = 500;
+/// The connections that a probe begins in that time, because packets may get lost.
+pub const PORT_PROBE_ATTEMPTS: u32 = 4;
+/// How long a stopping agent waits for extended leases.
+pub const EXTENSION_WAIT_MS: u64 = 1_000;
+/// How long a check of a path or a device may take. A network file system may never answer.
+pub const NEED_ANSWER_MS: u64 = 3_000;
+/// The time after which the agent checks again what services need from the host.
+pub const NEED_RETRY_MS: u64 = 2_000;
 /// How long to read output after a command exited, because a process that it started may keep the
 /// output open.
 pub const DRAIN_OUTPUT_MS: u64 = 100;

@@ -41,6 +41,7 @@ impl Machine {
             data: member.map(|member| member.data),
             program: env!("CARGO_PKG_VERSION").to_owned(),
             port_problems: Vec::new(),
+            provides: Vec::new(),
         }
     }
 

@@ -46,6 +46,18 @@ struct Offer {
     image: Image,
 }
 
+impl crate::NodeService {
+    /// Returns the names of the other nodes whose engines have these addresses.
+    #[must_use]
+    pub fn names_of(&self, addresses: &[std::net::SocketAddr]) -> Vec<String> {
+        let nodes = self.peers.nodes();
+        let found = nodes
+            .values()
+            .filter(|node| addresses.contains(&node.control));
+        found.map(|node| node.name.clone()).collect()
+    }
+}
+
 impl Peers {
     pub(crate) fn new(identity: Option<Arc<Identity>>) -> Peers {
         Peers {
@@ -99,6 +111,14 @@ impl Peers {
             .map(check)
             .buffered(PEERS_AT_ONCE);
         checked.filter_map(std::future::ready).collect().await
+    }
+
+    /// Returns the addresses of the other nodes' engines.
+    pub(crate) fn addresses(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
+        self.nodes()
+            .iter()
+            .map(|(id, node)| (*id, node.control))
+            .collect()
     }
 
     /// Returns whether there are other nodes.

@@ -1,15 +1,17 @@
-//! Checks whether containers' packets reach another node. A firewall may block them (UDP), but allow the connections
+//! Checks whether another node is in reach. A firewall may block containers' packets (UDP), but allow the connections
 //! of the engines (TCP).
 
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use cluster::view::NodeAddresses;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::limits::PEER_ANSWER_MS;
+use crate::limits::{PEER_ANSWER_MS, PORT_PROBE_ATTEMPTS, PORT_PROBE_MS};
 
 /// The time for each attempt, in milliseconds. The first ones may fail because the nodes have just learned each other's
 /// addresses.
@@ -39,4 +41,19 @@ async fn answers(node: Ipv4Addr) -> bool {
         }
     }
     false
+}
+
+/// Returns whether a machine is alive. A refused connection proves that, too.
+pub(crate) async fn port_answers(address: SocketAddr) -> bool {
+    let (start, limit) = (Instant::now(), Duration::from_millis(PORT_PROBE_MS));
+    let attempt = |number| async move {
+        sleep_until(start + limit * number / PORT_PROBE_ATTEMPTS).await;
+        // Each attempt has its own limit, so that a pause of this process does not count against the other node.
+        match timeout(limit, TcpStream::connect(address)).await {
+            Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+            connected => connected.is_ok(),
+        }
+    };
+    let attempts: FuturesUnordered<_> = (0..PORT_PROBE_ATTEMPTS).map(attempt).collect();
+    attempts.any(std::future::ready).await
 }

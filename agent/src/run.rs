@@ -30,6 +30,8 @@ pub(crate) enum Event {
     Paused(TaskId, bool),
     /// A user sent a signal to a container.
     Signalled(TaskId, i32),
+    /// The heartbeats have news: a lease, or nodes that do not answer.
+    Liveness(Input),
     /// A user wants to see the objects of this node.
     List(oneshot::Sender<Vec<StackView>>),
 }
@@ -128,6 +130,7 @@ impl Loop {
                 Event::Slow(id) => Input::Slow(id),
                 Event::Paused(task, paused) => Input::Paused(task, paused),
                 Event::Signalled(task, signal) => Input::Signalled(task, signal),
+                Event::Liveness(input) => input,
                 Event::List(viewer) => {
                     viewers.push(viewer);
                     return None;

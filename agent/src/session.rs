@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::convert;
-use cluster::{NodeDescription, NodeId, RemovedResources};
+use cluster::{NodeDescription, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::core::Update;
+use crate::heartbeat::Heartbeats;
 use crate::limits::{SESSION_FIRST_MS, SESSION_LONGEST_MS, STREAM_PARTS};
 use crate::machine::Machine;
 use crate::outbox::{Outbox, OutgoingReport};
@@ -29,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) routes: watch::Receiver<()>,
     /// Published ports that only other nodes serve, with the reasons.
     pub(crate) port_problems: watch::Receiver<Vec<String>>,
+    /// `None` on a single machine.
+    pub(crate) heartbeats: Option<Arc<Heartbeats>>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) events: mpsc::Sender<Event>,
     /// Becomes true when the manager has durably stored the status that this agent found.
@@ -40,10 +43,17 @@ impl Session {
     /// Runs until the agent stops.
     pub(crate) async fn run(mut self) {
         let mut stopped = self.stopped.clone();
+        let heartbeats = self.heartbeats.clone();
+        let stopping = async {
+            // An error means that the agent was dropped.
+            let _ = stopped.wait_for(|stopped| *stopped).await;
+            if let Some(heartbeats) = heartbeats {
+                heartbeats.announce_stop().await;
+            }
+        };
         tokio::select! {
             () = self.keep_open() => {}
-            // An error means that the agent was dropped.
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopping => {}
         }
     }
 
@@ -69,14 +79,11 @@ impl Session {
         let (reports, outgoing) = mpsc::channel(STREAM_PARTS);
         let mut sequence = 1;
         let mut answer = None;
+        let mut provides = self.heartbeats.as_ref().map(|beats| beats.provides.clone());
         let mut description = self.describe();
         let first = convert::Report {
-            node: self.node.0,
             description: Some(description.clone()),
-            statuses: Vec::new(),
-            ended: RemovedResources::default(),
-            resync: false,
-            sequence,
+            ..self.report(OutgoingReport::default(), sequence)
         };
         // The channel is new and has room.
         let _ = reports.send(first.to_message()).await;
@@ -85,6 +92,9 @@ impl Session {
             .session(ReceiverStream::new(outgoing))
             .await?
             .into_inner();
+        self.heartbeats
+            .iter()
+            .for_each(|beats| beats.connect(&reports));
         loop {
             tokio::select! {
                 message = work.message() => {
@@ -105,7 +115,7 @@ impl Session {
                         return Ok(());
                     }
                 }
-                Ok(()) = changed(&mut self.routes, &mut self.port_problems) => {
+                Ok(()) = changed(&mut self.routes, &mut self.port_problems, &mut provides) => {
                     let now = self.describe();
                     if now == description {
                         continue;
@@ -129,11 +139,19 @@ impl Session {
         self.routes.mark_unchanged();
         NodeDescription {
             port_problems: self.port_problems.borrow_and_update().clone(),
+            provides: self
+                .heartbeats
+                .iter()
+                .flat_map(|beats| beats.provides.borrow().clone())
+                .collect(),
             ..self.machine.describe()
         }
     }
 
     async fn assigned(&self, work: convert::AssignmentsMessage) {
+        if let Some((heartbeats, notice)) = self.heartbeats.as_ref().zip(work.notice) {
+            heartbeats.receive(notice).await;
+        }
         let complete = work.complete.map(Update::Complete);
         for update in complete.into_iter().chain(work.delta.map(Update::Delta)) {
             // The receiver is dropped only when the agent stops.
@@ -145,6 +163,7 @@ impl Session {
         convert::Report {
             node: self.node.0,
             description: None,
+            heartbeat: None,
             statuses: outgoing_report.report.statuses,
             ended: outgoing_report.report.ended,
             resync: outgoing_report.resync,
@@ -158,10 +177,12 @@ impl Session {
 async fn changed(
     routes: &mut watch::Receiver<()>,
     port_problems: &mut watch::Receiver<Vec<String>>,
+    provides: &mut Option<watch::Receiver<crate::needs::Answers>>,
 ) -> Result<(), watch::error::RecvError> {
     tokio::select! {
         changed = routes.changed() => changed,
         changed = port_problems.changed() => changed,
+        Some(changed) = async { Some(provides.as_mut()?.changed().await) } => changed,
     }
 }
 

@@ -194,6 +194,8 @@ pub struct Report {
     pub ended: RemovedResources,
     /// Whether the agent requests complete assignments.
     pub resync: bool,
+    /// The sign of life of a node in a cluster.
+    pub heartbeat: Option<cluster::Heartbeat>,
     /// The number of the report in its session, from 1.
     pub sequence: u64,
 }
@@ -222,6 +224,7 @@ impl Report {
                 to_json(&self.ended)
             },
             resync: self.resync,
+            heartbeat_json: self.heartbeat.as_ref().map(to_json).unwrap_or_default(),
             sequence: self.sequence,
         }
     }
@@ -242,6 +245,7 @@ impl Report {
             ended: optional(&message.ended_json, "removed networks and volumes")?
                 .unwrap_or_default(),
             resync: message.resync,
+            heartbeat: optional(&message.heartbeat_json, "a heartbeat")?,
             sequence: message.sequence,
         })
     }
@@ -256,6 +260,8 @@ pub struct AssignmentsMessage {
     pub delta: Option<AssignmentsDelta>,
     /// All reports up to this sequence number are durable.
     pub acknowledged: u64,
+    /// A message that is not about assignments.
+    pub notice: Option<cluster::Notice>,
 }
 
 impl AssignmentsMessage {
@@ -266,6 +272,7 @@ impl AssignmentsMessage {
             complete_json: self.complete.as_ref().map(to_json).unwrap_or_default(),
             delta_json: self.delta.as_ref().map(to_json).unwrap_or_default(),
             acknowledged: self.acknowledged,
+            notice_json: self.notice.as_ref().map(to_json).unwrap_or_default(),
         }
     }
 
@@ -282,6 +289,7 @@ impl AssignmentsMessage {
             complete: optional(&message.complete_json, "assignments")?,
             delta: optional(&message.delta_json, "a difference of assignments")?,
             acknowledged: message.acknowledged,
+            notice: optional(&message.notice_json, "a notice")?,
         })
     }
 }

@@ -158,24 +158,6 @@ pub fn restore(
     put
 }
 
-/// Prepares a request of [`restore`] for a cluster, in which a container may start on a node that lacks the old image. If
-/// the image's name still refers to it, every node can pull it by its name.
-pub async fn allow_pulls(client: &mut Client, put: &mut ApplyStack) -> Outcome {
-    if client.cluster().await.is_err() {
-        return Ok(());
-    }
-    for service in put.spec.services.values_mut() {
-        let (Some(name), Some(id)) = (service.compose.image.clone(), &service.image_id) else {
-            continue;
-        };
-        let found = client.images(Some(name)).await?;
-        if found.first().is_some_and(|image| image.id == *id) {
-            Arc::make_mut(service).image_id = None;
-        }
-    }
-    Ok(())
-}
-
 /// Returns the last line that a failed container of the stack has printed, if there is one.
 pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
     let tasks = view

@@ -20,6 +20,7 @@ mod image_requests;
 pub mod limits;
 pub mod logs;
 pub mod membership;
+pub mod moves;
 mod node_requests;
 pub mod nodes;
 pub mod one_off;

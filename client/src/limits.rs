@@ -26,3 +26,5 @@ pub const DOCKERFILE_BYTES: usize = 1024 * 1024;
 pub const FAILED_STEP_BYTES: usize = 2048;
 /// Maximum time for which a listing waits for a registry.
 pub(crate) const TAG_CHECK: Duration = Duration::from_secs(1);
+/// How long logs may be silent before their node is asked whether it still answers.
+pub const LOGS_CHECK: Duration = Duration::from_secs(1);

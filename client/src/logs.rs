@@ -3,6 +3,7 @@
 //! On a cluster, the logs of a task are on its node. If a node does not answer, the others are still read.
 
 mod merge;
+mod node;
 
 use std::collections::BTreeMap;
 
@@ -130,17 +131,16 @@ impl Lines {
             let names: Vec<&str> = tasks.iter().map(|task| self.name(task.task.id)).collect();
             let doing = format!("cannot read the logs of {}", names.join(", "));
             let (client, task) = (self.client.clone(), tasks[0].clone());
-            let (sender, receiver) = mpsc::channel(QUEUE);
-            tokio::spawn(async move {
-                let read = forward(&client, &task, request, &sender).await;
-                if let Err(failure) = read {
-                    let failure = match task.node.as_str() {
-                        "" => failure,
-                        _ => failure.while_doing(&doing),
-                    };
-                    let _ = sender.send(Err(failure)).await;
+            let (to, receiver) = mpsc::channel(QUEUE);
+            tokio::spawn(
+                node::Reader {
+                    client,
+                    task,
+                    request,
+                    to,
                 }
-            });
+                .run(doing),
+            );
             streams.push(receiver);
         }
         if streams.is_empty() {
@@ -268,32 +268,6 @@ impl Lines {
             self.print_rest_of(task, printer).await?;
         }
         Ok(())
-    }
-}
-
-/// Passes on the lines from the node of `task`.
-async fn forward(
-    client: &Client,
-    task: &TaskView,
-    request: LogsRequest,
-    to: &mpsc::Sender<Outcome<LogLine>>,
-) -> Outcome {
-    let mut client = client.on_answering(task.task.node, &task.node).await?;
-    let mut stream = client.logs(request).await?;
-    let failed = |status: tonic::Status| match task.node.as_str() {
-        "" => client::refusal("cannot read the logs", &status),
-        node => Failure::new(format!("lost the connection to node {node}")),
-    };
-    loop {
-        let line = stream.message().await.map_err(failed)?;
-        match line {
-            Some(line) => {
-                if to.send(Ok(line)).await.is_err() {
-                    return Ok(());
-                }
-            }
-            None => return Ok(()),
-        }
     }
 }
 

@@ -41,8 +41,8 @@ impl Client {
         let mut joined = joined
             .map_err(|status| refusal(&doing, &status))?
             .into_inner();
-        let described = self.wait_restarted(&joined.cluster).await?;
-        joined.warnings.extend(described.warnings);
+        self.wait_restarted(&joined.cluster).await?;
+        joined.warnings.extend(self.blocked_links().await?);
         Ok(joined)
     }
 
@@ -58,10 +58,20 @@ impl Client {
 
     /// Returns the cluster, name and role of the engine; all empty on a single machine.
     pub async fn describe(&mut self) -> Outcome<MembershipReply> {
-        let described = self.membership.describe(DescribeRequest {}).await;
+        let described = self.membership.describe(DescribeRequest::default()).await;
         Ok(described
             .map_err(|status| refusal("cannot get the role of this machine", &status))?
             .into_inner())
+    }
+
+    /// Returns a warning for each node whose containers this node cannot reach.
+    pub async fn blocked_links(&mut self) -> Outcome<Vec<String>> {
+        let reply = self
+            .membership
+            .describe(DescribeRequest { check_links: true })
+            .await;
+        let reply = reply.map_err(|status| refusal("cannot check the other nodes", &status))?;
+        Ok(reply.into_inner().warnings)
     }
 
     /// Returns whether the engine belongs to a worker, which shows only its own tasks.
@@ -74,9 +84,10 @@ impl Client {
     pub async fn explain_refusal(&mut self, doing: &str, failure: Failure) -> Failure {
         match self.describe().await {
             Ok(this) if this.role == Role::Worker.to_string() => {
-                let managers = this.managers.iter().map(|address| short_address(address));
-                let managers: Vec<String> = managers.collect();
-                let hint = format!("run it on the manager, {}", managers.join(" or "));
+                let hint = match this.manager_names.as_slice() {
+                    [] => "run it on a manager".to_owned(),
+                    names => format!("run it on {}", names.join(" or ")),
+                };
                 Failure::new(format!("{doing}: {} is a worker", this.name)).hint(hint)
             }
             _ => failure,
@@ -206,7 +217,7 @@ pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
     let nodes = || cluster.nodes.iter().map(|view| &view.node);
     let down = nodes().filter_map(|node| match node.state {
         NodeState::Ready => None,
-        NodeState::Down { since } => Some(format!(
+        NodeState::Suspect { since, .. } | NodeState::Down { since } => Some(format!(
             "{} has not answered for {}",
             node.name(),
             span(now, since)
@@ -267,12 +278,15 @@ mod tests {
                 id: NodeId(id),
                 description,
                 state: NodeState::Ready,
+                lease: cluster::Lease::Normal,
                 member: cluster::Member::default(),
                 version: Version(1),
             },
             tasks: 0,
             volumes: Vec::new(),
             movable: 0,
+            exclusive: 0,
+            waiting: Vec::new(),
         }
     }
 

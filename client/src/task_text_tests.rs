@@ -56,6 +56,8 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
             replaces: None,
             outdated: false,
             foreign: false,
+            exclusive: false,
+            moves_to: None,
             created_at: Timestamp(1_000),
             ready_at: None,
             version: Version(1),

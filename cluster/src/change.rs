@@ -88,7 +88,7 @@ pub enum ChangeKind {
         /// The node's current description.
         description: NodeDescription,
     },
-    /// A node has had no session for too long.
+    /// A node leaves without waiting for its tasks to move.
     NodeDown {
         /// The lost node.
         node: NodeId,
@@ -107,6 +107,8 @@ pub enum ChangeKind {
 
     /// Creates a network, or changes its subnets.
     PutNetwork(Box<Network>),
+    /// Adds a subnet to a network that is full.
+    GrowNetwork(NetworkName, ipnet::Ipv4Net),
     /// Reserves addresses for slots, and missing virtual addresses and host ports for their service.
     Allocate {
         /// The service.

@@ -81,7 +81,7 @@ impl Progress {
             // Until then, the note is more useful.
             nodes: match status {
                 Status::Working => String::new(),
-                Status::Done | Status::Failed => self.nodes.clone(),
+                Status::Done | Status::Skipped | Status::Failed => self.nodes.clone(),
             },
             status,
         }

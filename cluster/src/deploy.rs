@@ -4,6 +4,7 @@ use std::fmt;
 
 use compose_spec::MountKind;
 
+use crate::heartbeat::EXCLUSIVE_LABEL;
 use crate::{ServiceSpec, VolumeName};
 
 /// A condition on a node, from `deploy.placement.constraints`.
@@ -153,6 +154,12 @@ impl ServiceSpec {
             return Err(
                 "a service that runs once on each node cannot set `replicas` or `scale`".to_owned(),
             );
+        }
+        let exclusive = deploy.and_then(|deploy| deploy.labels.get(EXCLUSIVE_LABEL));
+        if let Some(value) = exclusive.filter(|value| value.parse::<bool>().is_err()) {
+            return Err(format!(
+                "the label `{EXCLUSIVE_LABEL}` must be `true` or `false`, not `{value}`"
+            ));
         }
         let policy = deploy.and_then(|deploy| deploy.restart_policy.as_ref());
         let condition = policy.and_then(|policy| policy.condition.as_deref());

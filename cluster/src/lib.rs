@@ -14,15 +14,18 @@ mod apply_stack;
 mod change;
 pub mod convergence;
 mod deploy;
+mod devices;
 pub mod diff;
 mod from_project;
 mod hash;
+mod heartbeat;
 mod history;
 mod id;
 mod import;
 mod index;
 pub mod limits;
 mod membership;
+mod needs;
 mod node;
 mod options;
 mod pools;
@@ -45,8 +48,10 @@ pub use compose_spec;
 pub use apply_stack::ApplyStack;
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
 pub use deploy::Constraint;
+pub use devices::device_names;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
+pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
 pub use history::{
     Content, History, Revision, RevisionNote, RevisionOrigin, RevisionService, Rollout,
 };
@@ -55,6 +60,7 @@ pub use import::Import;
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
 };
+pub use needs::HostNeed;
 pub use node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, Volume, overlap,
 };

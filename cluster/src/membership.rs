@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::{Import, NodeDescription, NodeId, Timestamp};
+use crate::{Import, Lease, NodeDescription, NodeId, NodeState, TaskId, Timestamp};
 
 /// A cluster of several nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +85,9 @@ pub struct Member {
     pub resources: BTreeMap<String, String>,
     /// Whether the node gets new tasks.
     pub availability: Availability,
+    /// Whether tasks that cannot leave the drained node are stopped (`orc node drain --all`).
+    #[serde(default)]
+    pub stops_tasks: bool,
     /// When the node joined.
     pub joined_at: Timestamp,
     /// Whether the node can still bring the stacks that ran on it before. It does that once, when it joins.
@@ -149,6 +152,24 @@ pub enum MembershipAction {
         resources: BTreeMap<String, Option<String>>,
         /// Whether the node gets new tasks.
         availability: Option<Availability>,
+    },
+    /// `orc node drain`: moves the tasks of a node to other nodes.
+    Drain {
+        /// The node.
+        node: NodeId,
+        /// Whether to stop the tasks that cannot move.
+        all: bool,
+    },
+    /// `orc rebalance`: sets `Task::moves_to`. The scheduler resets it if a task cannot move any longer.
+    MoveTasks(Vec<(TaskId, Option<NodeId>)>),
+    /// The leader records what heartbeats say about a node. It is their only judge, so the change needs no version.
+    SetLiveness {
+        /// The node.
+        node: NodeId,
+        /// Its state.
+        state: NodeState,
+        /// Its lease.
+        lease: Lease,
     },
     /// `orc node rm` and `orc leave`: removes a node. Its certificate is refused from now on.
     RemoveNode {

@@ -7,7 +7,8 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Member, NetworkName, NetworkSpec, NodeId, StackName, Timestamp, Version, VolumeName, VolumeSpec,
+    HostNeed, Lease, Member, NetworkName, NetworkSpec, NodeId, StackName, Timestamp, Version,
+    VolumeName, VolumeSpec,
 };
 
 /// A machine that runs tasks.
@@ -19,6 +20,9 @@ pub struct Node {
     pub description: NodeDescription,
     /// Whether the node can run tasks.
     pub state: NodeState,
+    /// The lease of its exclusive tasks.
+    #[serde(default)]
+    pub lease: Lease,
     /// The cluster's decisions about the node; the default on a single machine.
     #[serde(default)]
     pub member: Member,
@@ -57,6 +61,9 @@ pub struct NodeDescription {
     /// Published ports that only the other nodes of the cluster serve, with the reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub port_problems: Vec<String>,
+    /// The needs of the cluster's services, and whether the machine meets each of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub provides: Vec<(HostNeed, bool)>,
 }
 
 /// Whether a node can be used.
@@ -65,7 +72,14 @@ pub struct NodeDescription {
 pub enum NodeState {
     /// The node's agent has a session.
     Ready,
-    /// The node's agent has had no session for too long.
+    /// The node has missed heartbeats. It keeps its tasks, but gets no new ones.
+    Suspect {
+        /// The time of the last contact.
+        since: Timestamp,
+        /// Whether its port answers, so that the machine is alive.
+        port_answers: bool,
+    },
+    /// The machine does not answer, or its engine has been silent for too long. Its tasks are replaced.
     Down {
         /// The time of the last contact.
         since: Timestamp,
@@ -81,6 +95,9 @@ pub struct Network {
     pub stack: StackName,
     /// The IPv4 subnet, unless IPv4 is disabled.
     pub subnet4: Option<Ipv4Net>,
+    /// The IPv4 subnets that the network got when it was full. They use the same gateway.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further_subnets: Vec<Ipv4Net>,
     /// The IPv4 gateway: the address of the bridge.
     pub gateway4: Option<Ipv4Addr>,
     /// The IPv6 subnet, if IPv6 is enabled.
@@ -141,6 +158,14 @@ pub struct RemovedResources {
     pub volumes: Vec<VolumeName>,
 }
 
+impl NodeState {
+    /// Returns whether the node is down.
+    #[must_use]
+    pub fn is_down(self) -> bool {
+        matches!(self, Self::Down { .. })
+    }
+}
+
 impl Node {
     /// Returns the node's name: the one that it joined with, or else its host name.
     #[must_use]
@@ -178,11 +203,12 @@ impl Network {
             .join(", ")
     }
 
-    /// Returns the subnets, IPv4 first.
+    /// Returns the subnets: IPv4, IPv6, and then the further ones.
     pub fn subnets(&self) -> impl Iterator<Item = IpNet> + use<> {
         [self.subnet4.map(IpNet::V4), self.subnet6.map(IpNet::V6)]
             .into_iter()
             .flatten()
+            .chain(self.further_subnets.clone().into_iter().map(IpNet::V4))
     }
 
     /// Returns the addresses of the gateway, IPv4 first.

@@ -186,7 +186,7 @@ impl State {
         // Surplus and outdated containers must be gone, too.
         let is_complete = || {
             let stays = |task: &&Task| {
-                *service.run_of(task.slot) == RunState::Started && self.is_ready(task.node)
+                *service.run_of(task.slot) == RunState::Started && self.is_up(task.node)
             };
             let wanted = service.started_slots().count();
             tasks().count() >= wanted

@@ -26,6 +26,8 @@ pub enum Status {
     Working,
     /// Yes.
     Done,
+    /// No, for a reason that the user should know.
+    Skipped,
     /// No, and it will not.
     Failed,
 }

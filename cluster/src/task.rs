@@ -55,6 +55,12 @@ pub struct Task {
     /// files that belong there are on that node.
     #[serde(default)]
     pub foreign: bool,
+    /// Whether the container runs only while its node has a lease. See [`crate::State::is_exclusive`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exclusive: bool,
+    /// The node that `orc rebalance` chose for the task's successor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves_to: Option<NodeId>,
     /// When the manager created the task.
     pub created_at: Timestamp,
     /// When the task was first reported as ready or as completed.

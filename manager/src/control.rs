@@ -8,9 +8,9 @@ use api::control::set_run_request::Action;
 use api::control::{
     Accepted, ApplyStackReply, ApplyStackRequest, BlobChunk, BlobReply, CreateOneOffRequest,
     GetClusterReply, GetClusterRequest, GetHistoryReply, GetHistoryRequest, HoldOneOffRequest,
-    ListReply, ListRequest, RemoveStackRequest, ResourcesReply, ResourcesRequest, ScaleRequest,
-    SetMembershipRequest, SetResourceRequest, SetRunRequest, VersionReply, VersionRequest,
-    WatchRequest,
+    ListReply, ListRequest, PlanMovesReply, PlanMovesRequest, RemoveStackRequest, ResourcesReply,
+    ResourcesRequest, ScaleRequest, SetMembershipRequest, SetResourceRequest, SetRunRequest,
+    VersionReply, VersionRequest, WatchRequest,
 };
 use api::convert::{from_json, run_action_from, to_json};
 use api::limits::MAX_BLOB_BYTES;
@@ -319,6 +319,11 @@ impl Control for ControlService {
         let cluster = self.ask(|answer| Event::Cluster { answer }).await?;
         let cluster_json = cluster.as_ref().map(to_json).unwrap_or_default();
         Ok(Response::new(GetClusterReply { cluster_json }))
+    }
+
+    async fn plan_moves(&self, _: Request<PlanMovesRequest>) -> Answer<PlanMovesReply> {
+        let moves_json = to_json(&crate::ask::read(&self.events, scheduler::rebalance).await?);
+        Ok(Response::new(PlanMovesReply { moves_json }))
     }
 
     async fn set_membership(&self, request: Request<SetMembershipRequest>) -> Answer<Accepted> {

@@ -63,9 +63,7 @@ impl DispatchService {
         if is_used.await? {
             return Ok(());
         }
-        Err(Status::permission_denied(format!(
-            "no task on node {node} uses {digest}"
-        )))
+        Err(deny(format!("no task on node {node} uses {digest}")))
     }
 }
 
@@ -168,9 +166,10 @@ async fn forward_reports(
             }
             Ok(None) | Err(_) => break,
         };
-        if let Some(caller) = caller.filter(|caller| *caller != report.node()) {
-            let message = format!("node {caller} cannot report for node {}", report.node());
-            let _ = agent.send(Err(Status::permission_denied(message))).await;
+        if let Some(caller) = caller
+            && let Err(status) = check_report(caller, &report, &events).await
+        {
+            let _ = agent.send(Err(status)).await;
             break;
         }
         if !forward_report(session, report, &mut node, &agent, &events).await {
@@ -181,6 +180,34 @@ async fn forward_reports(
         // Fails only if the main loop has stopped.
         let _ = events.send(Event::SessionClosed { session }).await;
     }
+}
+
+/// Refuses a report about another node or its tasks.
+async fn check_report(
+    caller: NodeId,
+    report: &convert::Report,
+    events: &mpsc::Sender<Event>,
+) -> Result<(), Status> {
+    let tasks: Vec<_> = report.statuses.iter().map(|(id, _)| *id).collect();
+    let mut other = Some(report.node()).filter(|node| *node != caller);
+    if other.is_none() && !tasks.is_empty() {
+        let owner = read(events, move |state| {
+            let known = tasks.iter().filter_map(|id| state.tasks.get(id));
+            known.map(|task| task.node).find(|node| *node != caller)
+        });
+        other = owner.await?;
+    }
+    other.map_or(Ok(()), |other| {
+        Err(deny(format!(
+            "node {caller} cannot report for node {other}"
+        )))
+    })
+}
+
+/// Refuses a request, and records it in the log, because the node may be in the wrong hands.
+fn deny(reason: String) -> Status {
+    tracing::warn!("refused a request: {reason}");
+    Status::permission_denied(reason)
 }
 
 /// Forwards one report. Returns whether the session continues.
@@ -215,6 +242,7 @@ async fn forward_report(
         statuses: report.statuses,
         ended: report.ended,
         resync: report.resync,
+        heartbeat: report.heartbeat,
     };
     events
         .send(Event::Report {

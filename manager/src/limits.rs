@@ -8,8 +8,26 @@ pub(crate) const MAX_QUEUE: usize = 16_384;
 pub(crate) const SNAPSHOT_AFTER_ENTRIES: u64 = 4_096;
 /// Bytes of log entries after which a snapshot replaces the log.
 pub(crate) const SNAPSHOT_AFTER_BYTES: u64 = 16 * 1024 * 1024;
-/// Milliseconds without a session after which a node is considered down.
-pub(crate) const NODE_DOWN_AFTER_MS: u64 = 15_000;
+/// Milliseconds between the heartbeats of a node.
+pub(crate) const HEARTBEAT_MS: u64 = 1_000;
+/// Heartbeats of all nodes in that time. In larger clusters, they come less often.
+pub(crate) const MAX_HEARTBEATS: u64 = 2_000;
+/// Missed heartbeats after which a node is suspect.
+pub(crate) const MISSED_HEARTBEATS: u64 = 2;
+/// Nodes that probe the port of a suspect node, besides the leader.
+pub(crate) const OTHER_PROBERS: usize = 2;
+/// Milliseconds that the leader waits for the results of a probe.
+pub(crate) const PROBE_MS: u64 = 1_500;
+/// Milliseconds of silence after which a node is down, although its machine may be alive.
+pub(crate) const NODE_DOWN_AFTER_MS: u64 = 30_000;
+/// Milliseconds by which the leader may miss a deadline. If it is later, the silence was its own fault.
+pub(crate) const STALL_MS: u64 = 500;
+/// Milliseconds for which a heartbeat allows exclusive tasks to run.
+pub(crate) const LEASE_MS: u64 = 30_000;
+/// The same before the planned stop of an engine.
+pub(crate) const EXTENDED_LEASE_MS: u64 = 10 * 60 * 1_000;
+/// Milliseconds in which a former leader may not know of its successor, and may still renew leases.
+pub(crate) const LEASE_MARGIN_MS: u64 = 2_000;
 /// Milliseconds between scheduler runs while the state refuses all decisions. That indicates a bug, which must not
 /// cause a busy loop.
 pub(crate) const DECIDE_AGAIN_AFTER_MS: u64 = 1_000;

@@ -322,11 +322,13 @@ impl Loop {
             complete,
             delta,
             acknowledged,
+            notice,
         } = message;
         let message = convert::AssignmentsMessage {
             complete,
             delta,
             acknowledged,
+            notice,
         }
         .to_message();
         // Fails only if the agent has disconnected, which [`Event::SessionClosed`] reports.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::control::control_client::ControlClient;
-use api::control::{ApplyStackRequest, BlobChunk, SetMembershipRequest, VersionRequest};
+use api::control::{ApplyStackRequest, BlobChunk, SetMembershipRequest};
 use api::convert::{AssignmentsMessage, Report, to_json};
 use api::dispatch::{Assignment, BlobRequest, LeaveRequest};
 use api::membership::{AdmitReply, AdmitRequest};
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The session of an agent. It ends when this value is dropped.
 struct Session {
-    _reports: mpsc::Sender<api::dispatch::Report>,
+    reports: mpsc::Sender<api::dispatch::Report>,
     assignments: Streaming<Assignment>,
 }
 
@@ -54,7 +54,7 @@ impl Session {
         let mut dispatch = api::dispatch_client(channel.clone());
         let assignments = dispatch.session(ReceiverStream::new(sent)).await?;
         Ok(Self {
-            _reports: reports,
+            reports,
             assignments: assignments.into_inner(),
         })
     }
@@ -66,12 +66,15 @@ impl Session {
     }
 
     /// Waits until the node has a task.
-    async fn wait_for_task(&mut self) {
-        let has_task = |message: AssignmentsMessage| {
-            let complete = message.complete.is_some_and(|all| !all.tasks.is_empty());
-            complete || message.delta.is_some_and(|delta| !delta.tasks.is_empty())
-        };
-        while !has_task(self.next().await.unwrap()) {}
+    async fn wait_for_task(&mut self) -> cluster::TaskId {
+        loop {
+            let message = self.next().await.unwrap();
+            let all = message.complete.iter().flat_map(|all| all.tasks.keys());
+            let new = message.delta.iter().flat_map(|delta| delta.tasks.keys());
+            if let Some(task) = all.chain(new).next() {
+                return *task;
+            }
+        }
     }
 
     /// Waits until the manager ends the session.
@@ -336,7 +339,7 @@ async fn tokens_admit_one_machine_that_fits() {
 }
 
 #[tokio::test]
-async fn secrets_cannot_be_guessed_quickly() {
+async fn f46_secrets_cannot_be_guessed_quickly() {
     let node = Node::start().await;
     let key = NodeKey::generate().unwrap();
     let guess = JoinToken::generate(Role::Worker, &node.authority.certificate).unwrap();
@@ -351,25 +354,35 @@ async fn secrets_cannot_be_guessed_quickly() {
 }
 
 #[tokio::test]
-async fn workers_reach_only_what_their_tasks_need() {
+async fn f47_workers_reach_only_what_their_tasks_need() {
     let mut node = Node::start().await;
     let worker = node.add_worker().await;
     let mut session = Session::open(&worker, 8).await.unwrap();
     let foreign = node.apply_stack("ours", "manager").await;
     let own = node.apply_stack("theirs", "worker").await;
-    node.own.wait_for_task().await;
+    let task = node.own.wait_for_task().await;
     session.wait_for_task().await;
     assert_eq!(read_blob(&worker, &own).await.unwrap(), b"secret of theirs");
     let refused = read_blob(&worker, &foreign).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
 
+    let statuses = vec![(task, Default::default())];
+    let report = Report {
+        node: 8,
+        statuses,
+        ..Report::default()
+    };
+    session.reports.send(report.to_message()).await.unwrap();
+    assert_eq!(session.end().await.code(), Code::PermissionDenied);
     let posing = Session::open(&worker, 7).await.unwrap().end().await;
     assert_eq!(posing.code(), Code::PermissionDenied);
     assert_eq!(
         posing.message(),
         "node 00000008 cannot report for node 00000007"
     );
-    let control = api::control_client(worker).version(VersionRequest {}).await;
+    let control = api::control_client(worker)
+        .apply_stack(api::control::ApplyStackRequest::default())
+        .await;
     assert_eq!(control.unwrap_err().code(), Code::PermissionDenied);
     node.end().await;
 }

@@ -120,9 +120,21 @@ impl Global {
 const MANUAL: [&str; 7] = ["up", "create", "down", "scale", "stop", "kill", "rm"];
 
 /// Commands that print a plan with `--dry-run`.
-const PLANNED: [&str; 13] = [
-    "build", "create", "down", "kill", "pause", "restart", "rm", "rollback", "scale", "start",
-    "stop", "unpause", "up",
+const PLANNED: [&str; 14] = [
+    "build",
+    "create",
+    "down",
+    "kill",
+    "pause",
+    "rebalance",
+    "restart",
+    "rm",
+    "rollback",
+    "scale",
+    "start",
+    "stop",
+    "unpause",
+    "up",
 ];
 
 /// Returns the definition of the command line.
@@ -259,6 +271,8 @@ pub(crate) enum Command {
     Join(Lazy<join::Args>),
     /// Leave the cluster
     Leave(Lazy<leave::Args>),
+    /// Spread the tasks over the nodes again
+    Rebalance,
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),

@@ -41,7 +41,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "network", "commit", "export",
         ],
     ),
-    ("Cluster", &["cluster", "join", "leave", "node", "secret"]),
+    (
+        "Cluster",
+        &["cluster", "join", "leave", "node", "rebalance", "secret"],
+    ),
     ("Git", &["git"]),
     (
         "orc",

@@ -26,6 +26,8 @@ struct Interface {
     name: String,
     addresses: Vec<(IpNet, IpAddr)>,
     link_local: Vec<IpNet>,
+    /// The subnets of its network.
+    subnets: Vec<IpNet>,
     gateway_mac: [u8; 6],
     has_default_route: bool,
     sysctls: BTreeMap<String, String>,
@@ -236,8 +238,18 @@ impl Host {
         found.ok_or_else(|| Error::Invalid(format!("{netns} has no interface {interface}")))
     }
 
+    /// Adds the routes to the further subnets of a network, on the host and in its members.
+    pub(crate) fn route_further_subnets(&mut self, network: &str) -> Result<()> {
+        if self.wanted.networks[network].further_subnets.is_empty() {
+            return Ok(());
+        }
+        self.refresh_bridges()?;
+        let mut members = plan::endpoints_of(&self.wanted, network);
+        members.try_for_each(|(netns, _)| self.configure(netns))
+    }
+
     /// Sets up addresses and routes inside the namespace.
-    fn configure(&self, netns: &str) -> Result<()> {
+    pub(crate) fn configure(&self, netns: &str) -> Result<()> {
         let Some(endpoints) = self.wanted.endpoints.get(netns) else {
             return Ok(());
         };
@@ -253,6 +265,7 @@ impl Host {
             .map(|endpoint| Interface {
                 name: endpoint.interface.clone(),
                 addresses: pair_with_gateways(endpoint, &self.wanted.networks[&endpoint.network]),
+                subnets: subnets(&self.wanted.networks[&endpoint.network]),
                 link_local: endpoint
                     .link_local
                     .iter()
@@ -294,7 +307,13 @@ fn configure_interface(links: &mut Links, interface: &Interface) -> Result<()> {
         let everywhere = everywhere(*gateway);
         requests.route(IpNet::from(*gateway), None, index, None);
         requests.neighbour(index, *gateway, interface.gateway_mac);
-        requests.route(address.trunc(), Some(*gateway), index, None);
+        for subnet in interface
+            .subnets
+            .iter()
+            .filter(|subnet| everywhere.contains(*subnet))
+        {
+            requests.route(*subnet, Some(*gateway), index, None);
+        }
         if let Some(table) = table {
             // Packets from this address leave through its own network, for example answers to other hosts.
             requests.route(IpNet::from(*gateway), None, index, Some(table));
@@ -311,6 +330,16 @@ fn raise_bridge(requests: &mut Requests, bridge: u32, spec: &NetworkSpec) {
         requests.address(bridge, address, true);
     }
     requests.up(bridge);
+    for subnet in &spec.further_subnets {
+        requests.route((*subnet).into(), None, bridge, None);
+    }
+}
+
+fn subnets(spec: &NetworkSpec) -> Vec<IpNet> {
+    let first = gateways(spec).into_iter().map(|(net, _)| net.trunc());
+    first
+        .chain(spec.further_subnets.iter().copied().map(IpNet::V4))
+        .collect()
 }
 
 /// Returns the gateway's addresses with the prefix lengths of their subnets.
@@ -332,8 +361,10 @@ fn pair_with_gateways(endpoint: &EndpointSpec, spec: &NetworkSpec) -> Vec<(IpNet
             .into_iter()
             .find(|(net, _)| net.addr().is_ipv4() == ip.is_ipv4())
     };
-    let pair =
-        |ip| of(ip).and_then(|(net, gateway)| Some((with_length(ip, net.prefix_len())?, gateway)));
+    let pair = |ip| {
+        let subnet = subnets(spec).into_iter().find(|net| net.contains(&ip))?;
+        Some((with_length(ip, subnet.prefix_len())?, of(ip)?.1))
+    };
     endpoint.addresses().filter_map(pair).collect()
 }
 

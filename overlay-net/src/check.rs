@@ -67,7 +67,11 @@ pub(crate) fn endpoint(endpoint: &EndpointSpec, network: &NetworkSpec) -> Result
     }
     let what = format!("the address of {interface} in network {}", network.id);
     if let (Some(addr4), Some(v4)) = (endpoint.addr4, network.v4) {
-        inside(&what, addr4.into(), v4.subnet.into())?;
+        let further = network
+            .further_subnets
+            .iter()
+            .find(|subnet| subnet.contains(&addr4));
+        inside(&what, addr4.into(), (*further.unwrap_or(&v4.subnet)).into())?;
     }
     if let (Some(addr6), Some(v6)) = (endpoint.addr6, network.v6) {
         inside(&what, addr6.into(), v6.subnet.into())?;
@@ -127,6 +131,7 @@ mod tests {
             masquerade: true,
             reach4: Default::default(),
             reach6: Default::default(),
+            further_subnets: Vec::new(),
         };
         let error = network(&spec).unwrap_err().to_string();
         assert_eq!(

@@ -104,7 +104,9 @@ impl Host {
         self.run(&plan::plan_cleanup(&self.observed))?;
         let id = spec.id.clone();
         self.wanted.networks.insert(id.clone(), spec);
-        let result = self.realise_network(&id);
+        let result = self
+            .realise_network(&id)
+            .and_then(|()| self.route_further_subnets(&id));
         if result.is_err() {
             self.refresh_observed()?;
         }
@@ -160,12 +162,22 @@ impl Host {
             check::endpoint(endpoint, network)?;
         }
         let ops = plan::plan_netns(&self.names, netns, &endpoints, &self.observed);
+        // The network may have grown while no engine ran.
+        let has_grown = |endpoint: &EndpointSpec| {
+            !self.wanted.networks[&endpoint.network]
+                .further_subnets
+                .is_empty()
+        };
+        let lacks_routes = ops.is_empty() && endpoints.iter().any(has_grown);
         let former = self
             .wanted
             .endpoints
             .insert(netns.to_owned(), endpoints)
             .unwrap_or_default();
-        let result = self.realise_endpoints(netns, &ops, &former);
+        let mut result = self.realise_endpoints(netns, &ops, &former);
+        if lacks_routes {
+            result = result.and_then(|()| self.configure(netns));
+        }
         if result.is_err() {
             // Failed endpoints are removed from the desired state, or every repair would try them again.
             self.wanted.endpoints.insert(netns.to_owned(), former);

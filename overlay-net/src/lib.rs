@@ -26,6 +26,7 @@ mod tests;
 mod worker;
 
 pub use error::{Error, Result};
+pub use link::tunnel::has_vxlan;
 pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};
 pub use spec::{

@@ -30,6 +30,8 @@ pub struct NetworkSpec {
     pub id: NetworkId,
     /// IPv4 addresses; `None` creates an IPv6-only network.
     pub v4: Option<NetworkV4>,
+    /// More IPv4 subnets behind the same gateway. Adding one does not disturb the members.
+    pub further_subnets: Vec<Ipv4Net>,
     /// IPv6 addresses; `None` creates an IPv4-only network.
     pub v6: Option<NetworkV6>,
     /// Whether members can only reach each other, and nothing outside the network.

@@ -71,6 +71,9 @@ pub struct ContainerConfig {
     pub resources: Resources,
     /// Parent cgroup. A path with a leading slash is absolute, others are relative to the engine's cgroup.
     pub cgroup_parent: Option<String>,
+    /// Set if the container runs only while it has a [`crate::Lease`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leased: Option<crate::Leased>,
     /// Devices of the host, in addition to those that every container has.
     pub devices: Vec<Device>,
     /// CDI devices, described by files in `/etc/cdi` and `/var/run/cdi`, by full name: `nvidia.com/gpu=all`.

@@ -21,6 +21,7 @@ mod container_dirs;
 mod device;
 mod error;
 mod init;
+mod lease;
 pub mod limits;
 mod log;
 mod process;
@@ -46,6 +47,7 @@ pub use config::{
 };
 pub use error::{Error, Result};
 pub use init::init_main;
+pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
 pub use runtime::{ContainerFiles, Runtime};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;

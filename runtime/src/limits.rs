@@ -53,3 +53,9 @@ pub const CGROUP_CREATE_TRIES: u32 = 10;
 pub const LINKS: u32 = 40;
 /// The highest user or group id, as in Docker.
 pub const USER_ID: u32 = 2_147_483_647;
+/// Milliseconds before the end of its lease at which a container is killed.
+pub const LEASE_KILL_MS: u64 = 1_000;
+/// The longest time before that at which it gets its stop signal.
+pub const LEASE_GRACE_MS: u64 = 8_000;
+/// Milliseconds after which a shim reads its lease again. Timers stand still while a machine is suspended, and leases do not.
+pub const LEASE_CHECK_MS: u64 = 500;

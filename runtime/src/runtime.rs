@@ -3,6 +3,7 @@
 mod adopt;
 mod create;
 mod exec;
+mod host;
 mod inner;
 mod inspect;
 mod join;

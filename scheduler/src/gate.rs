@@ -128,7 +128,7 @@ fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condi
         .filter(|task| service.is_current(task) && *service.run_of(task.slot) == RunState::Started);
     for task in tasks {
         // A completed task does not run again, so the state of its node does not matter.
-        let is_unknown = !state.is_ready(task.node) && !task.has_completed();
+        let is_unknown = !state.is_up(task.node) && !task.has_completed();
         if is_unknown && service.spec.is_global() && expected > 1 {
             // The tasks on the other nodes are enough.
             expected -= 1;

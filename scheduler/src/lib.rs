@@ -26,4 +26,5 @@ mod update;
 mod wait;
 
 pub use decide::{Decision, decide, decide_all};
+pub use place::rebalance;
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

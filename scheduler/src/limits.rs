@@ -2,10 +2,6 @@
 
 use std::net::Ipv4Addr;
 
-/// Milliseconds after which the tasks of a node that is down are moved to other nodes. The manager
-/// marks a node as down only after a period of silence, which comes on top.
-pub const LOST_AFTER_MS: u64 = 10_000;
-
 /// The default of `monitor` in `update_config`, in milliseconds; the same as in Swarm.
 pub const MONITOR_MS: u64 = 5_000;
 
@@ -27,3 +23,9 @@ pub const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
 /// The number of rounds after which a dry run returns an incomplete plan.
 pub const PLANNED_ROUNDS: usize = 1_000;
+
+/// The prefix length of the subnets that a full network gets.
+pub const FURTHER_PREFIX: u8 = 22;
+
+/// The number of these subnets in one network, which makes room for 10,000 endpoints.
+pub const FURTHER_SUBNETS: usize = 10;

@@ -29,7 +29,7 @@ fn has_live_container(state: &State, key: &ServiceKey) -> bool {
             DesiredState::Stop(_) => !task.is_fully_stopped(),
             DesiredState::Remove(_) => false,
         };
-        state.is_ready(task.node)
+        state.is_up(task.node)
             && task.status.phase != cluster::Phase::Removed
             && (task.is_alive() || may_start)
     })

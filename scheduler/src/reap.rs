@@ -11,7 +11,9 @@ use crate::decide::Round;
 /// Forgets a task that was removed, or that is being removed on a lost node. Returns whether it
 /// did.
 pub(crate) fn task(round: &mut Round<'_>, task: &Task) -> bool {
-    let given_up = matches!(task.desired, DesiredState::Remove(_)) && round.is_lost(task.node);
+    let given_up = matches!(task.desired, DesiredState::Remove(_))
+        && round.is_lost(task.node)
+        && !round.has_lease(task);
     let gone = task.status.phase == Phase::Removed || given_up;
     if gone {
         round

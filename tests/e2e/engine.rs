@@ -49,11 +49,12 @@ fn an_engine_exits_only_when_idle() {
 }
 
 /// A `systemctl` that logs its arguments, and starts or stops the engine as the real one does.
-const SYSTEMCTL: &str = r#"#!/bin/sh
+pub(crate) const SYSTEMCTL: &str = r#"#!/bin/sh
 echo "$*" >> "$PWD/calls"
 pid() { tr -dc 0-9 < "$ORC_DATA_DIR/engine.lock"; }
 case "$1 $2" in
-"enable --now") (exec >/dev/null 2>&1; eval "setsid $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$3.service")") & ;;
+"enable --now") (exec >/dev/null 2>&1; eval "setsid $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$3.service")") &
+  until grep -q "engine.sock" /proc/net/unix && kill -0 "$(pid)" 2>/dev/null; do sleep 0.1; done ;;
 "disable --now") kill "$(pid)"; while kill -0 "$(pid)" 2>/dev/null; do sleep 0.1; done ;;
 esac
 "#;

@@ -105,5 +105,6 @@ fn spec(id: String, number: u8) -> Result<NetworkSpec, ipnet::PrefixLenError> {
         masquerade: true,
         reach4: GatewayMode::default(),
         reach6: GatewayMode::default(),
+        further_subnets: Vec::new(),
     })
 }

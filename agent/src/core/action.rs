@@ -37,6 +37,10 @@ pub enum Input {
     Paused(TaskId, bool),
     /// A user sent a signal to the main process of a task's container.
     Signalled(TaskId, i32),
+    /// These exclusive tasks may start within this number of milliseconds.
+    Leased(std::collections::BTreeSet<TaskId>, u64),
+    /// No manager is in reach, and these nodes do not answer either.
+    Unreachable(std::collections::BTreeSet<cluster::NodeId>),
     /// The time of the last [`Output::WakeAt`] has come. It does no harm to send this early or
     /// repeatedly.
     Wake,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster::view::{Assignments, TaskEndpoint};
-use cluster::{DesiredState, NetworkName, TaskId, VolumeName};
+use cluster::{DesiredState, NetworkName, TaskId, Timestamp, VolumeName};
 use overlay_net::NetworkSpec;
 
 use super::AgentCore;
@@ -28,6 +28,8 @@ pub(crate) struct TaskContext<'a> {
     /// Whether the task was found dead, and must wait for its dependencies to recover first.
     pub(super) waits_for_recovery: bool,
     pub(super) sharing: Sharing,
+    /// The time from which the task cannot start, if it needs a lease.
+    pub(super) lease_end: Option<Timestamp>,
     /// Whether the first replica of the service has run the `pre_start` steps that run once per service.
     pub(super) first_replica_done: bool,
     /// The number of the last applied update of names and ports, see `endpoints::sync`.
@@ -48,6 +50,7 @@ impl AgentCore {
             has_ready_peers: local.endpoint_status().running && self.has_ready_peers(local),
             waits_for_recovery: self.waits_for_recovery(local),
             sharing: self.sharing(local),
+            lease_end: self.lease_end(local),
             first_replica_done: self.first_replica_done(local),
             applied_update: self.endpoint_sync.applied(),
             next_update: self.endpoint_sync.next(),
@@ -78,6 +81,20 @@ impl AgentCore {
         })
     }
 
+    fn lease_end(&self, local: &LocalTask) -> Option<Timestamp> {
+        // The last node of a cluster keeps its tasks when it leaves.
+        let needs_lease =
+            local.task.as_ref()?.exclusive && !self.assigned.as_ref()?.nodes.is_empty();
+        let (tasks, end) = &self.leased;
+        needs_lease.then(|| {
+            if tasks.contains(&local.id) {
+                *end
+            } else {
+                Timestamp(0)
+            }
+        })
+    }
+
     fn has_ready_peers(&self, local: &LocalTask) -> bool {
         let Some(task) = &local.task else {
             return false;
@@ -99,6 +116,7 @@ impl AgentCore {
             assigned,
             node: self.node,
             local: &self.local,
+            unreachable: &self.unreachable,
             networks: &networks,
         }))
     }

@@ -40,6 +40,15 @@ impl AgentCore {
             Input::Signalled(task, signal) => {
                 self.update_task(task, |local| local.signalled(signal, now))
             }
+            Input::Leased(tasks, ms) => {
+                self.touched.tasks.extend(&tasks);
+                self.leased = (tasks, now.plus_ms(ms));
+            }
+            Input::Unreachable(nodes) => {
+                self.unreachable = nodes;
+                self.endpoint_sync
+                    .request_update(self.networks.keys().cloned());
+            }
             Input::Wake => {
                 self.next_wake = None;
                 for key in self.timers.due(now) {

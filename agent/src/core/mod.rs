@@ -55,6 +55,10 @@ pub struct AgentCore {
     assigned: Option<Assignments>,
     /// Whether a manager has sent the complete assignments since the agent started.
     synced: bool,
+    /// The exclusive tasks with a lease, and until when they may start.
+    leased: (BTreeSet<TaskId>, Timestamp),
+    /// See [`Input::Unreachable`].
+    unreachable: BTreeSet<NodeId>,
     tasks: BTreeMap<TaskId, LocalTask>,
     networks: BTreeMap<NetworkName, Shared<NetworkSpec>>,
     volumes: BTreeMap<VolumeName, Shared<PathBuf>>,
@@ -127,6 +131,8 @@ impl AgentCore {
             node,
             assigned: None,
             synced: false,
+            leased: Default::default(),
+            unreachable: BTreeSet::new(),
             tasks: BTreeMap::new(),
             networks: BTreeMap::new(),
             volumes: BTreeMap::new(),

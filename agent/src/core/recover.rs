@@ -17,11 +17,11 @@ use super::task::restart::RestartDecision;
 use super::task::{Container, Goal, LocalTask, Step, Todo};
 
 impl TaskContext<'_> {
-    /// Replaces a start by a wait if the task must wait for its dependencies.
-    pub(super) fn delay_start(&self, todo: Todo) -> Todo {
+    /// Replaces a start by a wait if the task must wait for its dependencies or for a lease.
+    pub(super) fn delay_start(&self, todo: Todo, now: cluster::Timestamp) -> Todo {
         match todo {
             Err(Some((Step::Start | Step::SaveRecord(_) | Step::PreStart, _)))
-                if self.waits_for_recovery =>
+                if self.waits_for_recovery || self.lease_end.is_some_and(|end| end <= now) =>
             {
                 Err(None)
             }

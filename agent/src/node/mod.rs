@@ -1,6 +1,7 @@
 //! The service for requests of users to this node: logs, commands, files, images, and checks of
 //! host ports.
 
+mod access;
 mod command;
 mod files;
 mod images;
@@ -49,6 +50,7 @@ pub struct NodeService {
     pub(crate) images: ImageStore,
     pub(crate) net: Net,
     pub(crate) credentials: Credentials,
+    pub(crate) manager: tonic::transport::Channel,
     pub(crate) peers: Peers,
     pub(crate) tracker: PullTracker,
     /// Informs the agent's loop about signals and pauses.
@@ -274,6 +276,8 @@ impl Node for NodeService {
         &self,
         request: Request<ImageListRequest>,
     ) -> Result<Response<ImageListReply>, Status> {
+        let reference = request.get_ref().reference.as_slice();
+        self.check_access(request.extensions(), reference).await?;
         let images = self.images.clone();
         Ok(Response::new(
             images::list(images, request.into_inner()).await?,
@@ -294,6 +298,8 @@ impl Node for NodeService {
         &self,
         request: Request<ImageSaveRequest>,
     ) -> Result<Response<Self::ImageSaveStream>, Status> {
+        let references = &request.get_ref().references;
+        self.check_access(request.extensions(), references).await?;
         let images = self.images.clone();
         Ok(Response::new(images::save(images, request.into_inner())))
     }

@@ -215,6 +215,13 @@ pub struct GetClusterReply {
     #[prost(bytes = "vec", tag = "1")]
     pub cluster_json: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanMovesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanMovesReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub moves_json: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetMembershipRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -681,6 +688,28 @@ pub mod control_client {
                 .insert(GrpcMethod::new("orc.control.v1.Control", "SetMembership"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the moves that would spread the tasks over the nodes again.
+        pub async fn plan_moves(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanMovesRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Control/PlanMoves",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Control", "PlanMoves"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends the current state, then every change. `synced` follows the last event of each version, even if the version
         /// changed nothing that the client watches. Clients that wait for a version therefore see it completely.
         pub async fn watch(
@@ -794,6 +823,11 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::SetMembershipRequest>,
         ) -> std::result::Result<tonic::Response<super::Accepted>, tonic::Status>;
+        /// Returns the moves that would spread the tasks over the nodes again.
+        async fn plan_moves(
+            &self,
+            request: tonic::Request<super::PlanMovesRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status>;
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchEvent, tonic::Status>,
@@ -1489,6 +1523,49 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetMembershipSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Control/PlanMoves" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanMovesSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::PlanMovesRequest>
+                    for PlanMovesSvc<T> {
+                        type Response = super::PlanMovesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanMovesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::plan_moves(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanMovesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -18,6 +18,9 @@ pub struct Report {
     /// acknowledged in Assignment once the report is durable
     #[prost(uint64, tag = "6")]
     pub sequence: u64,
+    /// cluster::Heartbeat; on a cluster
+    #[prost(bytes = "vec", tag = "7")]
+    pub heartbeat_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Assignment {
@@ -30,6 +33,9 @@ pub struct Assignment {
     /// reports up to this sequence are durable
     #[prost(uint64, tag = "3")]
     pub acknowledged: u64,
+    /// cluster::Notice
+    #[prost(bytes = "vec", tag = "9")]
+    pub notice_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobRequest {

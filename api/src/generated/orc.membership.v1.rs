@@ -108,6 +108,9 @@ pub struct MembershipReply {
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "6")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// of other managers, as far as this node knows them
+    #[prost(string, repeated, tag = "8")]
+    pub manager_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveRequest {
@@ -124,7 +127,10 @@ pub struct LeaveReply {
     pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DescribeRequest {}
+pub struct DescribeRequest {
+    #[prost(bool, tag = "1")]
+    pub check_links: bool,
+}
 /// Generated client implementations.
 pub mod admission_client {
     #![allow(

@@ -9,6 +9,32 @@ use crate::apply::{Step, check_version, conflict};
 use crate::{Addresses, NetworkName, Refusal, Service, ServiceKey, State, Version};
 
 impl Step<'_> {
+    pub(super) fn grow_network(
+        &mut self,
+        name: &NetworkName,
+        subnet: ipnet::Ipv4Net,
+    ) -> Result<(), Refusal> {
+        let state = &mut *self.state;
+        // Its services wait for addresses, and must be checked again after a refusal, too.
+        state
+            .touched
+            .services
+            .extend(state.lookup.services_of_network(name).cloned());
+        let is_free = state
+            .networks
+            .values()
+            .all(|other| other.overlap(subnet.into()).is_none());
+        let Some(network) = state.networks.get_mut(name).filter(|_| is_free) else {
+            return Err(conflict(format!(
+                "cannot add subnet {subnet} to network `{name}`"
+            )));
+        };
+        network.further_subnets.push(subnet);
+        network.version = self.version;
+        self.touch_network(name);
+        Ok(())
+    }
+
     pub(super) fn allocate(
         &mut self,
         key: &ServiceKey,

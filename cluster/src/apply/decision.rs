@@ -135,6 +135,8 @@ impl Step<'_> {
             replaces: new.replaces,
             outdated: false,
             foreign,
+            exclusive: self.state.is_exclusive(service),
+            moves_to: None,
             created_at: self.at,
             ready_at: None,
             version: self.version,

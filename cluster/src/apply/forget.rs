@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict};
 use crate::{
-    DesiredState, Forgotten, NetworkName, NodeId, NodeState, Phase, Refusal, ServiceKey, StackName,
-    State, TaskId, Volume, VolumeName,
+    DesiredState, Forgotten, NetworkName, NodeId, Phase, Refusal, ServiceKey, StackName, State,
+    TaskId, Volume, VolumeName,
 };
 
 impl Step<'_> {
@@ -25,7 +25,7 @@ impl Step<'_> {
             return Err(not_found(format!("task {id}")));
         };
         let is_lost =
-            matches!(task.desired, DesiredState::Remove(_)) && !self.state.is_ready(task.node);
+            matches!(task.desired, DesiredState::Remove(_)) && !self.state.is_up(task.node);
         if task.status.phase != Phase::Removed && !is_lost {
             return Err(conflict(format!("task {id} has not been removed yet")));
         }
@@ -164,12 +164,12 @@ impl Step<'_> {
 }
 
 impl State {
-    /// Returns whether a node has a session.
+    /// Returns whether a node is ready or suspect, so that its last reports still count.
     #[must_use]
-    pub fn is_ready(&self, node: NodeId) -> bool {
+    pub fn is_up(&self, node: NodeId) -> bool {
         self.nodes
             .get(&node)
-            .is_some_and(|node| node.state == NodeState::Ready)
+            .is_some_and(|node| !node.state.is_down())
     }
 
     /// Returns whether a node of the cluster has the data of a volume. A node that left keeps its data.
@@ -189,7 +189,7 @@ impl State {
             && !self
                 .services_in(name)
                 .any(|key| self.service(key).is_some_and(|service| !service.removing))
-            && !network.nodes.iter().any(|node| self.is_ready(*node))
+            && !network.nodes.iter().any(|node| self.is_up(*node))
     }
 }
 

@@ -37,7 +37,16 @@ impl Step<'_> {
                     return Ok(());
                 }
                 check_import(self.state, node, &import)?;
-                self.node(node)?.member.can_import = false;
+                let (since, joined) = (self.at, self.node(node)?);
+                joined.member.can_import = false;
+                if joined.state.is_down() && !import.tasks.is_empty() {
+                    // Its first session follows. Until then, its tasks must not count as lost.
+                    let port_answers = true;
+                    joined.state = NodeState::Suspect {
+                        since,
+                        port_answers,
+                    };
+                }
                 self.import(*import);
                 self.touch_member(node);
                 Ok(())
@@ -47,22 +56,11 @@ impl Step<'_> {
                 labels,
                 resources,
                 availability,
-            } => {
-                let member = &mut self.node(node)?.member;
-                for (values, changes) in [
-                    (&mut member.labels, labels),
-                    (&mut member.resources, resources),
-                ] {
-                    for (name, value) in changes {
-                        match value {
-                            Some(value) => values.insert(name, value),
-                            None => values.remove(&name),
-                        };
-                    }
-                }
-                member.availability = availability.unwrap_or(member.availability);
-                self.touch_member(node);
-                Ok(())
+            } => self.set_node(node, labels, resources, availability),
+            MembershipAction::Drain { node, all } => self.drain(node, all),
+            MembershipAction::MoveTasks(moves) => self.move_tasks(moves),
+            MembershipAction::SetLiveness { node, state, lease } => {
+                self.set_liveness(node, state, lease)
             }
             MembershipAction::RemoveNode {
                 node,
@@ -122,7 +120,7 @@ impl Step<'_> {
         let known = self.state.nodes.get(&candidate.node);
         let is_repeated = known.is_some_and(|node| is_repeated(node, &candidate, &token));
         check_token(&token, is_repeated, now)?;
-        if let Some(node) = known.filter(|node| !is_repeated && !is_replaceable(node)) {
+        if let Some(node) = known.filter(|node| !is_repeated && !is_replaceable(node, &candidate)) {
             return Err(conflict_with_hint(
                 format!("{} has the same key", address_of(node)),
                 "if this machine is a copy, run `orc down` and `orc engine stop`, and remove `engine.id` and `manager` from its data directory",
@@ -158,7 +156,7 @@ impl Step<'_> {
         let Some(other) = self.state.nodes.values().find(has_same_name) else {
             return Ok(Some(candidate.node).filter(|id| self.state.nodes.contains_key(id)));
         };
-        if !is_replaceable(other) {
+        if !is_replaceable(other, candidate) {
             return Err(conflict_with_hint(
                 format!(
                     "the name {} is taken by {}, which joined {}",
@@ -295,7 +293,7 @@ impl Step<'_> {
     }
 
     /// Records that a node joined, changed or left. Every other node needs its addresses.
-    fn touch_member(&mut self, id: NodeId) {
+    pub(super) fn touch_member(&mut self, id: NodeId) {
         if let Some(node) = self.state.nodes.get_mut(&id) {
             node.version = self.version;
         }
@@ -315,7 +313,7 @@ impl Step<'_> {
         self.state.cluster.as_mut().ok_or_else(missing)
     }
 
-    fn node(&mut self, id: NodeId) -> Result<&mut Node, Refusal> {
+    pub(super) fn node(&mut self, id: NodeId) -> Result<&mut Node, Refusal> {
         let node = self.state.nodes.get_mut(&id);
         node.ok_or_else(|| Refusal::NotFound {
             object: format!("node {id}"),
@@ -334,6 +332,7 @@ fn new_node(
         description: candidate.description,
         // The agent has no session yet.
         state: NodeState::Down { since: now },
+        lease: crate::Lease::Normal,
         member: Member {
             role,
             name: candidate.name,
@@ -342,6 +341,7 @@ fn new_node(
             labels: candidate.labels,
             resources: candidate.resources,
             availability: Availability::Active,
+            stops_tasks: false,
             joined_at: now,
             can_import: true,
         },
@@ -359,8 +359,11 @@ fn is_repeated(node: &Node, candidate: &Candidate, token: &Token) -> bool {
 }
 
 /// Returns whether a new node may take the place of this one. Managers must be removed by hand.
-fn is_replaceable(node: &Node) -> bool {
-    node.state != NodeState::Ready && node.member.role == Role::Worker
+fn is_replaceable(node: &Node, candidate: &Candidate) -> bool {
+    // The port of a suspect node may answer only because the candidate has its address now.
+    let has_its_address = node.description.control == candidate.description.control;
+    let is_gone = node.state.is_down() || node.state != NodeState::Ready && has_its_address;
+    is_gone && node.member.role == Role::Worker
 }
 
 /// Returns the address of a node for users, or else its name.

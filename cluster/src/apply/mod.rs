@@ -13,6 +13,7 @@ mod forget;
 mod history;
 mod import;
 mod membership;
+mod node;
 mod one_off;
 mod replica;
 mod report;
@@ -128,6 +129,7 @@ impl Step<'_> {
     fn apply_decision(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         match kind {
             ChangeKind::PutNetwork(network) => self.put_network(*network),
+            ChangeKind::GrowNetwork(name, subnet) => self.grow_network(&name, subnet),
             ChangeKind::Allocate {
                 service,
                 version,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, check_version, conflict};
 use crate::{
-    NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources, TaskId,
-    TaskStatus, Version, VolumeName, limits,
+    Lease, NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources,
+    TaskId, TaskStatus, Version, VolumeName, limits,
 };
 
 impl Step<'_> {
@@ -24,6 +24,10 @@ impl Step<'_> {
             id,
             description,
             state: NodeState::Ready,
+            lease: old
+                .map(|old| old.lease)
+                .filter(|lease| *lease != Lease::Expired)
+                .unwrap_or_default(),
             member: old.map(|old| old.member.clone()).unwrap_or_default(),
             version: self.version,
         };
@@ -49,7 +53,7 @@ impl Step<'_> {
             });
         };
         check_version(|| format!("node {id}"), version, node.version)?;
-        if node.state == NodeState::Ready {
+        if !node.state.is_down() {
             node.state = NodeState::Down { since: self.at };
             node.version = self.version;
             self.touch_node(id);

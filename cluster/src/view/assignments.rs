@@ -123,9 +123,9 @@ impl State {
         let mut endpoint = task_endpoint(task);
         if self.cluster.is_some() {
             let node = self.nodes.get(&task.node);
-            let is_down = node.is_none_or(|node| node.state != NodeState::Ready);
+            let is_down = !self.is_up(task.node);
             // If no other task is ready, connections still try this one.
-            endpoint.ready &= !is_down;
+            endpoint.ready &= node.is_some_and(|node| node.state == NodeState::Ready);
             let is_leaving = matches!(task.desired, DesiredState::Remove(_));
             if task.is_successor() || is_leaving && is_down {
                 endpoint.addresses.clear();

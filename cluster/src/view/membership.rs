@@ -33,8 +33,36 @@ pub struct NodeView {
     /// whose data is on this node.
     #[serde(default)]
     pub movable: usize,
+    /// The number of its exclusive tasks.
+    #[serde(default)]
+    pub exclusive: usize,
+    /// Its tasks that wait, each with the reason: `db.1 waits: ...`.
+    #[serde(default)]
+    pub waiting: Vec<String>,
     /// The volumes that have their data there.
     pub volumes: Vec<VolumeName>,
+}
+
+/// A step of `orc rebalance`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// The task that moves.
+    pub task: crate::TaskId,
+    /// The node of its successor.
+    pub to: NodeId,
+    /// The reason for users: `n1 runs 5 replicas of web, n4 none`.
+    pub reason: String,
+}
+
+fn waiting(task: &Task, waits: &Waits) -> Option<String> {
+    let blocked = waits
+        .of(&task.service)
+        .iter()
+        .find(|entry| entry.task == Some(task.id))?;
+    Some(format!(
+        "{}.{} waits: {}",
+        task.service.service, task.slot, blocked.wait.reason
+    ))
 }
 
 impl State {
@@ -94,6 +122,11 @@ impl State {
                     .filter(|task| self.is_movable(task, waits))
                     .count(),
                 volumes: volumes(node),
+                exclusive: self.tasks_on(node.id).filter(|task| task.exclusive).count(),
+                waiting: self
+                    .tasks_on(node.id)
+                    .filter_map(|task| waiting(task, waits))
+                    .collect(),
             })
             .collect();
         nodes.sort_by(|a, b| a.node.name().cmp(b.node.name()));

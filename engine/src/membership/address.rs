@@ -47,6 +47,12 @@ impl Addresses {
 
     /// Checks that the addresses belong to this host and that the ports are free.
     fn check(self, device: &str) -> Result<(), Refused> {
+        if !agent::has_vxlan() {
+            return Err(Refused::new(
+                "this kernel has no VXLAN, which connects the containers of different nodes",
+                "install the kernel's module `vxlan`, and load it with `modprobe vxlan`",
+            ));
+        }
         for ip in [self.control.ip(), self.data.ip()] {
             UdpSocket::bind((ip, 0))
                 .map_err(|_| format!("this host does not have the address {ip}"))?;

@@ -152,6 +152,7 @@ fn reply(file: &NodeFile, warnings: Vec<String>) -> Response<MembershipReply> {
         address: file.control.to_string(),
         managers: file.managers.iter().map(ToString::to_string).collect(),
         warnings,
+        manager_names: Vec::new(),
     })
 }
 
@@ -192,10 +193,15 @@ impl Membership for MembershipService {
 
     async fn describe(
         &self,
-        _: Request<DescribeRequest>,
+        request: Request<DescribeRequest>,
     ) -> Result<Response<MembershipReply>, Status> {
         Ok(match &self.file {
-            Some(file) => reply(file, self.warnings(file).await),
+            Some(file) if request.get_ref().check_links => reply(file, self.warnings(file).await),
+            Some(file) => {
+                let mut reply = reply(file, Vec::new());
+                reply.get_mut().manager_names = self.agent.names_of(&file.managers);
+                reply
+            }
             None => Response::new(MembershipReply::default()),
         })
     }

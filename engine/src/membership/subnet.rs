@@ -5,8 +5,10 @@ use std::net::Ipv4Addr;
 use cluster::{overlap, stable_hash};
 use ipnet::{IpNet, Ipv4Net};
 
-/// Room for 1,022 nodes.
-const PREFIX: u8 = 22;
+/// Room for 16,382 nodes.
+const PREFIX: u8 = 18;
+/// The smallest pool. The nodes get at most a quarter of a pool, and networks the rest.
+const SMALLEST_POOL: u8 = 22;
 /// Where the subnet lies unless the user chooses a pool: the range from which networks get their subnets, too.
 const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 208, 0, 0), 12);
 
@@ -24,8 +26,11 @@ pub(super) fn choose(
         }
     }
     let pool = pool.unwrap_or(DEFAULT_POOL);
-    let too_small = |_| format!("pool {pool} is smaller than a /{PREFIX}");
-    let subnets: Vec<Ipv4Net> = pool.subnets(PREFIX).map_err(too_small)?.collect();
+    if pool.prefix_len() > SMALLEST_POOL {
+        return Err(format!("pool {pool} is smaller than a /{SMALLEST_POOL}"));
+    }
+    let prefix = PREFIX.max(pool.prefix_len() + 2);
+    let subnets: Vec<Ipv4Net> = pool.subnets(prefix).into_iter().flatten().collect();
     let start = stable_hash(seed.bytes()) % subnets.len().max(1) as u64;
     let (before, after) = subnets.split_at(usize::try_from(start).unwrap_or(0));
     let is_free = |subnet: &&Ipv4Net| !taken.iter().any(|other| overlap(*other, (**subnet).into()));
@@ -51,8 +56,8 @@ mod tests {
             Err("pool 10.201.0.0/16 overlaps route 10.201.4.0/22".to_owned())
         );
         assert_eq!(
-            choose(Some(net("10.9.0.0/22")), "7c1f", &taken),
-            Ok(net("10.9.0.0/22"))
+            choose(Some(net("10.9.0.0/22")), "7c1f", &taken).map(|net| net.prefix_len()),
+            Ok(24)
         );
         assert!(choose(Some(net("10.9.0.0/24")), "7c1f", &taken).is_err());
     }

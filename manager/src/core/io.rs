@@ -80,6 +80,8 @@ pub struct Report {
     pub ended: RemovedResources,
     /// Whether the agent requests complete assignments.
     pub resync: bool,
+    /// The sign of life of a node in a cluster.
+    pub heartbeat: Option<cluster::Heartbeat>,
 }
 
 /// An action that the shell must perform.
@@ -144,6 +146,8 @@ pub struct AssignmentsMessage {
     pub delta: Option<AssignmentsDelta>,
     /// All reports up to this sequence number are durable.
     pub acknowledged: u64,
+    /// A message that is not about assignments.
+    pub notice: Option<cluster::Notice>,
 }
 
 /// The names of changed objects. Watchers get their content from the state.

@@ -7,6 +7,7 @@
 
 mod batch;
 mod io;
+mod liveness;
 mod log;
 mod members;
 mod peer_message;
@@ -50,6 +51,7 @@ pub struct ManagerCore {
     /// The entry that was proposed and is not committed yet.
     in_flight: Option<InFlight>,
     sessions: Sessions,
+    liveness: liveness::Liveness,
     /// Whether this manager leads and has applied all entries of earlier leaders. Only then does it make decisions.
     is_leading: bool,
     /// When the scheduler must run next, even if nothing changes.
@@ -75,6 +77,7 @@ impl ManagerCore {
             queue: Queue::default(),
             in_flight: None,
             sessions: Sessions::default(),
+            liveness: liveness::Liveness::new(cluster::NodeId(id)),
             is_leading: false,
             next_check: None,
             decide_after: None,
@@ -107,7 +110,7 @@ impl ManagerCore {
             Input::Request { id, kind } => self.queue_request(id, kind, &mut out),
             Input::SessionOpened { session, node } => self.open_session(session, node, &mut out),
             Input::Report { session, report } => self.queue_report(session, report, now, &mut out),
-            Input::SessionClosed { session } => self.sessions.close(session, now),
+            Input::SessionClosed { session } => self.close_session(session, now),
             Input::Persisted(sequence) => {
                 let outputs = self.group.persisted(sequence);
                 self.handle_raft_outputs(outputs, &mut out);
@@ -183,22 +186,21 @@ impl ManagerCore {
         let Some(node) = self.sessions.node_of(session) else {
             return;
         };
+        self.liveness
+            .hear(&self.state, (node, session), report.heartbeat, now);
         if !self.queue.has_room() {
             // The agent reports everything again in its next session.
-            self.sessions.close(session, now);
+            self.close_session(session, now);
             out.push(Output::EndSession(session));
             return;
         }
         if report.resync {
             self.sessions.resync(session);
         }
-        let mut kinds = Vec::new();
-        kinds.extend(
-            report
-                .description
-                .map(|description| ChangeKind::PutNode { node, description }),
-        );
-        if !report.statuses.is_empty() || report.ended != cluster::RemovedResources::default() {
+        let put = |description| ChangeKind::PutNode { node, description };
+        let mut kinds = Vec::from_iter(report.description.map(put));
+        let has_news = !report.statuses.is_empty() || report.ended != Default::default();
+        if has_news || report.sequence > 1 && self.is_returning(node) {
             kinds.push(ChangeKind::Report {
                 node,
                 statuses: report.statuses,
@@ -232,6 +234,7 @@ impl ManagerCore {
         if self.is_leading {
             let touched = std::mem::take(&mut self.state.touched.nodes);
             self.sessions.send_assignments(&self.state, &touched, out);
+            self.liveness.send_notices(&self.state, now, out);
         }
         self.maintain_log(out);
         self.schedule_wake(out);
@@ -343,7 +346,7 @@ impl ManagerCore {
             self.state.touched = Touched::everything(&self.state);
             self.waits = Waits::default();
             self.next_check = None;
-            self.sessions.start_grace_period(&self.state, now);
+            self.liveness.start_grace_period(&self.state, now);
         }
         if !self.group.is_leader() {
             // Only leaders run the scheduler.
@@ -353,6 +356,7 @@ impl ManagerCore {
                 &Failure::NotLeader(self.group.leader()),
                 out,
             );
+            self.liveness.clear();
             out.extend(self.sessions.close_all().map(Output::EndSession));
         }
         self.is_leading = is_leading;

@@ -40,8 +40,7 @@ impl ManagerCore {
 
     /// Runs the scheduler if objects were touched or the time has come.
     fn decide(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        self.queue
-            .decide(self.sessions.expire_nodes(&self.state, now));
+        self.queue.decide(self.liveness.decide(&self.state, now));
         if std::mem::take(&mut self.queue.all_refused) {
             self.decide_after = Some(now.plus_ms(DECIDE_AGAIN_AFTER_MS));
         }
@@ -61,6 +60,7 @@ impl ManagerCore {
         };
         // Agents get their new assignments after all decisions were applied.
         self.state.touched.nodes = nodes;
+        self.liveness.ask_for_needs(&self.state, &touched.services);
         let decision = scheduler::decide(&self.state, &touched, now);
         self.next_check = decision.wake_at;
         let waits = self.waits.absorb(decision.blocked);
@@ -77,7 +77,7 @@ impl ManagerCore {
         let due = [
             self.next_check,
             self.decide_after,
-            self.sessions.next_deadline(),
+            self.liveness.next_deadline(),
         ];
         let wake_at = due.into_iter().flatten().min().filter(|_| self.is_leading);
         if wake_at != self.wake_at {

@@ -1,18 +1,16 @@
-//! Sessions of agents: what was sent to each, and when nodes without a session are considered down.
+//! Sessions of agents: what was sent to each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::Assignments;
-use cluster::{ChangeKind, NodeId, NodeState, State, Timestamp};
+use cluster::{NodeId, State};
 
 use super::io::{AssignmentsMessage, Output, SessionId};
-use crate::limits::NODE_DOWN_AFTER_MS;
 
-/// All open sessions, and the nodes that will soon be considered down.
+/// All open sessions.
 #[derive(Default)]
 pub(super) struct Sessions {
     open: BTreeMap<SessionId, Session>,
-    deadlines: BTreeMap<NodeId, Timestamp>,
 }
 
 struct Session {
@@ -27,7 +25,6 @@ struct Session {
 impl Sessions {
     /// Opens a session. Returns the node's previous session, which must end.
     pub(super) fn open(&mut self, session: SessionId, node: NodeId) -> Option<SessionId> {
-        self.deadlines.remove(&node);
         let earlier = self
             .open
             .iter()
@@ -48,12 +45,9 @@ impl Sessions {
         earlier
     }
 
-    /// Closes a session. Its node is considered down after a while, unless it opens another one.
-    pub(super) fn close(&mut self, session: SessionId, now: Timestamp) {
-        if let Some(session) = self.open.remove(&session) {
-            self.deadlines
-                .insert(session.node, now.plus_ms(NODE_DOWN_AFTER_MS));
-        }
+    /// Closes a session. Returns its node.
+    pub(super) fn close(&mut self, session: SessionId) -> Option<NodeId> {
+        self.open.remove(&session).map(|session| session.node)
     }
 
     /// Closes the sessions of nodes that no longer belong to the cluster.
@@ -67,21 +61,7 @@ impl Sessions {
 
     /// Closes all sessions, because another manager leads now.
     pub(super) fn close_all(&mut self) -> impl Iterator<Item = SessionId> {
-        self.deadlines.clear();
         std::mem::take(&mut self.open).into_keys()
-    }
-
-    /// Gives all nodes without a session the full time to reconnect. Called by a new leader.
-    pub(super) fn start_grace_period(&mut self, state: &State, now: Timestamp) {
-        let connected: BTreeSet<NodeId> = self.open.values().map(|session| session.node).collect();
-        let disconnected = state
-            .nodes
-            .values()
-            .filter(|node| node.state == NodeState::Ready);
-        let disconnected = disconnected.filter(|node| !connected.contains(&node.id));
-        self.deadlines = disconnected
-            .map(|node| (node.id, now.plus_ms(NODE_DOWN_AFTER_MS)))
-            .collect();
     }
 
     pub(super) fn node_of(&self, session: SessionId) -> Option<NodeId> {
@@ -100,30 +80,6 @@ impl Sessions {
         if let Some(session) = self.open.get_mut(&session) {
             session.durable = session.durable.max(sequence);
         }
-    }
-
-    /// Returns when the next node will be considered down.
-    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.values().min().copied()
-    }
-
-    /// Returns a change for each node that is considered down from now on.
-    pub(super) fn expire_nodes(&mut self, state: &State, now: Timestamp) -> Vec<ChangeKind> {
-        let due: Vec<NodeId> = self
-            .deadlines
-            .iter()
-            .filter(|(_, at)| **at <= now)
-            .map(|(node, _)| *node)
-            .collect();
-        self.deadlines.retain(|_, at| *at > now);
-        due.into_iter()
-            .filter_map(|node| {
-                Some(ChangeKind::NodeDown {
-                    node,
-                    version: state.nodes.get(&node)?.version,
-                })
-            })
-            .collect()
     }
 
     /// Sends assignments and acknowledgements to agents. `touched` contains the nodes whose assignments may have

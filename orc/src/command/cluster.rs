@@ -120,11 +120,13 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
         node: Some(node),
         pool: args.pool.clone(),
     };
+    let stacks = join::stack_names(client).await;
     let created = client.create_cluster(request).await?;
     let address = short_address(&created.address);
     let text = format!("{} created", created.cluster);
     let note = format!("{} is its manager, at {address}", created.name);
     join::show_done("cluster", &text, &note, output);
+    join::show_stacks(&stacks, &[], output);
     join::show_warnings(&created, output);
     args.node.install_service(client, global, output).await?;
     let ttl = parse_ttl(TOKEN_TTL).map_err(Failure::new)?;
@@ -232,7 +234,7 @@ fn expiry(token: &Token, now: Timestamp) -> String {
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
     let cluster = client.cluster().await?;
     let now = Timestamp(now_ms());
-    let mut problems = client.describe().await?.warnings;
+    let mut problems = client.blocked_links().await?;
     problems.extend(membership::problems(&cluster, now));
     if !matches!(format, Form::Table) {
         let nodes: Value = cluster.nodes.iter().map(node::row).collect();
@@ -258,22 +260,23 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
 /// Returns the table of the nodes and their machines.
 fn machines(cluster: &ClusterView, now: Timestamp) -> Table {
     let mut table = Table::new(&[
-        "NODE", "ROLE", "STATE", "ADDRESS", "VERSION", "CPUS", "MEMORY", "TASKS",
+        "NODE", "ROLE", "STATE", "ADDRESS", "VERSION", "CPUS", "MEMORY", "TASKS", "DETAIL",
     ]);
     for view in &cluster.nodes {
         let (node, machine) = (&view.node, &view.node.description);
         table.row([
             node.name().to_owned(),
             node.member.role.to_string(),
-            node::state_since(node, now),
+            node::state(node),
             node::address(node).unwrap_or_default(),
             machine.program.clone(),
             (machine.cpu_nanos / 1_000_000_000).to_string(),
             super::images::bytes(machine.memory_bytes),
             view.tasks.to_string(),
+            node::detail(view, now),
         ]);
     }
-    table
+    table.without_empty_columns()
 }
 
 #[cfg(test)]

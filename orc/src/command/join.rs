@@ -111,9 +111,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         recreate: args.recreate.clone(),
     };
     let mut client = Client::connect(&global.dirs()?).await?;
+    let stacks = stack_names(&mut client).await;
     let joined = client.join_cluster(request).await?;
     let text = format!("joined {}", joined.cluster);
     show_done(&joined.name, &text, &elapsed(start), output);
+    show_stacks(&stacks, &args.recreate, output);
     show_warnings(&joined, output);
     args.node.install_service(&mut client, global, output).await
 }
@@ -138,6 +140,38 @@ pub(super) fn show_done(label: &str, text: &str, note: &str, output: &Output) {
     let mut renderer = output.progress();
     renderer.update(label, Step::done(label, text, note.to_owned()));
     renderer.finish();
+}
+
+/// Returns the stacks that a single machine brings into a cluster.
+pub(super) async fn stack_names(client: &mut Client) -> Vec<String> {
+    let is_single = client
+        .describe()
+        .await
+        .is_ok_and(|this| this.cluster.is_empty());
+    // The request that follows reports an engine that does not answer.
+    let stacks = if is_single {
+        client.list(None).await.ok()
+    } else {
+        None
+    };
+    let names = stacks.into_iter().flatten().map(|stack| stack.name);
+    names
+        .filter(|name| !name.is_standalone())
+        .map(|name| name.0)
+        .collect()
+}
+
+pub(super) fn show_stacks(stacks: &[String], recreated: &[String], output: &Output) {
+    for name in stacks {
+        let containers = if recreated.contains(name) {
+            "new"
+        } else {
+            "the same"
+        };
+        output.note(&format!(
+            "stack `{name}` now belongs to the cluster, with {containers} containers"
+        ));
+    }
 }
 
 pub(super) fn show_warnings(reply: &MembershipReply, output: &Output) {

@@ -27,6 +27,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod ls;
+mod moves;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod pause;
@@ -127,6 +128,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Image(command) => run_async(image::run(&command, global, output)),
         Command::Cluster(command) => run_async(cluster::run(&command, global, output)),
         Command::Join(args) => run_async(join::run(&args, global, output)),
+        Command::Rebalance => run_async(moves::rebalance(global, output)),
         Command::Leave(args) => run_async(leave::run(&args, global, output)),
         Command::Node(command) => run_async(node::run(&command, global, output)),
         Command::Network(command) => run_async(network::run(&command, global, output)),
@@ -148,7 +150,14 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
         || matches!(command, Command::Git(git::Command::Add(_)))
         || matches!(
             command,
-            Build(_) | Create(_) | Down(_) | Plan(_) | Rollback(_) | Scale(_) | Up(_)
+            Build(_)
+                | Create(_)
+                | Down(_)
+                | Plan(_)
+                | Command::Rebalance
+                | Rollback(_)
+                | Scale(_)
+                | Up(_)
         )
         || matches!(
             command,
@@ -168,7 +177,7 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
         return Ok(());
     }
     Err(Failure::new("`--dry-run` does not work with this command").hint(
-        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rollback` and `git add`",
+        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rebalance`, `rollback` and `git add`",
     ))
 }
 

@@ -294,7 +294,12 @@ fn details(view: &NetworkView) -> Value {
         .flat_map(|ipam| &ipam.config)
         .collect::<Vec<_>>();
     let mut pools = Vec::new();
-    for (subnet, gateway) in network.subnets().zip(network.gateways()) {
+    let of_further = network
+        .gateway4
+        .map(std::net::IpAddr::V4)
+        .into_iter()
+        .cycle();
+    for (subnet, gateway) in network.subnets().zip(network.gateways().chain(of_further)) {
         let mut pool = json!({"Subnet": subnet.to_string(), "Gateway": gateway.to_string()});
         let asked = ranges
             .iter()
@@ -320,17 +325,12 @@ fn details(view: &NetworkView) -> Value {
 }
 
 fn member_details(view: &NetworkView, member: &client::cluster::view::Member) -> (String, Value) {
-    let (v4, v6) = (view.network.subnet4, view.network.subnet6);
-    let v4 = member
-        .addresses
-        .v4
-        .zip(v4)
-        .map(|(ip, subnet)| format!("{ip}/{}", subnet.prefix_len()));
-    let v6 = member
-        .addresses
-        .v6
-        .zip(v6)
-        .map(|(ip, subnet)| format!("{ip}/{}", subnet.prefix_len()));
+    let with_prefix = |ip: std::net::IpAddr| {
+        let subnet = view.network.subnets().find(|subnet| subnet.contains(&ip))?;
+        Some(format!("{ip}/{}", subnet.prefix_len()))
+    };
+    let v4 = member.addresses.v4.and_then(|ip| with_prefix(ip.into()));
+    let v6 = member.addresses.v6.and_then(|ip| with_prefix(ip.into()));
     let value = json!({
         "Name": member.name, "EndpointID": member.task.to_string(), "MacAddress": "",
         "IPv4Address": v4.unwrap_or_default(), "IPv6Address": v6.unwrap_or_default(),

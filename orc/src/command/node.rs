@@ -48,6 +48,14 @@ pub(crate) enum Command {
         /// Name or id of the node
         node: String,
     },
+    /// Move the tasks of a node to other nodes, and place no new ones there
+    Drain {
+        /// Stop the tasks that cannot move, until the node is activated
+        #[arg(long)]
+        all: bool,
+        /// Name or id of the node
+        node: String,
+    },
     /// Place new tasks on a node again
     #[command(alias = "uncordon")]
     Activate {
@@ -121,6 +129,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             show_done(node.name(), "cordoned", "it gets no new tasks", output);
             Ok(())
         }
+        Command::Drain { all, node } => {
+            super::moves::drain(&mut client, &find_node(&cluster, node)?.node, *all, output).await
+        }
         Command::Activate { node } => {
             let node = &find_node(&cluster, node)?.node;
             set_availability(&mut client, node, Availability::Active).await?;
@@ -187,9 +198,10 @@ pub(super) fn address(node: &Node) -> Option<String> {
     Some(short_address(&address.to_string()))
 }
 
-fn state(node: &Node) -> String {
+pub(super) fn state(node: &Node) -> String {
     let state = match node.state {
         NodeState::Ready => "ready",
+        NodeState::Suspect { .. } => "suspect",
         NodeState::Down { .. } => "down",
     };
     match node.member.availability {
@@ -199,11 +211,33 @@ fn state(node: &Node) -> String {
     }
 }
 
-/// Like [`state`], with the time since the last contact.
-pub(super) fn state_since(node: &Node, now: Timestamp) -> String {
-    match node.state {
-        NodeState::Ready => state(node),
-        NodeState::Down { since } => format!("{} for {}", state(node), span(now, since)),
+/// Returns why a node is not ready, and what that means for its tasks.
+pub(super) fn detail(view: &NodeView, now: Timestamp) -> String {
+    match view.node.state {
+        NodeState::Ready if view.exclusive == 0 => String::new(),
+        NodeState::Ready => format!(
+            "its exclusive tasks ({}) stop if all managers are lost",
+            view.exclusive
+        ),
+        NodeState::Suspect {
+            since,
+            port_answers,
+        } => {
+            let but = if port_answers {
+                ", but its port answers"
+            } else {
+                ""
+            };
+            format!("silent for {}{but}", span(now, since))
+        }
+        NodeState::Down { since } => {
+            let tasks = match view.waiting.as_slice() {
+                [] => "no task waits for it".to_owned(),
+                [only] => only.clone(),
+                [first, more @ ..] => format!("{first}; {} more wait", more.len()),
+            };
+            format!("silent for {}; {tasks}", span(now, since))
+        }
     }
 }
 
@@ -249,6 +283,7 @@ fn details(view: &NodeView) -> Value {
 fn docker_status(node: &Node) -> &'static str {
     match node.state {
         NodeState::Ready => "Ready",
+        NodeState::Suspect { .. } => "Unknown",
         NodeState::Down { .. } => "Down",
     }
 }

@@ -57,7 +57,6 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         &history::running_services(Some(&found)),
         &history::services_of(&found, target),
     );
-    history::allow_pulls(&mut client, &mut put).await?;
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         output.data(up::plan_text(&reply));

@@ -128,6 +128,7 @@ fn symbol(status: Status, turn: usize, color: bool) -> String {
     match status {
         Status::Working => paint(TURNS[turn % TURNS.len()], AnsiColor::Blue, color),
         Status::Done => paint("✔", AnsiColor::Green, color),
+        Status::Skipped => paint("!", AnsiColor::Yellow, color),
         Status::Failed => paint("✘", AnsiColor::Red, color),
     }
 }

@@ -39,6 +39,20 @@ pub(crate) struct Tunnel {
     pub(crate) to: IpAddr,
 }
 
+/// Returns whether the kernel has VXLAN devices.
+#[must_use]
+pub fn has_vxlan() -> bool {
+    has_link_kind("vxlan")
+}
+
+/// Asks for a device without the settings that it needs. The error shows whether the kernel knows its kind.
+fn has_link_kind(kind: &str) -> bool {
+    let mut message = Message::new(NEW_LINK, REQUEST | ACK | CREATE | EXCL, &link_body(0, 0, 0));
+    message.nest(IFLA_LINKINFO, |m| _ = m.attr_str(1, kind));
+    let answer = Links::open().map(|mut links| links.one(message, String::new()));
+    !matches!(answer, Ok(Err(Error::System { source, .. })) if source.kind() == std::io::ErrorKind::Unsupported)
+}
+
 impl Links {
     /// Creates a VXLAN device that gets the outer addresses of its packets from routes, and carries IP packets without
     /// Ethernet headers.
@@ -169,4 +183,12 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = || Some(IpAddr::V4(<[u8; 4]>::try_from(bytes).ok()?.into()));
     let v6 = || Some(IpAddr::V6(<[u8; 16]>::try_from(bytes).ok()?.into()));
     v4().or_else(v6)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_missing_kind_of_device_is_noticed() {
+        assert!(super::has_vxlan() && !super::has_link_kind("no-such-kind"));
+    }
 }

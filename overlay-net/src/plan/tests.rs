@@ -23,6 +23,7 @@ fn network(id: &str) -> NetworkSpec {
         masquerade: true,
         reach4: GatewayMode::Nat,
         reach6: GatewayMode::Nat,
+        further_subnets: Vec::new(),
     }
 }
 

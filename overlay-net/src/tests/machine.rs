@@ -493,6 +493,7 @@ pub(super) fn network(number: u8) -> NetworkSpec {
         masquerade: true,
         reach4: GatewayMode::Nat,
         reach6: GatewayMode::Nat,
+        further_subnets: Vec::new(),
     }
 }
 

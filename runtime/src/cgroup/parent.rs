@@ -13,6 +13,12 @@ use super::Cgroup;
 const MARK: &str = "trusted.orc.engine";
 
 impl Cgroup {
+    /// Returns whether this cgroup exists, and `engine` did not create it.
+    pub(crate) fn exists_without(&self, engine: &str) -> bool {
+        self.limit_directories()
+            .any(|directory| directory.is_dir() && !is_marked(directory, engine))
+    }
+
     /// Creates this cgroup and its missing parents, and marks them as created by `engine`.
     pub(crate) fn ensure_owned_by(&self, engine: &str) -> io::Result<()> {
         self.limit_directories()

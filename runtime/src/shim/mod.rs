@@ -147,6 +147,9 @@ fn start(
     cgroup: &Cgroup,
 ) -> Result<serve::Running, Failure> {
     errors::to_stderr().map_err(Error::system("cannot keep a copy of standard error"))?;
+    if crate::lease::time_left(bundle).is_some_and(|(stop_ms, _)| stop_ms == 0) {
+        return Err(Failure::new(crate::LEASE_ENDED));
+    }
     let initial_request =
         connection::take_initial_request().map_err(Error::system("cannot read standard input"))?;
     let root = prepare::mount_root(bundle)?;

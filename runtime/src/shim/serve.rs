@@ -48,6 +48,10 @@ pub(super) struct Running {
     /// The last id of a connection or exec.
     counter: u64,
     main_exit: Option<exit::MainProcessExit>,
+    /// When to read the lease next, if the container needs one.
+    lease_check: Option<Instant>,
+    /// When to kill the container, once it got its stop signal because its lease is ending. See [`crate::uptime_ms`].
+    lease_kill_ms: Option<u64>,
     /// Children that exited before it was known which exec they belong to: pid and exit code.
     early_exits: Vec<(u32, i32)>,
 }
@@ -99,6 +103,8 @@ impl Running {
             execs: Vec::new(),
             counter: 0,
             main_exit: None,
+            lease_check: bundle.config.leased.map(|_| Instant::now()),
+            lease_kill_ms: None,
             early_exits: Vec::new(),
         })
     }

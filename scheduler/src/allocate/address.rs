@@ -8,7 +8,7 @@ use std::str::FromStr;
 use cluster::{Addresses, Attachment, Network, NetworkName, Service, ServiceKey, State};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use crate::allocate::subnet::nth_v6;
+use crate::allocate::subnet::{grow, nth_v6};
 use crate::decide::Round;
 use crate::wait::WaitReason;
 
@@ -17,8 +17,9 @@ use crate::wait::WaitReason;
 pub(crate) fn fits(network: &Network, attachment: &Attachment, current: Addresses) -> bool {
     let fits =
         |subnet: Option<IpNet>, fixed: Option<IpAddr>, own: Option<IpAddr>| match (subnet, own) {
-            (Some(subnet), Some(own)) => {
-                subnet.contains(&own) && fixed.is_none_or(|fixed| fixed == own)
+            (Some(_), Some(own)) => {
+                network.subnets().any(|subnet| subnet.contains(&own))
+                    && fixed.is_none_or(|fixed| fixed == own)
             }
             (None, None) => fixed.is_none(),
             _ => false,
@@ -70,11 +71,14 @@ pub(crate) fn choose(
         (None, _) => None,
         (Some(_), Some(IpAddr::V4(fixed))) => Some(fixed),
         (Some(subnet), _) => {
-            let mut all = range(network, subnet).map(Ipv4Addr::from);
-            Some(
-                all.find(|ip| free(&IpAddr::V4(*ip)))
-                    .ok_or_else(|| all_taken(network, subnet.into()))?,
-            )
+            let further = network.further_subnets.iter().copied().flat_map(hosts);
+            let mut all = range(network, subnet).chain(further).map(Ipv4Addr::from);
+            let found = all.find(|ip| free(&IpAddr::V4(*ip)));
+            if found.is_none() {
+                grow(round, network);
+                return Err(all_taken(network, subnet.into()));
+            }
+            found
         }
     };
     let v6 = match (network.subnet6, fixed6) {
@@ -143,6 +147,7 @@ pub(crate) fn choose_virtual(
     };
     let found = match (network.subnet4, network.subnet6) {
         (Some(subnet), _) => hosts(subnet)
+            .chain(network.further_subnets.iter().copied().flat_map(hosts))
             .rev()
             .map(|ip| IpAddr::V4(ip.into()))
             .find(free),
@@ -152,6 +157,9 @@ pub(crate) fn choose_virtual(
             .find(free),
         (None, None) => None,
     };
+    if found.is_none() && network.subnet4.is_some() {
+        grow(round, network);
+    }
     found.ok_or_else(|| match network.subnets().next() {
         Some(subnet) => all_taken(network, subnet),
         None => WaitReason::permanent(format!("network `{}` has no addresses", network.spec.name)),

@@ -8,7 +8,7 @@ use cluster::{Network, NetworkSpec, StackName, Version, overlap, stable_hash};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::decide::Round;
-use crate::limits::POOLS;
+use crate::limits::{FURTHER_PREFIX, FURTHER_SUBNETS, POOLS};
 use crate::wait::WaitReason;
 
 pub(crate) fn choose(
@@ -31,7 +31,7 @@ pub(crate) fn choose(
     let subnet4 = match asked4 {
         _ if !spec.has_ipv4() => None,
         Some(subnet) => Some(check_declared(round, spec, subnet.into(), 30).map(|()| subnet)?),
-        None => Some(free(round, spec)?),
+        None => Some(free(round, spec, &taken(round, spec), 24)?),
     };
     let subnet6 = match asked6 {
         _ if !spec.has_ipv6() => None,
@@ -58,6 +58,7 @@ pub(crate) fn choose(
             stack.clone()
         },
         subnet4,
+        further_subnets: Vec::new(),
         gateway4: subnet4.map(|subnet| gateway4.unwrap_or_else(|| first_host(subnet))),
         subnet6,
         gateway6: subnet6.map(|subnet| gateway6.unwrap_or_else(|| nth_v6(subnet, 1))),
@@ -96,8 +97,32 @@ fn check_declared(
     }
 }
 
-fn free(round: &Round<'_>, spec: &NetworkSpec) -> Result<Ipv4Net, WaitReason> {
-    let taken = taken(round, spec);
+/// Gives a full network another subnet, which the next round can use. A subnet that the user chose stays the only one.
+pub(super) fn grow(round: &mut Round<'_>, network: &Network) {
+    let (spec, name) = (&network.spec, &network.spec.name);
+    let is_chosen = spec.subnets().any(|text| text.parse::<Ipv4Net>().is_ok());
+    if is_chosen
+        || network.further_subnets.len() >= FURTHER_SUBNETS
+        || round.grown.contains_key(name)
+    {
+        return;
+    }
+    let mut taken = taken(round, spec);
+    taken.extend(network.subnets());
+    if let Ok(subnet) = free(round, spec, &taken, FURTHER_PREFIX) {
+        round.grown.insert(name.clone(), subnet);
+        round
+            .changes
+            .push(cluster::ChangeKind::GrowNetwork(name.clone(), subnet));
+    }
+}
+
+fn free(
+    round: &Round<'_>,
+    spec: &NetworkSpec,
+    taken: &[IpNet],
+    prefix: u8,
+) -> Result<Ipv4Net, WaitReason> {
     let salt = round.state.salt;
     let pool = round
         .state
@@ -111,7 +136,8 @@ fn free(round: &Round<'_>, spec: &NetworkSpec) -> Result<Ipv4Net, WaitReason> {
     };
     let mut subnets = pools
         .into_iter()
-        .flat_map(|(first, last)| subnets(first.into(), last.into(), salt));
+        .flat_map(|(first, last)| subnets(first.into(), last.into(), salt))
+        .map(|subnet| Ipv4Net::new_assert(subnet.addr(), prefix).trunc());
     subnets
         .find(|subnet| !taken.iter().any(|other| overlap(*other, (*subnet).into())))
         .ok_or_else(|| {
@@ -140,6 +166,7 @@ fn subnets(first: u32, last: u32, salt: u64) -> impl Iterator<Item = Ipv4Net> {
 /// Returns the subnets of other networks, and those that nodes route elsewhere.
 fn taken(round: &Round<'_>, spec: &NetworkSpec) -> Vec<IpNet> {
     let mut taken: Vec<IpNet> = networks(round, spec).flat_map(Network::subnets).collect();
+    taken.extend(round.grown.values().copied().map(IpNet::V4));
     for description in round.state.nodes.values().map(|node| &node.description) {
         // The default route matches every address, so it says nothing about subnets in use.
         taken.extend(

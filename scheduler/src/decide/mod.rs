@@ -3,16 +3,14 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cluster::view::{Blocked, Wait};
 use cluster::{
-    Availability, ChangeKind, NetworkName, NodeState, ServiceKey, Stack, State, TaskId, Timestamp,
-    Touched,
+    Availability, ChangeKind, NetworkName, ServiceKey, Stack, State, TaskId, Timestamp, Touched,
 };
 
 use crate::allocations::Allocations;
-use crate::limits::LOST_AFTER_MS;
 use crate::{allocate, reap, replicas, rollout};
 
 /// The result of one round of decisions.
@@ -33,6 +31,8 @@ pub(crate) struct Round<'a> {
     pub(crate) changes: Vec<ChangeKind>,
     /// The allocations, including those of this round.
     pub(crate) allocations: Allocations<'a>,
+    /// The subnets that this round adds to full networks.
+    pub(crate) grown: BTreeMap<NetworkName, ipnet::Ipv4Net>,
     blocked: BTreeMap<ServiceKey, Vec<Blocked>>,
     /// When a reconciled service needs another round although nothing was touched.
     wake_at: Option<Timestamp>,
@@ -42,14 +42,7 @@ pub(crate) struct Round<'a> {
 /// [`State::take_touched`] after each batch of applied changes, until it returns no changes.
 #[must_use]
 pub fn decide(state: &State, touched: &Touched, now: Timestamp) -> Decision {
-    let mut round = Round {
-        state,
-        now,
-        changes: Vec::new(),
-        allocations: Allocations::new(state),
-        blocked: BTreeMap::new(),
-        wake_at: None,
-    };
+    let mut round = Round::new(state, now);
     let mut stacks = touched.stacks.clone();
     let mut services = touched.services.clone();
     if touched.capacity_freed {
@@ -62,11 +55,12 @@ pub fn decide(state: &State, touched: &Touched, now: Timestamp) -> Decision {
             .filter(|(_, service)| service.former.is_some() || service.spec.is_global());
         services.extend(replaced.map(|(key, _)| key));
         let drained = state.nodes.values();
-        let drained = drained.filter(|node| node.member.availability == Availability::Drained);
+        let drained = drained.filter(|node| {
+            node.member.availability == Availability::Drained || node.state.is_down()
+        });
         let leaving = drained.flat_map(|node| state.tasks_on(node.id));
         services.extend(leaving.map(|task| task.service.clone()));
     }
-    services.extend(services_of_lost_nodes(state, now));
     services.extend(state.services_updating().cloned());
     // A stack may create its network once another stack's network of the same name is gone, or once
     // the last container has left an outdated one.
@@ -94,13 +88,9 @@ pub fn decide(state: &State, touched: &Touched, now: Timestamp) -> Decision {
     reap::volumes(&mut round, &touched.volumes);
     reap::stacks(&mut round, &stacks);
     rollout::finish(&mut round);
-    let wake_at = [round.wake_at, next_loss(state, now)]
-        .into_iter()
-        .flatten()
-        .min();
     Decision {
         changes: round.changes,
-        wake_at,
+        wake_at: round.wake_at,
         blocked: round.blocked,
     }
 }
@@ -112,40 +102,28 @@ pub fn decide_all(state: &State, now: Timestamp) -> Decision {
     decide(state, &Touched::everything(state), now)
 }
 
-/// Returns when the tasks of a node that is down count as lost.
-fn lost_at(node: &cluster::Node) -> Option<Timestamp> {
-    match node.state {
-        NodeState::Ready => None,
-        NodeState::Down { since } => Some(since.plus_ms(LOST_AFTER_MS)),
+impl<'a> Round<'a> {
+    pub(crate) fn new(state: &'a State, now: Timestamp) -> Self {
+        Self {
+            state,
+            now,
+            changes: Vec::new(),
+            allocations: Allocations::new(state),
+            grown: BTreeMap::new(),
+            blocked: BTreeMap::new(),
+            wake_at: None,
+        }
     }
-}
 
-fn services_of_lost_nodes(state: &State, now: Timestamp) -> BTreeSet<ServiceKey> {
-    let lost = state
-        .nodes
-        .values()
-        .filter(|node| lost_at(node).is_some_and(|at| at <= now));
-    lost.flat_map(|node| state.tasks_on(node.id))
-        .map(|task| task.service.clone())
-        .collect()
-}
-
-/// Returns when the tasks of the next node count as lost. Nodes without tasks do not matter.
-fn next_loss(state: &State, now: Timestamp) -> Option<Timestamp> {
-    let down = state
-        .nodes
-        .values()
-        .filter(|node| state.tasks_on(node.id).next().is_some());
-    down.filter_map(lost_at).filter(|at| *at > now).min()
-}
-
-impl Round<'_> {
-    /// Returns whether the tasks of a node count as lost, because it has been down for long enough.
+    /// Returns whether the tasks of a node count as lost, because it is down or has left the cluster.
     pub(crate) fn is_lost(&self, node: cluster::NodeId) -> bool {
-        self.state
-            .nodes
-            .get(&node)
-            .is_none_or(|node| lost_at(node).is_some_and(|at| at <= self.now))
+        !self.state.is_up(node)
+    }
+
+    /// Returns whether a task is exclusive, and its lease may not have ended yet.
+    pub(crate) fn has_lease(&self, task: &cluster::Task) -> bool {
+        let node = self.state.nodes.get(&task.node);
+        task.exclusive && node.is_some_and(|node| node.lease != cluster::Lease::Expired)
     }
 
     /// Returns a node's name for messages; empty if it is unknown.

@@ -35,7 +35,7 @@ pub(crate) fn no_node(reasons: &[Reason], replicas: u64) -> WaitReason {
 /// that at least one node would have to run.
 fn is_permanent(reason: &Reason, share: u64) -> bool {
     match reason {
-        Reason::Platform(_) | Reason::Constraint(_) | Reason::Address(_) => true,
+        Reason::Platform(_) | Reason::Constraint(_) | Reason::Address(_) | Reason::Lacks(_) => true,
         Reason::Resource { exists, .. } => !exists,
         Reason::Memory {
             requested, total, ..
@@ -44,7 +44,7 @@ fn is_permanent(reason: &Reason, share: u64) -> bool {
             requested, total, ..
         } => requested > total,
         Reason::MaxReplicas(most) => *most < share,
-        Reason::Down | Reason::Cordoned | Reason::Drained => false,
+        Reason::Down | Reason::Suspect | Reason::Cordoned | Reason::Drained => false,
         Reason::Elsewhere(_) | Reason::HostPort(_) => false,
     }
 }
@@ -63,6 +63,8 @@ fn describe(group: &[&Reason]) -> String {
     let has = if count == 1 { "has" } else { "have at most" };
     match group[0] {
         Reason::Down => format!("{count} down"),
+        Reason::Suspect => format!("{count} suspect"),
+        Reason::Lacks(need) => format!("{count} without {need}"),
         Reason::Platform(found) => format!("{count} of platform {found}"),
         Reason::Constraint(text) => format!("{count} without `{text}`"),
         Reason::Cordoned => format!("{count} cordoned"),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use cluster::{Availability, Constraint, Node, NodeState, Service, ServiceKey, ServiceSpec};
 
 use crate::decide::Round;
+use crate::place::needs::Needs;
 use crate::place::pins::{self, Cause, Pin};
 use crate::place::usage::{Demand, Usage};
 
@@ -13,6 +14,10 @@ use crate::place::usage::{Demand, Usage};
 pub(crate) enum Reason {
     /// The node is not connected.
     Down,
+    /// It has missed heartbeats.
+    Suspect,
+    /// It does not have a device, a path or the like.
+    Lacks(cluster::HostNeed),
     /// A user closed it for new tasks.
     Cordoned,
     /// Its tasks are moving to other nodes.
@@ -61,6 +66,7 @@ pub(crate) enum Reason {
 /// The requirements of a service for its nodes, parsed once.
 pub(crate) struct Requirements {
     pub(crate) demand: Demand,
+    pub(crate) needs: Needs,
     /// Those of all services that must run on the same node.
     selectors: Vec<Selector>,
     pins: Vec<Pin>,
@@ -89,13 +95,18 @@ impl Requirements {
             demand: Demand::of(&service.spec),
             selectors: vec![Selector::of(round, &service.spec)],
             pins: Vec::new(),
+            needs: Needs::default(),
             per_node: placement
                 .and_then(|placement| placement.max_replicas_per_node)
                 .filter(|max| *max > 0),
         };
+        requirements.needs.add(round.state, key, service);
         if !service.spec.is_global() {
             let group = pins::group(round.state, key, service);
             let others = group.iter().skip(1);
+            for (key, member) in others.clone() {
+                requirements.needs.add(round.state, key, member);
+            }
             let selectors = others.map(|(_, member)| Selector::of(round, &member.spec));
             requirements.selectors.extend(selectors);
             requirements.pins = pins::of_data(round, &group);
@@ -196,6 +207,7 @@ pub(crate) fn check(
 ) -> Result<(), Reason> {
     match (node.state, node.member.availability) {
         (NodeState::Down { .. }, _) => return Err(Reason::Down),
+        (NodeState::Suspect { .. }, _) => return Err(Reason::Suspect),
         (_, Availability::Cordoned) => return Err(Reason::Cordoned),
         (_, Availability::Drained) => return Err(Reason::Drained),
         (NodeState::Ready, Availability::Active) => {}
@@ -203,6 +215,7 @@ pub(crate) fn check(
     for selector in &requirements.selectors {
         selector.check(node)?;
     }
+    requirements.needs.check(node)?;
     if let Some(pin) = requirements.pins.iter().find(|pin| pin.node != node.id) {
         return Err(Reason::Elsewhere(pin.cause.clone()));
     }

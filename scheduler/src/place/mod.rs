@@ -3,7 +3,9 @@
 
 mod explain;
 mod filter;
+mod needs;
 mod pins;
+mod rebalance;
 mod score;
 #[cfg(test)]
 mod tests;
@@ -15,7 +17,10 @@ use crate::decide::Round;
 use crate::wait::WaitReason;
 
 pub(crate) use filter::Selector;
+pub(crate) use needs::Needs;
 pub(crate) use pins::{Pin, blocker, data_pins, must_leave};
+pub(crate) use rebalance::fits;
+pub use rebalance::rebalance;
 pub(crate) use usage::{Demand, Usage};
 
 /// Chooses a node for a new task in a slot of a service. `replaces` is the task that stops before the new one starts.
@@ -28,6 +33,11 @@ pub(crate) fn choose(
     let requirements = filter::Requirements::of(round, key, service);
     if let Some(reason) = pins::blocker(round, requirements.pins()) {
         return Err(reason);
+    }
+    if let Some(need) = &requirements.needs.unanswered {
+        return Err(WaitReason::transient(format!(
+            "asking the nodes for {need}"
+        )));
     }
     let state = round.state;
     let old = replaces.and_then(|id| state.tasks.get(&id));

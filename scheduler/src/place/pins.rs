@@ -195,6 +195,7 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
     };
     let state = match (node.state, node.member.availability) {
         (NodeState::Down { .. }, _) => "down",
+        (NodeState::Suspect { .. }, _) => "suspect",
         (_, Availability::Cordoned) => "cordoned",
         (_, Availability::Drained) => "being drained",
         (_, Availability::Active) => return None,

@@ -1,6 +1,6 @@
 //! Simulates agents that complete all their work at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::compose_spec::Condition;
 use cluster::{
@@ -14,11 +14,7 @@ use cluster::{
 #[must_use]
 pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
     let mut news: BTreeMap<NodeId, (Vec<(TaskId, TaskStatus)>, RemovedResources)> = BTreeMap::new();
-    for task in state
-        .tasks
-        .values()
-        .filter(|task| state.is_ready(task.node))
-    {
+    for task in state.tasks.values().filter(|task| state.is_up(task.node)) {
         let mut status = outcome(state, task, now);
         status.at = task.status.at;
         if status != task.status {
@@ -31,7 +27,7 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
         .filter(|(_, network)| network.removing)
     {
         if state.tasks_in(name).next().is_none() {
-            for node in network.nodes.iter().filter(|node| state.is_ready(**node)) {
+            for node in network.nodes.iter().filter(|node| state.is_up(**node)) {
                 news.entry(*node).or_default().1.networks.push(name.clone());
             }
         }
@@ -39,8 +35,7 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
     for (name, volume) in state.volumes.iter().filter(|(_, volume)| volume.removing) {
         let in_use = |task: &Task| task.spec.volumes.values().any(|used| used == name);
         let nodes = volume.node.iter().chain(&volume.further_nodes).copied();
-        for node in nodes.filter(|node| state.is_ready(*node) && !state.tasks_on(*node).any(in_use))
-        {
+        for node in nodes.filter(|node| state.is_up(*node) && !state.tasks_on(*node).any(in_use)) {
             news.entry(node).or_default().1.volumes.push(name.clone());
         }
     }
@@ -50,7 +45,35 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
             statuses,
             ended,
         })
+        .chain(answers(state))
         .collect()
+}
+
+/// Returns descriptions in which nodes have everything that they have not answered yet.
+fn answers(state: &State) -> impl Iterator<Item = ChangeKind> {
+    let services = state.cluster.iter().flat_map(|_| state.services());
+    let needs: BTreeSet<_> = services
+        .flat_map(|(_, service)| service.spec.host_needs())
+        .collect();
+    let ready = state
+        .nodes
+        .values()
+        .filter(|node| node.state == cluster::NodeState::Ready);
+    ready.filter_map(move |node| {
+        let mut open = needs
+            .iter()
+            .filter(|need| node.provides(need).is_none())
+            .peekable();
+        open.peek()?;
+        let mut description = node.description.clone();
+        description
+            .provides
+            .extend(open.map(|need| (need.clone(), true)));
+        Some(ChangeKind::PutNode {
+            node: node.id,
+            description,
+        })
+    })
 }
 
 fn outcome(state: &State, task: &Task, now: Timestamp) -> TaskStatus {

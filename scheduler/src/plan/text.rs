@@ -44,6 +44,7 @@ fn line(state: &State, change: &ChangeKind) -> String {
             let subnets = network.subnets_text();
             format!("network {} gets {subnets}", network.spec.name)
         }
+        ChangeKind::GrowNetwork(name, subnet) => format!("network {name} also gets {subnet}"),
         ChangeKind::Allocate { .. } => allocation(change),
         ChangeKind::CreateTask { .. } => creation(state, change),
         ChangeKind::Update { service, step, .. } => match step {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::{Availability, ChangeKind, Node, NodeId, NodeState, Service, ServiceKey};
 
 use crate::decide::Round;
-use crate::place::Selector;
+use crate::place::{Needs, Selector};
 
 /// Returns the change that gives each suitable node a slot, or `None` if nothing changes. If no node is suitable, one
 /// slot stays, which then explains why.
@@ -34,10 +34,13 @@ pub(super) fn assign_slots(
         }
     }
     let selector = Selector::of(round, &service.spec);
+    let mut needs = Needs::default();
+    needs.add(state, key, service);
     let is_suitable = |node: &Node| {
         // A node that is down or cordoned keeps its task, but gets no new one.
-        let takes_new =
-            node.state == NodeState::Ready && node.member.availability == Availability::Active;
+        let takes_new = node.state == NodeState::Ready
+            && node.member.availability == Availability::Active
+            && needs.check(node).is_ok();
         let is_drained = node.member.availability == Availability::Drained;
         let keeps = occupied.contains(&node.id) && (!is_drained || completed.contains(&node.id));
         (takes_new || keeps) && selector.check(node).is_ok()

@@ -2,6 +2,7 @@
 
 mod create;
 mod global;
+mod lost;
 mod place;
 mod replace;
 
@@ -18,7 +19,8 @@ use crate::place::{Pin, data_pins};
 use crate::update::{self, Rollout};
 use crate::wait::WaitReason;
 use crate::{gate, order, reap};
-use create::{Vacancy, must_reschedule};
+use create::Vacancy;
+use lost::must_reschedule;
 
 /// Reconciles one service: its tasks, its empty slots, and its removal.
 pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {
@@ -115,17 +117,16 @@ impl ServicePass<'_> {
             self.follow_removal(round, task, options);
             return false;
         }
-        if let Some(outdated) = self.change_outdated(round, task) {
-            round.changes.push(ChangeKind::SetOutdated {
-                task: task.id,
-                version: task.version,
-                outdated,
-            });
+        if self.reconcile_place(round, task) {
             return false;
         }
         let current = self.service.is_current(task);
-        if replace::uses_removed_volume(round, task) || !current && round.is_lost(task.node) {
+        if replace::uses_removed_volume(round, task) {
             self.remove(round, task);
+            return false;
+        }
+        if !current && round.is_lost(task.node) {
+            self.replace_lost(round, task);
             return false;
         }
         if !current && replace::outdated_networks(round, task).next().is_some() {
@@ -147,6 +148,9 @@ impl ServicePass<'_> {
         }
         match run {
             RunState::Stopped(options) => self.stop(round, task, options),
+            _ if place::is_stopped_by_drain(round, task) => {
+                self.stop(round, task, &StopOptions::default())
+            }
             // A rehearsal never starts. When the old task is gone, a complete successor takes its place.
             _ if task.is_rehearsal() && task_to_replace(round, task).is_none() => {
                 self.set_removed(round, task);
@@ -165,7 +169,7 @@ impl ServicePass<'_> {
         if !self.service.wants_slot(task.slot) || self.has_successor(round, task) {
             return;
         }
-        let reason = if round.state.is_ready(task.node) {
+        let reason = if round.state.is_up(task.node) {
             "stopping the old container".to_owned()
         } else {
             format!(
@@ -282,6 +286,14 @@ impl ServicePass<'_> {
 fn task_to_replace<'a>(round: &Round<'a>, successor: &Task) -> Option<&'a Task> {
     let old = round.state.tasks.get(&successor.replaces?)?;
     old.holds_slot().then_some(old)
+}
+
+fn set_outdated(round: &mut Round<'_>, task: &Task, outdated: bool) {
+    round.changes.push(ChangeKind::SetOutdated {
+        task: task.id,
+        version: task.version,
+        outdated,
+    });
 }
 
 fn set_desired(round: &mut Round<'_>, task: &Task, desired: DesiredState) {

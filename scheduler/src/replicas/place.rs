@@ -1,40 +1,106 @@
 //! Finds tasks that must be replaced although their spec is up to date: they have to leave their node, or a network.
 
-use cluster::Task;
+use cluster::{ChangeKind, DesiredState, MembershipAction, NodeId, Task};
 
-use super::{ServicePass, replace};
+use super::{ServicePass, replace, set_outdated};
 use crate::decide::Round;
 use crate::place;
 use crate::wait::WaitReason;
 
 impl ServicePass<'_> {
-    /// Returns the new value of [`Task::outdated`], or `None` if it stays. A task that no other node can run keeps
-    /// running, with the reason.
-    pub(super) fn change_outdated(&self, round: &mut Round<'_>, task: &Task) -> Option<bool> {
+    /// Begins or cancels the replacement of a task. Returns whether that changes something, so that everything else is
+    /// decided in the next round. A task that no other node can run keeps running, with the reason.
+    pub(super) fn reconcile_place(&self, round: &mut Round<'_>, task: &Task) -> bool {
         if !self.service.wants_slot(task.slot) || round.is_lost(task.node) {
-            return None;
+            return false;
         }
         let leaves_node = place::must_leave(round, &self.pins, task);
         let leaves_network = replace::outdated_networks(round, task).next().is_some();
         if task.outdated {
-            let stays = !leaves_node && !leaves_network && !self.has_successor(round, task);
-            return stays.then_some(false);
+            let leaves = leaves_node || leaves_network || task.moves_to.is_some();
+            return !leaves && self.cancel_replacement(round, task);
         }
-        if !self.service.is_current(task) || leaves_network {
-            return self.service.is_current(task).then_some(true);
+        if !self.service.is_current(task) {
+            return false;
         }
-        if !leaves_node || task.final_exit().is_some() {
-            return None;
+        if leaves_network
+            || leaves_node && task.final_exit().is_none() && self.can_leave_node(round, task)
+        {
+            set_outdated(round, task, true);
+            return true;
         }
-        match place::choose(round, self.key, self.service, (task.slot, None)) {
-            Ok(_) => Some(true),
-            Err(reason) => {
-                let node = round.name_of(task.node);
-                let text = format!("cannot leave node `{node}`: {}", reason.text);
-                // `orc leave` does not wait for such tasks.
-                self.add_task_wait(round, task, WaitReason::permanent(text));
-                None
-            }
-        }
+        task.moves_to
+            .is_some_and(|node| self.begin_move(round, task, node))
     }
+
+    /// Keeps a task whose node has returned or is active again, unless its successor was started. Returns whether it does.
+    fn cancel_replacement(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let is_copy = |next: &Task| {
+            next.spec.hash == task.spec.hash && next.force_update == task.force_update
+        };
+        match self
+            .other_in_slot(round, task)
+            .filter(|next| next.is_wanted())
+        {
+            None => set_outdated(round, task, false),
+            Some(next) if next.is_successor() && is_copy(next) && self.only_waits(round, next) => {
+                self.set_removed(round, next)
+            }
+            Some(_) => return false,
+        }
+        true
+    }
+
+    /// Returns whether this round leaves a successor unchanged. A second change of the same task would be stale.
+    fn only_waits(&self, round: &Round<'_>, next: &Task) -> bool {
+        self.service.is_current(next)
+            && next.desired == DesiredState::Run
+            && *self.service.run_of(next.slot) == cluster::RunState::Started
+            && !round.is_lost(next.node)
+            && !place::must_leave(round, &self.pins, next)
+            && !replace::uses_removed_volume(round, next)
+    }
+
+    /// Returns whether another node can run a task, and adds a wait otherwise.
+    fn can_leave_node(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let Err(reason) = place::choose(round, self.key, self.service, (task.slot, None)) else {
+            return true;
+        };
+        let node = round.name_of(task.node);
+        let text = format!("cannot leave node `{node}`: {}", reason.text);
+        // `orc leave` and `orc node drain` do not wait for such tasks.
+        self.add_task_wait(round, task, WaitReason::permanent(text));
+        false
+    }
+
+    /// Begins a move of `orc rebalance` if it is the service's next one, or gives it up if the node no longer fits.
+    /// Returns whether it did either.
+    fn begin_move(&self, round: &mut Round<'_>, task: &Task, node: NodeId) -> bool {
+        let comes_first = |other: &Task| {
+            let is_starting = other.replaces.is_some() && other.ready_at.is_none();
+            let is_earlier = other.moves_to.is_some() && other.slot < task.slot;
+            other.id != task.id
+                && !round.is_lost(other.node)
+                && (other.outdated || is_starting || is_earlier)
+        };
+        if round.state.tasks_of(self.key).any(comes_first) {
+            self.add_task_wait(round, task, WaitReason::transient("queued for a move"));
+            return false;
+        }
+        if place::fits(round, self.key, self.service, node) {
+            set_outdated(round, task, true);
+        } else {
+            let stay = MembershipAction::MoveTasks(vec![(task.id, None)]);
+            round.changes.push(ChangeKind::Membership(stay));
+        }
+        true
+    }
+}
+
+/// Returns whether `orc node drain --all` keeps a task stopped. It leaves finished tasks and one-offs alone, because they
+/// would run again afterwards.
+pub(super) fn is_stopped_by_drain(round: &Round<'_>, task: &Task) -> bool {
+    let node = round.state.nodes.get(&task.node);
+    let has_finished = task.desired == DesiredState::Run && task.final_exit().is_some();
+    node.is_some_and(|node| node.member.stops_tasks) && !has_finished && task.spec.one_off.is_none()
 }

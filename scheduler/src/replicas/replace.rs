@@ -15,8 +15,7 @@ impl ServicePass<'_> {
             return self.remove(round, task);
         }
         let state = round.state;
-        let mut others = state.tasks_of(self.key).filter(|other| other.id != task.id);
-        let Some(other) = others.find(|other| other.slot == task.slot && other.holds_slot()) else {
+        let Some(other) = self.other_in_slot(round, task) else {
             self.create_task(round, task.slot, Vacancy::Replacing(task));
             return;
         };
@@ -94,6 +93,12 @@ impl ServicePass<'_> {
         former.is_some_and(|former| former.runs_as(task))
     }
 
+    /// Returns the other task that holds the slot of this one.
+    pub(super) fn other_in_slot<'s>(&self, round: &Round<'s>, task: &Task) -> Option<&'s Task> {
+        let mut tasks = round.state.tasks_of(self.key);
+        tasks.find(|other| other.id != task.id && other.slot == task.slot && other.holds_slot())
+    }
+
     /// Returns whether the slot has another task that will stay.
     pub(super) fn has_successor(&self, round: &Round<'_>, task: &Task) -> bool {
         let mut tasks = round.state.tasks_of(self.key);
@@ -122,7 +127,7 @@ pub(super) fn outdated_networks<'a>(
 }
 
 /// Returns whether a task does useful work that must not stop before its successor is prepared.
-fn must_keep_running(service: &Service, task: &Task) -> bool {
+pub(super) fn must_keep_running(service: &Service, task: &Task) -> bool {
     *service.run_of(task.slot) == RunState::Started
         && service.wants_slot(task.slot)
         && task.is_wanted()

@@ -61,6 +61,7 @@ pub(crate) fn plan_rollout(
     let pass = RolloutPass {
         service,
         policy: Policy::of(service),
+        is_exclusive: state.is_exclusive(service),
         now,
         slots: slots_of(state, key, service),
     };
@@ -108,6 +109,11 @@ fn slots_of<'a>(state: &'a State, key: &ServiceKey, service: &Service) -> BTreeM
             slot.outdated.push(task);
         }
     }
+    // Slots that wait for a node that is down do not delay the others.
+    slots.retain(|_, slot| {
+        let mut tasks = slot.current.iter().chain(&slot.outdated).peekable();
+        tasks.peek().is_none() || tasks.any(|task| state.is_up(task.node))
+    });
     for slot in slots.values_mut() {
         slot.outdated.sort_by_key(|task| {
             (
@@ -130,6 +136,8 @@ pub(crate) fn has_started(task: &Task) -> bool {
 struct RolloutPass<'a> {
     service: &'a Service,
     policy: Policy,
+    /// Whether the old task of a slot must stop before the new one starts.
+    is_exclusive: bool,
     now: Timestamp,
     slots: BTreeMap<u32, Slot<'a>>,
 }
@@ -189,9 +197,11 @@ impl RolloutPass<'_> {
         candidates.sort_by_key(|(ready, slot, _)| (*ready, *slot));
         let is_paused = self.is_paused();
         let capacity = if is_paused { 0 } else { capacity };
-        let start_first = self.policy.start_first && start_first_blocker(self.service).is_none();
+        let start_first = self.policy.start_first
+            && !self.is_exclusive
+            && start_first_blocker(self.service).is_none();
         // On another node, the new task can start beside the old one unless both need the same address.
-        let moves_first = !has_fixed_address(self.service);
+        let moves_first = !self.is_exclusive && !has_fixed_address(self.service);
         let candidates = candidates.into_iter().enumerate();
         candidates.map(move |(index, (.., task))| {
             let next = match (index < capacity, is_paused) {

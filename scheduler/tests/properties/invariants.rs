@@ -154,7 +154,7 @@ pub(crate) fn check_gate(state: &State, id: cluster::TaskId) {
         };
         let mut ready = 0;
         for task in state.tasks_of(&key).filter(|task| found.is_current(task)) {
-            if found.spec.is_global() && !state.is_ready(task.node) {
+            if found.spec.is_global() && !state.is_up(task.node) {
                 // Dependents do not wait for nodes that are down.
                 ready += 1;
                 continue;

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Machine};
+use crate::support::{Cluster, Machine, eventually};
 
 const STACK: &str = "services:
   count: {image: orc/demo, command: [demo, count, '50'], deploy: {mode: global}}
@@ -45,6 +45,13 @@ fn commands_reach_containers_on_other_nodes() {
     n1.shell("cmp note back").ok();
     n1.orc(&["stats", "--no-stream", "far"]).says("far-1");
     n1.orc(&["top", "far"]).says("demo count 50");
+    n1.orc(&["images", "far"]).says("orc/demo");
+    n1.orc(&["pause", "far"]).ok();
+    assert_eq!(n1.container("far")["State"], "paused");
+    n1.orc(&["unpause", "far"]).ok();
+    n1.orc(&["run", "--rm", "far", "demo", "exit", "5"])
+        .exits(5);
+    prints(n1, &["attach", "--no-stdin", "far"], "0", || {});
     prints(n1, &["logs", "-f", "far"], "far-1  | 30", || {});
     prints(n1, &["events"], "restart", || {
         // Events are sent from the moment of the request, so the restart is repeated until the client has connected.
@@ -52,6 +59,8 @@ fn commands_reach_containers_on_other_nodes() {
             n1.orc(&["restart", "-t", "0", "far"]).ok();
         }
     });
+    n1.orc(&["kill", "far"]).ok();
+    assert_eq!(n1.container("far")["ExitCode"], 137);
     cluster.leaves_nothing();
 }
 
@@ -75,5 +84,35 @@ fn logs_name_a_node_that_does_not_answer() {
     }
     assert!(time < Duration::from_secs(3), "{time:?}");
     cluster.heal(3);
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn followed_logs_continue_after_a_cut() {
+    let cluster = Cluster::new("followed-logs", 1);
+    let n1 = cluster.on(1);
+    n1.compose(STACK).orc(&["up", "-d"]).ok();
+    let file = |name| std::fs::File::create(n1.work().join(name)).expect("a new file");
+    let read = |name| std::fs::read_to_string(n1.work().join(name)).expect("the file");
+    let mut logs = n1.orc_command(&["logs", "-f", "--no-log-prefix", "far"]);
+    let mut logs = logs
+        .stdout(file("out"))
+        .stderr(file("err"))
+        .spawn()
+        .expect("orc starts");
+    eventually("lines arrive", || !read("out").is_empty());
+    cluster.cut(2);
+    eventually("the node is named", || {
+        read("err").contains("node n2 does not answer")
+    });
+    let before = read("out");
+    cluster.heal(2);
+    eventually("more lines arrive", || read("out") != before);
+    n1.orc(&["stop", "-t", "0"]).ok();
+    assert_eq!(logs.wait().expect("it ends").code(), Some(1));
+    assert_eq!(
+        read("out"),
+        n1.orc(&["logs", "--no-log-prefix", "far"]).stdout
+    );
     cluster.leaves_nothing();
 }

@@ -81,7 +81,6 @@ fn without_the_manager_containers_names_and_ports_stay() {
 }
 
 #[test]
-#[ignore = "fails sometimes, because a worker that starts alone sends connections to nodes without power"]
 fn after_a_power_cut_workers_do_not_wait_for_the_manager() {
     let mut cluster = Cluster::new("power-cut", 1);
     cluster.on(1).compose(HELLO);
@@ -92,9 +91,8 @@ fn after_a_power_cut_workers_do_not_wait_for_the_manager() {
     cluster.plug_in(2);
     // Any command starts the engine. An installed engine starts with the machine.
     cluster.on(2).orc(&["ls"]).ok();
-    // Connections that are sent to the other node get no answer yet, so this looks at the containers.
-    eventually("the containers of the worker run", || {
-        !cluster.on(2).pids_of("demo s").is_empty()
+    eventually("the worker sends no connections to the other node", || {
+        (0..6).all(|_| cluster.on(2).get("10.0.0.12:8080", "/").is_ok())
     });
 
     cluster.plug_in(1);
@@ -104,7 +102,9 @@ fn after_a_power_cut_workers_do_not_wait_for_the_manager() {
         let is_healthy = |container: &Value| container["Health"] == "healthy";
         containers.len() == 4 && containers.iter().all(is_healthy)
     });
-    let greeting = n1.get("10.0.0.12:8080", "/kv/greeting").expect("an answer");
-    assert_eq!(greeting.body.trim_end(), "good to see you");
+    eventually("the store has its data", || {
+        let greeting = n1.get("10.0.0.12:8080", "/kv/greeting");
+        greeting.is_ok_and(|greeting| greeting.body.trim_end() == "good to see you")
+    });
     cluster.leaves_nothing();
 }

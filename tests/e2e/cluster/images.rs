@@ -1,6 +1,6 @@
 //! Images that exist on one node run on all nodes.
 
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, Registry, eventually};
 
 /// Writes an archive with the image `acme/box:1`, which contains only the file `/etc/hello`.
 const CREATE_IMAGE: &str = r#"
@@ -53,11 +53,46 @@ fn an_image_that_was_committed_on_one_node_runs_on_another() {
     n1.orc(&["up", "-d"]).ok();
     let write = ["exec", "box", "/bin/demo", "write", "/new", "committed"];
     n1.orc(&write).ok();
+    n1.orc(&["export", "-o", "box.tar", "box"]).ok();
+    n1.shell("tar -tf box.tar").says("new");
     n1.orc(&["commit", "box", "acme/new:1"]).ok();
     n1.compose(&stack("acme/new:1", "cat, /new", &on("n3")));
     n1.orc(&["up", "-d"]).ok();
     eventually("the replica prints the file", || {
         n1.orc(&["logs"]).ok().contains("committed")
     });
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn a_tag_is_resolved_once_for_all_nodes() {
+    let cluster = Cluster::new("resolved-tag", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let registry = Registry::new(n1, "127.0.0.1:5000");
+    // The worker has another image of that name.
+    let other = CREATE_IMAGE.replace("echo hello", "echo stale");
+    n2.shell(&other.replace("acme/box:1", &registry.image)).ok();
+    n2.orc(&["image", "load", "-i", "image.tar"]).ok();
+    n1.compose(&stack(&registry.image, "cat, /etc/hello", "mode: global"));
+    n1.orc(&["up", "-d"]).ok();
+    eventually("all replicas print the file", || {
+        n1.orc(&["logs"]).ok().matches("| hello").count() == 2
+    });
+    assert_eq!(registry.asked(), 1);
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn an_image_that_was_built_on_one_node_runs_on_all() {
+    let cluster = Cluster::new("built-image", 1);
+    let n1 = cluster.on(1);
+    n1.compose(&(stack("acme/built", "cat, /note", "mode: global") + "    build: .\n"));
+    n1.file("Dockerfile", "FROM scratch\nCOPY note /\n");
+    for text in ["first\n", "second\n"] {
+        n1.file("note", text).orc(&["up", "-d", "--build"]).ok();
+        eventually("all replicas print the file", || {
+            n1.orc(&["logs"]).stdout.matches(text).count() == 2
+        });
+    }
     cluster.leaves_nothing();
 }

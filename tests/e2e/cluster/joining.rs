@@ -47,7 +47,10 @@ fn stacks_keep_running_while_their_machine_joins() {
         .says("stack `two` exists there, too")
         .says("port 8082 of service `two/web` is published by `two/web`");
     n1.orc(&["down", "-v", "-t", "1"]).ok();
-    cluster.join(2, &[]).ok();
+    cluster
+        .join(2, &[])
+        .exits(0)
+        .says("stack `one` now belongs to the cluster, with the same containers");
     assert_eq!(processes(n2), before);
 
     n1.answers("10.0.0.11:8081");

@@ -147,7 +147,7 @@ fn a_node_is_refused_with_a_reason() {
         n2,
         &["up", "-d"],
         "cannot apply stack hello: n2 is a worker",
-        "run it on the manager, 10.0.0.11",
+        "run it on n1",
     );
     assert_eq!(n1.orc(&["node", "ls"]).ok(), before.ok());
     cluster.dissolves();

@@ -89,6 +89,9 @@ impl Cluster {
 
     /// Connects a machine to the switch, also after [`Cluster::power_off`].
     pub(crate) fn plug_in(&self, number: usize) {
+        self.on(number)
+            .shell(&format!("echo n{number} > /proc/sys/kernel/hostname"))
+            .ok();
         let port = (&self.switch, SWITCH, &*node(number));
         self.on(number).plug_in("eth0", port, address(0, number));
     }

@@ -164,6 +164,7 @@ impl Machine {
                 "--net",
                 "--mount",
                 "--pid",
+                "--uts",
                 "--",
             ])
             .args(["sh", "-c", "cd \"$0\" && exec \"$@\""])
@@ -495,7 +496,7 @@ impl Holder {
 
 /// Boots a machine. Its network has only a loopback interface.
 pub(super) fn boot() -> (Holder, File) {
-    let holder = Holder::start(&["--net", "--mount", "--pid", "--mount-proc"]);
+    let holder = Holder::start(&["--net", "--mount", "--pid", "--uts", "--mount-proc"]);
     let network = link::namespace(holder.pid);
     link::loopback_up(&network);
     (holder, network)

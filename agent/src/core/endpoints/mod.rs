@@ -40,6 +40,8 @@ pub(super) struct NodeView<'a> {
     pub node: NodeId,
     /// The status of this node's tasks. Those that are missing do not run.
     pub local: &'a BTreeMap<TaskId, LocalStatus>,
+    /// Nodes that do not answer while no manager can say so.
+    pub unreachable: &'a BTreeSet<NodeId>,
     /// The networks that exist on this node.
     pub networks: &'a BTreeSet<NetworkName>,
 }
@@ -51,7 +53,7 @@ impl NodeView<'_> {
         }
         LocalStatus {
             running: endpoint.running,
-            ready: endpoint.ready,
+            ready: endpoint.ready && !self.unreachable.contains(&endpoint.node),
         }
     }
 
@@ -72,11 +74,16 @@ impl NodeView<'_> {
                 .collect()
         };
         let ready = chosen(|task| task.ready);
-        if ready.is_empty() {
-            chosen(|task| task.running)
-        } else {
-            ready
+        if !ready.is_empty() {
+            return ready;
         }
+        let mut running = chosen(|task| task.running);
+        let answers =
+            |(_, endpoint): &(TaskId, &TaskEndpoint)| !self.unreachable.contains(&endpoint.node);
+        if running.iter().any(answers) {
+            running.retain(answers);
+        }
+        running
     }
 
     /// Returns whether another task of the service is ready.

@@ -140,7 +140,7 @@ pub(crate) fn ended(exit: &runtime::Exit, stopped: bool) -> FinishedRun {
             at: Timestamp(exit.finished_at_ms),
         },
         ran_ms: exit.finished_at_ms.saturating_sub(started),
-        stopped,
+        stopped: stopped || exit.error.as_deref() == Some(runtime::LEASE_ENDED),
         decision: None,
     }
 }

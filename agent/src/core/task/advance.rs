@@ -63,7 +63,7 @@ impl LocalTask {
             Goal::Stopped(_) | Goal::Prepared => self.prepare(context),
             Goal::Running => {
                 let todo = self.run(context, now);
-                self.wait_for_owner(context.delay_start(todo), context)
+                self.wait_for_owner(context.delay_start(todo, now), context)
             }
         }
     }

@@ -9,6 +9,7 @@ use super::{Container, FinishedRun, LocalTask, NetnsState, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::translate;
+use crate::limits::{DRAIN_MS, MOVE_DRAIN_MS};
 
 impl LocalTask {
     /// Returns what the restart policy says about the finished run. It is evaluated once, because
@@ -36,9 +37,21 @@ impl LocalTask {
                 .monitor
                 .as_ref()
                 .is_none_or(|m| *m.state() == Health::Healthy);
+        let moves = self.task.as_ref().is_some_and(|task| task.outdated);
+        let drain_ms = match drains {
+            true if moves
+                && context
+                    .assigned
+                    .is_some_and(|assigned| assigned.nodes.len() > 1) =>
+            {
+                MOVE_DRAIN_MS
+            }
+            true => DRAIN_MS,
+            false => 0,
+        };
         let stop = self
             .stop
-            .get_or_insert_with(|| Stop::new(context.next_update, drains));
+            .get_or_insert_with(|| Stop::new(context.next_update, drain_ms));
         match stop.next(options, self.origin.as_ref(), context.applied_update, now) {
             Next::WaitForEndpoints => Err(None),
             Next::Wait(at) => {

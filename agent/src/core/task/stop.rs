@@ -6,7 +6,7 @@ use cluster::compose_spec::signal_number;
 use cluster::{StopOptions, Timestamp};
 
 use super::record::Origin;
-use crate::limits::{DRAIN_MS, KILL_WAIT_MS, STOP_GRACE_MS};
+use crate::limits::{KILL_WAIT_MS, STOP_GRACE_MS};
 
 pub(crate) const SIGTERM: i32 = 15;
 pub(crate) const SIGKILL: i32 = 9;
@@ -16,8 +16,8 @@ pub(crate) const SIGKILL: i32 = 9;
 pub(crate) struct Stop {
     /// The number of the first update of names and ports without the container.
     update: u64,
-    /// Whether open connections get time to finish, because another replica takes new ones.
-    drains: bool,
+    /// The time for requests that are already on their way.
+    drain_ms: u64,
     /// The number of finished `pre_stop` hooks.
     hooks_done: usize,
     /// When the container had left the load balancer.
@@ -45,10 +45,10 @@ impl Stop {
     /// Starts to stop a container. `update` is the number of the first update of names and ports
     /// without it.
     #[must_use]
-    pub(crate) fn new(update: u64, drains: bool) -> Stop {
+    pub(crate) fn new(update: u64, drain_ms: u64) -> Stop {
         Stop {
             update,
-            drains,
+            drain_ms,
             hooks_done: 0,
             left_at: None,
             signalled: None,
@@ -89,7 +89,7 @@ impl Stop {
             return Next::WaitForEndpoints;
         }
         let left_at = *self.left_at.get_or_insert(now);
-        let drained = left_at.plus_ms(if self.drains { DRAIN_MS } else { 0 });
+        let drained = left_at.plus_ms(self.drain_ms);
         if now < drained {
             return Next::Wait(drained);
         }

@@ -80,6 +80,7 @@ impl Scene {
     pub(super) fn look<R>(&self, look: impl FnOnce(&NodeView<'_>) -> R) -> R {
         let networks = BTreeSet::from([network_name()]);
         look(&NodeView {
+            unreachable: &BTreeSet::new(),
             assigned: &self.assigned,
             node: NODE,
             local: &self.local,

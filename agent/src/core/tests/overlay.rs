@@ -65,6 +65,7 @@ fn tasks_on_other_nodes_have_routes() {
 fn only_members_of_a_network_reach_its_tasks() {
     let scene = cluster("(2R)");
     let view = NodeView {
+        unreachable: &BTreeSet::new(),
         assigned: &scene.assigned,
         node: NODE,
         local: &scene.local,

@@ -57,7 +57,13 @@ pub(super) struct Parts<'a> {
 pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), String> {
     let compose = &task.spec.compose;
     if let Some(id) = &task.spec.image_id {
-        return Ok((id.clone(), images::PullPolicy::Never));
+        // A registry knows its own digests, but not the ids of images.
+        let policy = if id.contains('@') {
+            images::PullPolicy::Missing
+        } else {
+            images::PullPolicy::Never
+        };
+        return Ok((id.clone(), policy));
     }
     let reference = compose
         .image
@@ -242,7 +248,11 @@ pub(super) fn container(
         resources: limits::resources(compose)?,
         cgroup_parent: compose.cgroup_parent.clone(),
         devices: devices::by_path(compose),
-        device_names: devices::by_name(compose)?,
+        leased: task.exclusive.then_some(runtime::Leased {
+            stop_signal: origin.stop_signal,
+            grace_ms: origin.grace_ms,
+        }),
+        device_names: cluster::device_names(compose)?,
         device_rules: compose.device_cgroup_rules.clone(),
         annotations: compose.annotations.clone(),
         cap_add: compose.cap_add.clone(),

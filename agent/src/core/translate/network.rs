@@ -18,6 +18,7 @@ pub(crate) fn network_spec(network: &Network) -> NetworkSpec {
             .subnet6
             .zip(network.gateway6)
             .map(|(subnet, gateway)| NetworkV6 { subnet, gateway }),
+        further_subnets: network.further_subnets.clone(),
         internal: network.spec.compose.internal,
         mtu: options.and_then(|options| options.mtu),
         enable_icc: options.is_none_or(|options| options.enable_icc),

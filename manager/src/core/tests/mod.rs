@@ -384,16 +384,16 @@ fn nodes_without_a_session_are_down_after_a_while() {
         &bench.step(Input::SessionClosed {
             session: SessionId(1),
         }),
-        &["wake Some(16000)"],
+        &["wake Some(31000)"],
     );
-    bench.now = Timestamp(15_999);
+    bench.now = Timestamp(30_999);
     check(&bench.step(Input::Wake), &[]);
-    bench.now = Timestamp(16_000);
+    bench.now = Timestamp(31_000);
     let lines = bench.step(Input::Wake);
-    assert_eq!(lines[0], "persist NodeDown");
+    assert_eq!(lines[0], "persist Membership");
     bench.write_all();
     let down = cluster::NodeState::Down {
-        since: Timestamp(16_000),
+        since: Timestamp(1_000),
     };
     assert_eq!(bench.core.state().nodes[&NodeId(1)].state, down);
     bench.open(2);
@@ -403,7 +403,7 @@ fn nodes_without_a_session_are_down_after_a_while() {
     );
     // After a restart, nodes get the full time to reconnect.
     let bench = bench.crash();
-    assert_eq!(bench.core.wake_at, Some(bench.now.plus_ms(15_000)));
+    assert_eq!(bench.core.wake_at, Some(bench.now.plus_ms(30_000)));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod guarded;
 mod last_output;
 mod newer_images;
 mod orphans;
+mod pin;
 mod plan;
 mod several_nodes;
 
@@ -60,7 +61,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             mention_newer_files(&mut client, &loaded, &services, output).await?;
         }
     }
-    if !global.dry_run {
+    let on_cluster = global.dirs()?.is_node();
+    if on_cluster {
+        pin::pin(&mut client, &mut request.put, global.dry_run, output).await?;
+    } else if !global.dry_run {
         newer_images::pull(&mut client, before.as_ref(), &request.put, output).await?;
     }
     mark_newer_images(&mut client, before.as_ref(), &mut request.put).await?;
@@ -78,7 +82,6 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let reply = client.apply(&request.put, false).await?;
     watch.wait_for_version(reply.version).await?;
     orphans::warn(watch.view(), output);
-    let on_cluster = global.dirs()?.is_node();
     if on_cluster {
         several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output).await?;
     }
@@ -206,8 +209,7 @@ async fn build(args: &Args, global: &Global, output: &Output) -> Outcome<(StackR
     Ok((request, loaded))
 }
 
-/// Marks the services to recreate because the tag of their image has moved. On a cluster, also requests exactly the images
-/// of this node.
+/// Marks the services to recreate because the tag of their image has moved.
 async fn mark_newer_images(
     client: &mut Client,
     before: Option<&StackView>,
@@ -218,7 +220,7 @@ async fn mark_newer_images(
         put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
         put.force_recreate.extend(moved);
     }
-    newer_images::pin(client, put).await
+    Ok(())
 }
 
 /// Returns the services that a request is about.

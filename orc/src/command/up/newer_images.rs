@@ -1,7 +1,6 @@
 //! Finds services whose image tag has moved since their containers were created.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use client::cluster::ApplyStack;
 use client::cluster::view::StackView;
@@ -11,10 +10,6 @@ use crate::output::Output;
 use client::Client;
 use client::failure::Outcome;
 use client::nodes::Nodes;
-use compose_spec::PullPolicy;
-
-/// The image that is part of `orc`.
-const BUILT_IN: &str = "orc/demo";
 
 /// Pulls the images of services that have containers and `pull_policy: always` (or `--pull always`). For containers
 /// that are created or recreated in any case, the engine pulls the image.
@@ -62,6 +57,13 @@ pub(super) async fn outdated_services(
         let Some(image) = image.filter(|_| !used.is_empty()) else {
             continue;
         };
+        let old = before.and_then(|view| view.services.get(&name)?.spec.image_id.as_ref());
+        if old.is_some_and(|old| old.contains('@'))
+            && old == put.spec.services[&name].image_id.as_ref()
+        {
+            // The nodes run the images of different processors behind one digest.
+            continue;
+        }
         if !ids.contains_key(&image) {
             let found = client.images(Some(image.clone())).await?;
             ids.insert(image.clone(), found.into_iter().next().map(|now| now.id));
@@ -75,31 +77,6 @@ pub(super) async fn outdated_services(
         }
     }
     Ok(newer)
-}
-
-/// Requests exactly the images that this node has, if it belongs to a cluster. Other nodes may have older images of the same
-/// names, for example from before a build. They copy the requested ones.
-pub(super) async fn pin(client: &mut Client, put: &mut ApplyStack) -> Outcome {
-    if client.describe().await?.cluster.is_empty() {
-        return Ok(());
-    }
-    for name in super::selected_services(put) {
-        let Some(spec) = put.spec.services.get_mut(&name) else {
-            continue;
-        };
-        let asks_registry = !matches!(
-            spec.compose.effective_pull_policy(),
-            Ok(PullPolicy::Missing | PullPolicy::Never)
-        );
-        let image = spec.compose.image.clone();
-        // Each node creates the built-in image itself.
-        let Some(image) = image.filter(|image| !asks_registry && image != BUILT_IN) else {
-            continue;
-        };
-        let found = client.images(Some(image)).await?;
-        Arc::make_mut(spec).image_id = found.into_iter().next().map(|image| image.id);
-    }
-    Ok(())
 }
 
 /// Returns the ids of the images that a service's containers were created from.

@@ -85,6 +85,7 @@ impl Renderer for Json {
         let status = match step.status {
             Status::Working => "Working",
             Status::Done => "Done",
+            Status::Skipped => "Warning",
             Status::Failed => "Error",
         };
         let mut object = serde_json::json!({

@@ -1,16 +1,16 @@
 //! Handles the exit of a container: reaps processes, saves the last output, records the exit and cleans up.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 
 use super::Running;
 use crate::container_dirs;
-use crate::limits;
 use crate::process::now_ms;
 use crate::shim::remove_run_files;
 use crate::status::{Exit, Stream};
+use crate::{lease, limits};
 
 /// The exit of the main process.
 pub(super) struct MainProcessExit {
@@ -65,7 +65,7 @@ impl Running {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let drained = self.main_exit.as_ref().map(|exited| exited.deadline);
-        [drained, self.next_exec_deadline()]
+        [drained, self.lease_check, self.next_exec_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -73,6 +73,34 @@ impl Running {
 
     pub(super) fn enforce_deadlines(&mut self) {
         self.enforce_exec_deadlines(Instant::now());
+        if self
+            .lease_check
+            .take_if(|at| *at <= Instant::now())
+            .is_some()
+            && self.main_exit.is_none()
+        {
+            self.enforce_lease();
+            self.lease_check = Some(Instant::now() + Duration::from_millis(limits::LEASE_CHECK_MS));
+        }
+    }
+
+    /// Stops the container if its lease is about to end. A late renewal cannot take the signal back.
+    fn enforce_lease(&mut self) {
+        if self.lease_kill_ms.is_none()
+            && let Some(leased) = self.bundle.config.leased
+            && let Some((0, kill_ms)) = lease::time_left(&self.bundle)
+        {
+            self.lease_kill_ms = Some(lease::uptime_ms() + kill_ms);
+            // SIGKILL follows in any case.
+            let _ = self.signal(leased.stop_signal);
+        }
+        if self
+            .lease_kill_ms
+            .is_some_and(|at| at <= lease::uptime_ms())
+            && let Err(error) = self.cgroup.kill()
+        {
+            tracing::error!("cannot kill the container at the end of its lease: {error}");
+        }
     }
 
     /// Records the exit, and then removes everything else. The record comes first, so that a power failure cannot
@@ -92,7 +120,7 @@ impl Running {
             code: exited.code,
             signal: exited.signal,
             oom: self.cgroup.oom_kills() > 0,
-            error: None,
+            error: self.lease_kill_ms.map(|_| lease::LEASE_ENDED.to_owned()),
             started_at_ms: self.started.started_at_ms,
             finished_at_ms: exited.at_ms,
         };

@@ -66,7 +66,7 @@ impl Running {
     }
 
     /// Sends a signal to the main process. Its pid cannot have been reused, because it is a child of this process.
-    fn signal(&self, signal: i32) -> Result<(), Failure> {
+    pub(super) fn signal(&self, signal: i32) -> Result<(), Failure> {
         if self.main_exit.is_some() {
             return Err(Failure::new("its main process has exited"));
         }

@@ -42,12 +42,9 @@ fn tasks_of_a_lost_node_move_if_another_node_fits() {
             version,
         })
         .unwrap();
-    let (text, decision) = bench.decide();
-    check(&text, "");
-    let due = decision.wake_at.expect("the node may come back until then");
-    bench.now = due;
-    let (text, _) = bench.decide();
-    check(&text, "remove web-1\nforget task web-1\ncreate web-1 on b");
+    bench.decide();
+    assert_eq!(bench.waits(), "web-1: its node `a` is down");
+    bench.converge();
     assert!(!bench.state.tasks.contains_key(&id));
     assert_eq!(bench.task("web", 1).node, NodeId(2));
 
@@ -61,7 +58,6 @@ fn tasks_of_a_lost_node_move_if_another_node_fits() {
             version,
         })
         .unwrap();
-    alone.now = alone.now.plus_ms(crate::limits::LOST_AFTER_MS);
     check(&alone.decide().0, "");
     assert_eq!(
         alone.waits(),
@@ -86,8 +82,8 @@ fn dependencies_on_a_down_node_do_not_open_gates() {
     bench.decide();
     assert_eq!(
         bench.waits(),
-        "web-1: waiting for `db` to start (its node is down)"
+        "db-1: its node `a` is down\nweb-1: waiting for `db` to start"
     );
     bench.node(node.0, |_| {});
-    check(&bench.decide().0, "open web-1");
+    assert!(bench.decide().0.contains("open web-1"));
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::testing::{Bench, check, one, stack};
 
 /// Returns the tasks and their nodes: `web-1 on a`.
-fn places(bench: &Bench) -> Vec<String> {
+pub(super) fn places(bench: &Bench) -> Vec<String> {
     let tasks = bench.state.tasks.values().map(|task| {
         let node = bench.state.nodes[&task.node].name();
         format!("{}-{} on {node}", task.service.service, task.slot)
@@ -18,7 +18,7 @@ fn places(bench: &Bench) -> Vec<String> {
     places
 }
 
-fn lose(bench: &mut Bench, id: u64) {
+pub(super) fn lose(bench: &mut Bench, id: u64) {
     let node = NodeId(id);
     let version = bench.state.nodes[&node].version;
     bench.apply(ChangeKind::NodeDown { node, version }).unwrap();
@@ -65,7 +65,6 @@ fn a_global_service_keeps_its_task_on_a_node_that_is_down() {
     bench.converge();
     let before = places(&bench);
     lose(&mut bench, 2);
-    bench.now = bench.now.plus_ms(crate::limits::LOST_AFTER_MS);
     bench.decide();
     assert_eq!(places(&bench), before);
     assert_eq!(
@@ -160,7 +159,6 @@ fn a_task_waits_for_the_node_with_its_volume() {
     bench.converge();
     let before = places(&bench);
     lose(&mut bench, 1);
-    bench.now = bench.now.plus_ms(crate::limits::LOST_AFTER_MS);
     bench.decide();
     assert_eq!(places(&bench), before);
     assert_eq!(
@@ -244,7 +242,7 @@ fn a_service_with_relative_mounts_follows_the_user() {
 }
 
 /// Turns the nodes into a cluster, which remembers the names of those that leave.
-fn found_cluster(bench: &mut Bench) {
+pub(super) fn found_cluster(bench: &mut Bench) {
     let authority = cluster::Authority {
         certificate: String::new(),
         key: String::new(),
@@ -341,7 +339,6 @@ fn a_finished_job_does_not_run_again_when_it_loses_its_node() {
             assert_eq!(bench.task("job", 1).id, job, "{mode}: {availability:?}");
         }
         lose(&mut bench, 1);
-        bench.now = bench.now.plus_ms(crate::limits::LOST_AFTER_MS);
         bench.converge();
         assert_eq!(bench.task("job", 1).id, job, "{mode}: lost");
         // Its dependents start on other nodes.

@@ -111,7 +111,6 @@ fn a_successor_on_a_lost_node_is_created_again() {
         bench.state.nodes[&NodeId(2)].version,
     );
     bench.apply(ChangeKind::NodeDown { node, version }).unwrap();
-    advance_clock(&mut bench, crate::limits::LOST_AFTER_MS);
     check(
         &bench.decide().0,
         "remove web-1\nforget task web-1\nweb gets 1=10.201.0.4 in hello_default\ncreate web-1 on a, before the old one stops",

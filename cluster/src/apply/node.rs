@@ -1,0 +1,77 @@
+//! Applies changes to a node of the cluster: its labels, its state, and the tasks that must leave it.
+
+use std::collections::BTreeMap;
+
+use crate::apply::Step;
+use crate::{Availability, Lease, NodeId, NodeState, Refusal, TaskId};
+
+/// New values by name; `None` removes one.
+type Changes = BTreeMap<String, Option<String>>;
+
+impl Step<'_> {
+    pub(super) fn set_node(
+        &mut self,
+        node: NodeId,
+        labels: Changes,
+        resources: Changes,
+        availability: Option<Availability>,
+    ) -> Result<(), Refusal> {
+        let member = &mut self.node(node)?.member;
+        for (values, changes) in [
+            (&mut member.labels, labels),
+            (&mut member.resources, resources),
+        ] {
+            for (name, value) in changes {
+                match value {
+                    Some(value) => values.insert(name, value),
+                    None => values.remove(&name),
+                };
+            }
+        }
+        member.availability = availability.unwrap_or(member.availability);
+        member.stops_tasks &= member.availability != Availability::Active;
+        self.touch_member(node);
+        Ok(())
+    }
+
+    pub(super) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {
+        let member = &mut self.node(node)?.member;
+        member.availability = Availability::Drained;
+        member.stops_tasks |= all;
+        self.touch_member(node);
+        Ok(())
+    }
+
+    /// Marks tasks for a move. Skips those that were removed in the meantime.
+    pub(super) fn move_tasks(
+        &mut self,
+        moves: Vec<(TaskId, Option<NodeId>)>,
+    ) -> Result<(), Refusal> {
+        for node in moves.iter().filter_map(|(_, node)| *node) {
+            self.node(node)?;
+        }
+        for (id, node) in moves {
+            if let Some(task) = self.state.tasks.get_mut(&id) {
+                task.moves_to = node;
+                self.mark_task_changed(id);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_liveness(
+        &mut self,
+        id: NodeId,
+        state: NodeState,
+        lease: Lease,
+    ) -> Result<(), Refusal> {
+        let version = self.version;
+        let node = self.node(id)?;
+        if (node.state, node.lease) != (state, lease) {
+            (node.state, node.lease, node.version) = (state, lease, version);
+            self.touch_node(id);
+            self.touch_tasks_on(id);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! The things that a service needs from its host. The manager asks all nodes for them, and places tasks by the answers.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use compose_spec::{MountKind, is_device_name};
+use serde::{Deserialize, Serialize};
+
+use crate::{Node, ServiceSpec, device_names};
+
+/// Something that only some hosts have.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HostNeed {
+    /// A device, by its path or its name: `/dev/kvm`, `nvidia.com/gpu=all`.
+    Device(String),
+    /// A runtime for containers: `crun`.
+    Runtime(String),
+    /// Processors, as in `cpuset`: `0-3,8`.
+    Cpus(String),
+    /// A cgroup of the host's administrator, by its absolute path.
+    Cgroup(String),
+    /// The source of a bind mount.
+    Path(String),
+}
+
+impl ServiceSpec {
+    /// Returns what a node must have to run the service.
+    #[must_use]
+    pub fn host_needs(&self) -> BTreeSet<HostNeed> {
+        let compose = &self.compose;
+        let sources = compose.devices.iter().map(|device| device.source.clone());
+        let by_path = sources.filter(|source| !is_device_name(source));
+        // The agent reports invalid requests.
+        let devices = by_path.chain(device_names(compose).unwrap_or_default());
+        let mut needs: BTreeSet<_> = devices.map(HostNeed::Device).collect();
+        needs.extend(compose.runtime.clone().map(HostNeed::Runtime));
+        let cpus = compose.cpuset.clone().filter(|cpus| !cpus.is_empty());
+        needs.extend(cpus.map(HostNeed::Cpus));
+        // Relative cgroups are below that of the engine, which every node has.
+        let cgroup = compose.cgroup_parent.clone();
+        needs.extend(
+            cgroup
+                .filter(|path| path.starts_with('/'))
+                .map(HostNeed::Cgroup),
+        );
+        // The nodes of these services do not depend on their paths.
+        if !self.is_global() && !self.relative_paths {
+            let binds = compose
+                .volumes
+                .iter()
+                .filter(|mount| mount.kind == MountKind::Bind);
+            needs.extend(binds.filter_map(|mount| mount.source.clone().map(HostNeed::Path)));
+        }
+        needs
+    }
+}
+
+impl Node {
+    /// Returns whether the node has something, or `None` if it has not answered yet.
+    #[must_use]
+    pub fn provides(&self, need: &HostNeed) -> Option<bool> {
+        let mut answers = self.description.provides.iter();
+        answers
+            .find(|(asked, _)| asked == need)
+            .map(|(_, has)| *has)
+    }
+}
+
+impl fmt::Display for HostNeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Device(name) => write!(f, "device `{name}`"),
+            Self::Runtime(name) => write!(f, "runtime `{name}`"),
+            Self::Cpus(list) => write!(f, "CPUs `{list}`"),
+            Self::Cgroup(path) => write!(f, "cgroup `{path}`"),
+            Self::Path(path) => write!(f, "path `{path}`"),
+        }
+    }
+}

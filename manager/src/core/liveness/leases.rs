@@ -1,0 +1,134 @@
+//! Renews, extends and ends the leases of exclusive tasks.
+//!
+//! Invariant: a node gets a lease only while the log shows it as ready, and a long one only after the log says so. Any
+//! leader therefore knows the latest time at which a lease ends, by its own clock.
+
+use std::collections::BTreeSet;
+
+use cluster::{Grant, Heartbeat, Lease, NodeId, NodeState, Notice, State, TaskId, Timestamp};
+
+use super::{Contact, Liveness, SessionId, period_ms};
+use crate::limits::{EXTENDED_LEASE_MS, LEASE_MARGIN_MS, LEASE_MS};
+
+/// An engine that waits for extended leases before it stops.
+pub(super) struct PlannedStop {
+    session: SessionId,
+    /// The nodes whose leases cannot be renewed while the engine is away.
+    nodes: Vec<NodeId>,
+}
+
+fn exclusive_tasks(state: &State, node: NodeId) -> BTreeSet<TaskId> {
+    let tasks = state.tasks_on(node).filter(|task| task.exclusive);
+    tasks.map(|task| task.id).collect()
+}
+
+impl Contact {
+    /// Returns the node's lease after a report. An extension ends when the agent has replaced it in a later session.
+    pub(super) fn lease_after(&self, heartbeat: Option<&Heartbeat>) -> Lease {
+        let is_replaced =
+            !self.got_extension && heartbeat.is_some_and(|beat| beat.has_normal_lease);
+        match self.lease {
+            Lease::Extended if !is_replaced => Lease::Extended,
+            _ => Lease::Normal,
+        }
+    }
+}
+
+impl Liveness {
+    /// Answers a heartbeat.
+    pub(super) fn answer(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        heartbeat: &Heartbeat,
+        now: Timestamp,
+    ) {
+        let Some(contact) = self.contacts.get_mut(&node) else {
+            return;
+        };
+        contact.uptime_ms = heartbeat.uptime_ms;
+        let Some(session) = contact.session.filter(|_| heartbeat.is_stopping) else {
+            return self.renew(state, node, now);
+        };
+        let is_affected = |other: &NodeId| {
+            (*other == node || self.own == Some(node)) && !exclusive_tasks(state, *other).is_empty()
+        };
+        let ready = self
+            .contacts
+            .iter()
+            .filter(|(_, contact)| contact.state == NodeState::Ready);
+        let nodes: Vec<NodeId> = ready.map(|(id, _)| *id).filter(is_affected).collect();
+        for node in &nodes {
+            self.contacts
+                .entry(*node)
+                .and_modify(|contact| contact.got_extension = true);
+            self.set(*node, None, Some(Lease::Extended));
+        }
+        self.stops.retain(|stop| stop.session != session);
+        self.stops.push(PlannedStop { session, nodes });
+    }
+
+    /// Lets engines stop whose extensions have reached the log.
+    pub(super) fn confirm_stops(&mut self, state: &State, now: Timestamp) {
+        for stop in std::mem::take(&mut self.stops) {
+            let mut nodes = stop
+                .nodes
+                .iter()
+                .filter_map(|id| state.nodes.get(id).zip(self.contacts.get(id)));
+            if nodes.all(|(node, contact)| node.lease == contact.lease) {
+                stop.nodes
+                    .iter()
+                    .for_each(|node| self.renew(state, *node, now));
+                self.notices.push((stop.session, Notice::MayStop));
+            } else {
+                self.stops.push(stop);
+            }
+        }
+    }
+
+    /// Sends a node the lease that its last heartbeat has earned.
+    fn renew(&mut self, state: &State, id: NodeId, now: Timestamp) {
+        let Some((node, contact)) = state.nodes.get(&id).zip(self.contacts.get(&id)) else {
+            return;
+        };
+        let is_extended = contact.got_extension && node.lease == Lease::Extended;
+        let length = if is_extended {
+            EXTENDED_LEASE_MS
+        } else {
+            LEASE_MS
+        };
+        // After a stall, another manager may lead already.
+        let is_allowed = node.state == NodeState::Ready && now >= self.recovers_at;
+        let lease = is_allowed.then(|| Grant {
+            tasks: exclusive_tasks(state, id),
+            until_ms: contact.uptime_ms.saturating_add(length),
+            is_extended,
+        });
+        let period_ms = period_ms(state);
+        let notice = Notice::Heard { period_ms, lease };
+        self.notices
+            .extend(contact.session.map(|session| (session, notice)));
+    }
+
+    /// Ends the lease of a node that is down, or returns when it will end.
+    pub(super) fn expire_lease(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        exclusive_tasks(state, node).first()?;
+        let contact = self.contacts.get(&node)?;
+        let length = match contact.lease {
+            Lease::Normal => LEASE_MS,
+            Lease::Extended => EXTENDED_LEASE_MS,
+            Lease::Expired => return None,
+        };
+        let end = contact.heard_at.plus_ms(length + LEASE_MARGIN_MS);
+        if now < end {
+            return Some(end);
+        }
+        self.set(node, None, Some(Lease::Expired));
+        None
+    }
+}

@@ -1,0 +1,182 @@
+//! Nodes fall silent and return.
+
+use cluster::{ApplyStack, Change, NodeDescription, StackSpec};
+
+use super::*;
+
+/// A leader on node 1, and three other nodes. Node 2 runs an exclusive task.
+struct Bench {
+    state: State,
+    liveness: Liveness,
+    now: Timestamp,
+    /// The nodes whose probes get an answer.
+    reaching: Vec<u64>,
+    /// The changes of nodes, with their time in seconds.
+    log: Vec<String>,
+    /// The end of node 2's lease.
+    lease_ms: u64,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let mut state = State::new();
+        let at = Timestamp(0);
+        let project = serde_json::json!({"name": "shop", "services": {"db": {"image": "x"}}});
+        let project = serde_json::from_value(project).unwrap();
+        let spec = StackSpec::from_project(&project, &Default::default()).unwrap();
+        let kind = ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec)));
+        state.apply(Change { at, kind }).unwrap();
+        for node in [2, 1, 3, 4].map(NodeId) {
+            let control = "10.0.0.1:4790".parse().ok();
+            let description = NodeDescription {
+                control,
+                ..NodeDescription::default()
+            };
+            let kind = ChangeKind::PutNode { node, description };
+            state.apply(Change { at, kind }).unwrap();
+            for kind in scheduler::decide_all(&state, at).changes {
+                state.apply(Change { at, kind }).unwrap();
+            }
+        }
+        state
+            .tasks
+            .values_mut()
+            .for_each(|task| task.exclusive = true);
+        let (liveness, reaching, log) = Default::default();
+        let mut bench = Self {
+            state,
+            liveness,
+            now: at,
+            reaching,
+            log,
+            lease_ms: 0,
+        };
+        bench.elect();
+        bench.run(1, &[1, 2, 3, 4]);
+        bench
+    }
+
+    fn elect(&mut self) {
+        self.liveness = Liveness::new(NodeId(1));
+        self.liveness.start_grace_period(&self.state, self.now);
+    }
+
+    /// Lets time pass, in which these nodes send heartbeats. Returns the changes.
+    fn run(&mut self, seconds: u64, alive: &[u64]) -> String {
+        for _ in 0..seconds * 2 {
+            self.now = self.now.plus_ms(500);
+            alive.iter().for_each(|node| self.beat(*node, &|_| {}));
+        }
+        std::mem::take(&mut self.log).join(", ")
+    }
+
+    fn beat(&mut self, node: u64, change: &dyn Fn(&mut Heartbeat)) {
+        let at = self.now;
+        let mut heartbeat = Heartbeat {
+            uptime_ms: at.0,
+            ..Heartbeat::default()
+        };
+        change(&mut heartbeat);
+        self.liveness.hear(
+            &self.state,
+            (NodeId(node), SessionId(node)),
+            Some(heartbeat),
+            at,
+        );
+        for kind in self.liveness.decide(&self.state, at) {
+            if let ChangeKind::Membership(MembershipAction::SetLiveness { state, lease, .. }) =
+                &kind
+            {
+                let state = match state {
+                    NodeState::Ready => "ready",
+                    NodeState::Suspect {
+                        port_answers: true, ..
+                    } => "answers",
+                    NodeState::Suspect { .. } => "suspect",
+                    NodeState::Down { .. } => "down",
+                };
+                self.log
+                    .push(format!("{} {state} {lease:?}", at.0 / 1_000).replace(" Normal", ""));
+            }
+            self.state.apply(Change { at, kind }).unwrap();
+        }
+        self.liveness.confirm_stops(&self.state, at);
+        for (SessionId(to), notice) in std::mem::take(&mut self.liveness.notices) {
+            match notice {
+                Notice::Probe(suspect, _) => {
+                    let probed = Some((suspect, self.reaching.contains(&to)));
+                    self.beat(to, &|heartbeat| heartbeat.probed = probed);
+                }
+                Notice::Heard {
+                    lease: Some(lease), ..
+                } if to == 2 => self.lease_ms = lease.until_ms,
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn heartbeats_and_new_leaders_write_nothing() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.run(60, &[1, 2, 3, 4]), "");
+    bench.elect();
+    assert_eq!(bench.run(2, &[1]) + &bench.run(60, &[1, 2, 3, 4]), "");
+}
+
+#[test]
+fn a_node_that_nobody_reaches_is_down_at_once() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.run(60, &[1, 2, 3]), "3 suspect, 3 down");
+    assert_eq!(bench.run(1, &[1, 2, 3, 4]), "61 ready");
+}
+
+#[test]
+fn one_answer_gives_an_engine_thirty_seconds() {
+    let mut bench = Bench::new();
+    bench.reaching = vec![3];
+    assert_eq!(bench.run(60, &[1, 2, 3]), "3 suspect, 3 answers, 31 down");
+}
+
+#[test]
+fn a_frozen_leader_blames_nobody() {
+    let mut bench = Bench::new();
+    bench.run(60, &[]);
+    assert_eq!(bench.run(1, &[1, 2]), "");
+    assert_eq!(bench.lease_ms, 31_000, "it may have a successor");
+    assert_eq!(bench.run(9, &[1, 2, 3, 4]), "");
+}
+
+#[test]
+fn a_lease_ends_on_its_node_first() {
+    let mut bench = Bench::new();
+    assert_eq!(
+        bench.run(60, &[1, 3, 4]),
+        "3 suspect, 3 down, 33 down Expired"
+    );
+    bench.beat(2, &|_| {});
+    assert_eq!(bench.lease_ms, 31_000, "the log did not show it as ready");
+}
+
+#[test]
+fn the_next_leader_respects_an_extended_lease() {
+    let mut bench = Bench::new();
+    bench.beat(1, &|heartbeat| heartbeat.is_stopping = true);
+    assert_eq!(bench.lease_ms, 601_000);
+    bench.elect();
+    assert!(
+        bench
+            .run(700, &[1, 3, 4])
+            .ends_with("4 down Extended, 603 down Expired")
+    );
+}
+
+#[test]
+fn an_extension_ends_when_the_node_has_a_normal_lease_again() {
+    let mut bench = Bench::new();
+    bench.beat(2, &|heartbeat| heartbeat.is_stopping = true);
+    bench.elect();
+    assert_eq!(bench.run(1, &[1, 2, 3, 4]), "1 ready Extended");
+    bench.beat(2, &|heartbeat| heartbeat.has_normal_lease = true);
+    assert_eq!((bench.lease_ms, &*bench.log[0]), (32_000, "2 ready"));
+}

@@ -1,0 +1,156 @@
+//! `orc node drain` and `orc rebalance`: move tasks to other nodes, and show the progress.
+
+use std::collections::BTreeMap;
+
+use client::cluster::view::TaskView;
+use client::cluster::{MembershipAction, Node, NodeState, Timestamp};
+use client::failure::{Failure, Outcome};
+use client::moves::{Cause, Progress, progress};
+use client::step::{Status, Step};
+use client::watch::StackWatch;
+use client::{Client, now_ms};
+
+use super::join::show_done;
+use crate::cli::Global;
+use crate::output::Output;
+
+/// Moves the tasks of a node away.
+pub(super) async fn drain(client: &mut Client, node: &Node, all: bool, output: &Output) -> Outcome {
+    let name = node.name();
+    let tasks = client
+        .tasks(|task| task.node == node.id && task.final_exit().is_none())
+        .await?;
+    let action = MembershipAction::Drain { node: node.id, all };
+    let version = client
+        .set_membership(&action, &format!("cannot drain node {name}"))
+        .await?;
+    if node.state == NodeState::Ready {
+        let cause = if all { Cause::DrainAll } else { Cause::Drain };
+        follow(client, &tasks, (cause, version), output).await?;
+    } else if !tasks.is_empty() {
+        output.warning(&format!(
+            "{name} does not answer, so its containers may still run"
+        ));
+    }
+    show_done(
+        name,
+        "drained",
+        &format!("`orc node activate {name}` ends this"),
+        output,
+    );
+    Ok(())
+}
+
+/// Spreads the tasks over the nodes again.
+pub(crate) async fn rebalance(global: &Global, output: &Output) -> Outcome {
+    let mut client = Client::connect(&global.dirs()?).await?;
+    let cluster = client.cluster().await?;
+    let moves = client.plan_moves().await?;
+    if moves.is_empty() {
+        output.note("nothing to move: the tasks are spread as evenly as possible");
+        return Ok(());
+    }
+    let targets: BTreeMap<_, _> = moves
+        .iter()
+        .map(|step| (step.task, Some(step.to)))
+        .collect();
+    let tasks = client.tasks(|task| targets.contains_key(&task.id)).await?;
+    if !global.dry_run {
+        let action = MembershipAction::MoveTasks(targets.into_iter().collect());
+        let version = client
+            .set_membership(&action, "cannot move the tasks")
+            .await?;
+        return follow(&mut client, &tasks, (Cause::Rebalance, version), output).await;
+    }
+    let width = tasks
+        .iter()
+        .map(|task| label(task, &tasks).len())
+        .max()
+        .unwrap_or(0);
+    for step in &moves {
+        let task = tasks.iter().find(|view| view.task.id == step.task);
+        let to = cluster.nodes.iter().find(|view| view.node.id == step.to);
+        if let Some((task, to)) = task.zip(to) {
+            let (label, to) = (label(task, &tasks), to.node.name());
+            output.line(&format!(
+                "{label:width$}  {} -> {to}   {}",
+                task.node, step.reason
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns `web.2`, or `shop/web.2` among the tasks of several stacks.
+fn label(view: &TaskView, all: &[TaskView]) -> String {
+    let (service, slot) = (&view.task.service, view.task.slot);
+    match all
+        .iter()
+        .all(|other| other.task.service.stack == service.stack)
+    {
+        true => format!("{}.{slot}", service.service),
+        false => format!("{service}.{slot}"),
+    }
+}
+
+/// Waits until each task has moved or stays. The moves of all stacks run at the same time, also without this command.
+async fn follow(
+    client: &mut Client,
+    all: &[TaskView],
+    (cause, version): (Cause, u64),
+    output: &Output,
+) -> Outcome {
+    let mut renderer = output.progress();
+    let mut failed = Vec::new();
+    for tasks in all.chunk_by(|a, b| a.task.service.stack == b.task.service.stack) {
+        let mut watch = StackWatch::open(client, &tasks[0].task.service.stack.0).await?;
+        watch.wait_for_version(version).await?;
+        let mut open: Vec<&TaskView> = tasks.iter().collect();
+        loop {
+            let before = failed.len();
+            open.retain(|old| {
+                let label = label(old, all);
+                let step = step(
+                    &label,
+                    old,
+                    progress(watch.view(), &old.task, cause, Timestamp(now_ms())),
+                );
+                let status = step.status;
+                renderer.update(&label, step);
+                failed.extend((status == Status::Failed).then_some(label));
+                status == Status::Working
+            });
+            // Further moves of a rebalance wait for the failed one.
+            if open.is_empty() || cause == Cause::Rebalance && failed.len() > before {
+                break;
+            }
+            let interval = renderer.interval();
+            tokio::select! {
+                changed = watch.changed() => changed?,
+                () = tokio::time::sleep(interval.unwrap_or_default()), if interval.is_some() => renderer.tick(),
+            }
+        }
+    }
+    renderer.finish();
+    if failed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "cannot move {}: the new container does not work",
+        failed.join(", ")
+    ))
+    .hint("see `orc ps -a` and `orc logs`; the move continues when the new container is ready"))
+}
+
+fn step(label: &str, old: &TaskView, progress: Progress) -> Step {
+    let (status, text, note) = match progress {
+        Progress::Moving(note) => (Status::Working, "moving".to_owned(), note),
+        Progress::Done(text, note) => (Status::Done, text, note),
+        Progress::Stays(note) => (Status::Skipped, format!("stays on {}", old.node), note),
+        Progress::Failed(note) => (Status::Failed, "failed".to_owned(), note),
+    };
+    Step {
+        status,
+        ..Step::done(label, &text, note)
+    }
+}

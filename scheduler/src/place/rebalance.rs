@@ -1,0 +1,84 @@
+//! Finds the tasks that would be placed on another node if they were created now.
+
+use cluster::view::Move;
+use cluster::{NodeId, Service, ServiceKey, State, Task, Timestamp};
+
+use super::{Demand, choose, filter, pins};
+use crate::decide::Round;
+
+/// Returns the moves that spread the tasks over the nodes again. Tasks that are bound to a node or to other services
+/// stay.
+#[must_use]
+pub fn rebalance(state: &State) -> Vec<Move> {
+    let mut round = Round::new(state, Timestamp::default());
+    let mut moves = Vec::new();
+    for (key, service) in state.services() {
+        let spec = &service.spec;
+        let stays = spec.is_global() || spec.is_job() || spec.one_off.is_some();
+        if stays || pins::group(state, &key, service).len() > 1 {
+            continue;
+        }
+        let is_movable =
+            |task: &&Task| service.is_current(task) && task.is_ready() && state.is_up(task.node);
+        let mut tasks: Vec<&Task> = state.tasks_of(&key).filter(is_movable).collect();
+        // Each move changes which node is the fullest.
+        while let Some(fullest) = (0..tasks.len()).max_by_key(|index| {
+            let task = tasks[*index];
+            (load(&mut round, &key, task.node), task.slot)
+        }) {
+            moves.extend(plan_move(&mut round, service, tasks.swap_remove(fullest)));
+        }
+    }
+    moves
+}
+
+/// Returns the number of a service's tasks on a node, and that of all tasks.
+fn load(round: &mut Round<'_>, key: &ServiceKey, node: NodeId) -> (usize, usize) {
+    let usage = round.allocations.usage(node);
+    (usage.tasks_of(key), usage.tasks)
+}
+
+/// Plans to move a task, if its node has more work even without it than the best other node.
+fn plan_move(round: &mut Round<'_>, service: &Service, task: &Task) -> Option<Move> {
+    let key = &task.service;
+    let to = choose(round, key, service, (task.slot, Some(task.id))).ok()?;
+    let (here, there) = (load(round, key, task.node), load(round, key, to));
+    let (more, what, fewer) = if here.0 > there.0 + 1 {
+        (here.0, format!("replicas of {}", key.service), there.0)
+    } else if here.0 > there.0 && here.1 > there.1 + 1 {
+        (here.1, "tasks".to_owned(), there.1)
+    } else {
+        return None;
+    };
+    round.allocations.usage(task.node).remove(task);
+    round
+        .allocations
+        .usage(to)
+        .add(key, &Demand::of(&task.spec));
+    let fewer = if fewer == 0 {
+        "none".to_owned()
+    } else {
+        fewer.to_string()
+    };
+    let (source, target) = (round.name_of(task.node), round.name_of(to));
+    let reason = format!("{source} runs {more} {what}, {target} {fewer}");
+    Some(Move {
+        task: task.id,
+        to,
+        reason,
+    })
+}
+
+/// Returns whether a node can run another task of a service.
+pub(crate) fn fits(
+    round: &mut Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    node: NodeId,
+) -> bool {
+    let requirements = filter::Requirements::of(round, key, service);
+    let found = round.state.nodes.get(&node);
+    found.is_some_and(|found| {
+        filter::check(found, round.allocations.usage(node), key, &requirements).is_ok()
+    })
+}

@@ -1,0 +1,92 @@
+//! Replaces the tasks of nodes that are down. A node that returns removes every task that is not among its assignments, so
+//! a running task stays assigned until its successor can start.
+
+use cluster::{ChangeKind, Forgotten, RunState, Task};
+
+use super::{ServicePass, Vacancy, replace, set_outdated};
+use crate::decide::Round;
+use crate::place;
+use crate::wait::WaitReason;
+
+/// Returns whether a task on a lost node must move. A finished job does not run again.
+pub(super) fn must_reschedule(round: &Round<'_>, run: &RunState, task: &Task) -> bool {
+    match run {
+        RunState::Started => !task.has_completed(),
+        // A node that left the cluster cannot confirm the stop.
+        RunState::Stopped(_) => !round.state.nodes.contains_key(&task.node),
+        RunState::Absent => false,
+    }
+}
+
+impl ServicePass<'_> {
+    /// Begins to replace a task that is up to date, if another node can run it. A successor is given up without a
+    /// replacement: the rollout creates the next one. Returns whether the task was given up.
+    pub(super) fn reschedule(&mut self, round: &mut Round<'_>, task: &Task) -> bool {
+        if round.state.nodes.contains_key(&task.node) {
+            if self.stays_on_lost_node(round, task) {
+                return false;
+            }
+            if self.other_in_slot(round, task).is_none() {
+                if self.may_return(round, task)
+                    && place::choose(round, self.key, self.service, (task.slot, None)).is_ok()
+                {
+                    set_outdated(round, task, true);
+                    return false;
+                }
+                if !self.create_task(round, task.slot, Vacancy::Lost(task)) {
+                    return false;
+                }
+            }
+        }
+        self.set_removed(round, task);
+        round
+            .changes
+            .push(ChangeKind::Forget(Forgotten::Task(task.id)));
+        true
+    }
+
+    /// Takes the next step in replacing an outdated task. It serves no requests, so it does not wait for its turn in an update.
+    pub(super) fn replace_lost(&mut self, round: &mut Round<'_>, task: &Task) {
+        if !self.may_return(round, task) {
+            return self.remove(round, task);
+        }
+        if self.stays_on_lost_node(round, task) {
+            return;
+        }
+        match self.other_in_slot(round, task) {
+            None => _ = self.create_task(round, task.slot, Vacancy::Replacing(task)),
+            Some(next)
+                if next.is_successor() && (!next.is_prepared() || self.gate(round).is_some()) =>
+            {
+                let text = format!("its node `{}` is down", round.name_of(task.node));
+                self.add_task_wait(round, task, WaitReason::transient(text));
+            }
+            Some(_) => self.remove(round, task),
+        }
+    }
+
+    /// Returns whether the container would still be useful if its node returned now.
+    fn may_return(&self, round: &Round<'_>, task: &Task) -> bool {
+        round.state.nodes.contains_key(&task.node)
+            && !self.service.spec.is_global()
+            && replace::must_keep_running(self.service, task)
+            && replace::outdated_networks(round, task).next().is_none()
+    }
+
+    /// Adds a wait if no other node may replace the task now. Returns whether it did.
+    fn stays_on_lost_node(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let detail = if self.service.spec.is_global() {
+            ""
+        } else if round.has_lease(task) {
+            "; waiting for the lease of the old container to end"
+        } else if !task.exclusive && round.state.is_exclusive(self.service) {
+            // The task is older than the reason for a lease.
+            ", where the old container may still run, because it has no lease"
+        } else {
+            return false;
+        };
+        let text = format!("its node `{}` is down{detail}", round.name_of(task.node));
+        self.add_task_wait(round, task, WaitReason::transient(text));
+        true
+    }
+}

@@ -1,0 +1,218 @@
+//! Nodes lose power, freeze or are cut off, and return.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::support::{Cluster, Load, Machine, eventually};
+
+pub(super) const WEB: &str = "name: shop
+services:
+  web:
+    image: orc/demo
+    command: [demo, serve]
+    ports: ['8080:80']
+    healthcheck: {test: [CMD, demo, get, 'http://127.0.0.1/healthz'], start_period: 30s, start_interval: 100ms}
+    deploy: {replicas: 3}
+";
+
+/// The addition to time limits, because other scenarios use the processors, too. `benches/failover.sh` measures the times.
+const SLACK: Duration = Duration::from_secs(3);
+
+/// Returns the PIDs of the web servers on some nodes.
+pub(super) fn servers(cluster: &Cluster, nodes: &[usize]) -> Vec<u64> {
+    nodes
+        .iter()
+        .flat_map(|node| cluster.on(*node).pids_of("demo serve"))
+        .collect()
+}
+
+fn cluster_with_web(name: &str) -> Cluster {
+    let cluster = Cluster::new(name, 2);
+    cluster.on(1).compose(WEB).orc(&["up", "-d", "--wait"]).ok();
+    cluster
+}
+
+fn wait_until_ready(manager: &Machine, nodes: usize) {
+    eventually("all nodes are ready", || {
+        manager.orc(&["node", "ls"]).stdout.matches("ready").count() == nodes
+    });
+}
+
+#[test]
+fn requests_and_replicas_avoid_a_worker_without_power() {
+    let mut cluster = cluster_with_web("worker-power");
+    let load = Load::start(cluster.on(1), "10.0.0.12:8080");
+    cluster.cut(3);
+    let cut = Instant::now();
+    cluster.power_off(3);
+    eventually("the replica runs elsewhere", || {
+        servers(&cluster, &[1, 2]).len() == 3
+    });
+    let moved = cut.elapsed();
+    let n1 = cluster.on(1);
+    n1.orc(&["up", "-d", "--wait"]).ok();
+    let last = load.failures().pop().unwrap_or(cut) - cut;
+    assert!(moved < Duration::from_secs(6) + SLACK, "{moved:?}");
+    assert!(
+        last < moved.max(Duration::from_secs(3)),
+        "a request failed after {last:?}"
+    );
+    n1.orc(&["cluster", "status"]).says("no task waits for it");
+
+    cluster.plug_in(3);
+    cluster.on(3).orc(&["ls"]).ok();
+    wait_until_ready(n1, 3);
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
+    let cluster = cluster_with_web("cut-node");
+    cluster.cut(3);
+    let cut = Instant::now();
+    eventually("the replica runs elsewhere", || {
+        servers(&cluster, &[1, 2]).len() == 3
+    });
+    eventually("the cut has lasted 10 s", || cut.elapsed().as_secs() >= 10);
+    assert_eq!(servers(&cluster, &[3]).len(), 1, "it serves its own users");
+    cluster.heal(3);
+    let healed = Instant::now();
+    eventually("the old replica stops", || {
+        servers(&cluster, &[3]).is_empty()
+    });
+    let time = healed.elapsed();
+    assert!(time < Duration::from_secs(1) + SLACK, "{time:?}");
+    let n1 = cluster.on(1);
+    for node in ["10.0.0.11:8080", "10.0.0.12:8080", "10.0.0.13:8080"] {
+        let mut replicas = BTreeSet::new();
+        eventually(&format!("{node} reaches all replicas"), || {
+            replicas.insert(n1.get(node, "/").expect("an answer").body);
+            replicas.len() == 3
+        });
+    }
+    assert_eq!(n1.ps().len(), 3);
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn frozen_engines_restart_no_container() {
+    // Two clusters share the waiting time.
+    let cases = [
+        (cluster_with_web("frozen-leader"), 1),
+        (cluster_with_web("frozen-worker"), 3),
+    ];
+    let pids = || {
+        cases
+            .each_ref()
+            .map(|(cluster, _)| servers(cluster, &[1, 2, 3]))
+    };
+    let signal = |name| {
+        for machine in cases.iter().map(|(cluster, node)| cluster.on(*node)) {
+            machine.kill(machine.engine().expect("an engine"), name);
+        }
+    };
+    let before = pids();
+    signal("STOP");
+    let frozen = Instant::now();
+    eventually("the worker is suspect", || {
+        let nodes = cases[1].0.on(1).orc(&["cluster", "status"]);
+        nodes.stdout.contains("but its port answers")
+    });
+    eventually("20 s have passed", || frozen.elapsed().as_secs() >= 20);
+    signal("CONT");
+    for (cluster, _) in &cases {
+        wait_until_ready(cluster.on(1), 3);
+        cluster.on(1).orc(&["up", "-d", "--wait"]).ok();
+    }
+    assert_eq!(pids(), before);
+    cases
+        .into_iter()
+        .for_each(|(cluster, _)| cluster.leaves_nothing());
+}
+
+/// Starts an exclusive task on each of these nodes. It ignores its stop signal, and only `n1` can take it over.
+fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
+    let n1 = cluster.on(1);
+    let service = |node| {
+        format!(
+            "  db{node}:
+    image: orc/demo
+    command: [demo, stubborn, db{node}]
+    deploy: {{labels: {{orc.exclusive: 'true'}}, placement: {{constraints: [node.labels.db{node} == yes]}}}}\n"
+        )
+    };
+    let allow = |name: &str, node| {
+        _ = n1
+            .orc(&["node", "set", name, "--label", &format!("db{node}=yes")])
+            .ok()
+    };
+    nodes
+        .iter()
+        .for_each(|node| allow(&format!("n{node}"), node));
+    n1.compose(&format!(
+        "services:\n{}",
+        String::from_iter(nodes.iter().map(service))
+    ));
+    n1.orc(&["up", "-d"]).ok();
+    nodes.iter().for_each(|node| allow("n1", node));
+}
+
+/// Three clusters share the time of a lease: one loses workers, one loses its manager, and one stops it as planned.
+#[test]
+fn f18_exclusive_tasks_never_run_twice() {
+    let pids = |machine: &Machine, node| machine.pids_of(&format!("stubborn db{node}"));
+    let cluster = Cluster::new("leases", 3);
+    let (lost, planned) = (
+        Cluster::new("lost-manager", 1),
+        Cluster::new("stopped-manager", 1),
+    );
+    start_exclusive(&cluster, &[2, 3, 4]);
+    start_exclusive(&lost, &[2]);
+    start_exclusive(&planned, &[2]);
+    let kept = pids(planned.on(2), 2);
+    lost.on(1)
+        .orc(&["cluster", "status"])
+        .says("stop if all managers are lost");
+    lost.on(1).kill_engine();
+    planned.on(1).orc(&["engine", "stop"]).ok();
+    (2..=4).for_each(|node| cluster.cut(node));
+    cluster.on(3).kill_engine();
+    let frozen = cluster.on(4).engine().expect("an engine");
+    cluster.on(4).kill(frozen, "STOP");
+
+    let n1 = cluster.on(1);
+    let count_moved = || {
+        let moved = (2..=4).filter(|node| !pids(n1, *node).is_empty());
+        moved
+            .inspect(|node| {
+                assert_eq!(
+                    pids(cluster.on(*node), *node),
+                    [0; 0],
+                    "db{node} runs twice"
+                )
+            })
+            .count()
+    };
+    eventually("the tasks say why they wait", || {
+        n1.orc(&["ps"]).stdout.contains("waiting for the lease")
+    });
+    eventually("the tasks have moved", || count_moved() == 3);
+    cluster.on(4).kill(frozen, "CONT");
+    cluster.on(3).orc(&["ls"]).ok();
+    (2..=4).for_each(|node| cluster.heal(node));
+    eventually("the nodes have returned", || {
+        count_moved() == 3 && !n1.orc(&["node", "ls"]).ok().contains("down")
+    });
+
+    assert_eq!(
+        (pids(planned.on(2), 2), pids(lost.on(2), 2)),
+        (kept, vec![])
+    );
+    wait_until_ready(lost.on(1), 2);
+    eventually("the task has a lease again", || {
+        !pids(lost.on(2), 2).is_empty()
+    });
+    [cluster, lost, planned]
+        .into_iter()
+        .for_each(Cluster::leaves_nothing);
+}

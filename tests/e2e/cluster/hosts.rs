@@ -1,0 +1,71 @@
+//! Hosts differ: in their devices, paths and service managers.
+
+use crate::support::{Cluster, eventually};
+
+#[test]
+fn tasks_run_where_their_devices_and_paths_are() {
+    let cluster = Cluster::new("host-needs", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let gpu = r#"{"cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [{"name": "all"}]}"#;
+    n2.shell(&format!(
+        "cd /run && mkdir cdi site data && mknod card c 1 3 && echo '{gpu}' > cdi/gpu.json"
+    ))
+    .ok();
+    let up = |attribute: &str| {
+        n1.orc(&["-p", "work", "down", "-t", "0"]).ok();
+        n1.compose(&format!(
+            "services: {{web: {{image: orc/demo, command: [demo, sleep], scale: 2, {attribute}}}}}"
+        ));
+        n1.orc(&["up", "-d"])
+    };
+    for (attribute, node) in [
+        ("devices: ['/run/card:/dev/card']", n2),
+        ("gpus: all", n2),
+        ("volumes: ['/run/site:/site:ro']", n2),
+        ("volumes: ['/run/data:/data']", n2),
+        ("volumes: ['/run/new:/data']", n1),
+    ] {
+        up(attribute).ok();
+        assert_eq!(node.pids_of("demo sleep").len(), 2, "{attribute}");
+    }
+    for (attribute, reason) in [
+        ("cpuset: '4000'", "CPUs `4000`"),
+        ("runtime: youki", "runtime `youki`"),
+        (
+            "volumes: [{type: bind, source: /run/late, target: /late}]",
+            "path `/run/late`",
+        ),
+    ] {
+        up(attribute)
+            .exits(1)
+            .says(&format!("no node fits: 2 without {reason}"));
+    }
+    n2.shell("mkdir /run/late").ok();
+    eventually("the tasks start", || n2.pids_of("demo sleep").len() == 2);
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn init_and_join_install_the_engine_as_a_service() {
+    let cluster = Cluster::machines("node-service", 3);
+    for machine in (1..=3).map(|number| cluster.on(number)) {
+        machine.own_etc("mkdir -p etc/systemd/system");
+        machine.file("bin/systemctl", crate::engine::SYSTEMCTL);
+        machine.shell("chmod 755 bin/systemctl && mount --bind bin /usr/local/sbin && mkdir -p /run/systemd/system").ok();
+    }
+    let installed = "installed the engine as a system service";
+    cluster
+        .on(1)
+        .orc(&["cluster", "init"])
+        .exits(0)
+        .says("n1 is its manager")
+        .says(installed);
+    cluster.join(2, &[]).exits(0).says(installed);
+    cluster
+        .join(3, &["--no-install"])
+        .exits(0)
+        .never_says(installed);
+    let services = [1, 2, 3].map(|number| cluster.on(number).pids_of("engine run --idle 0").len());
+    assert_eq!(services, [1, 1, 0]);
+    cluster.dissolves();
+}
