@@ -4,8 +4,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::dispatch::BlobRequest;
-use api::limits::MAX_BLOB_BYTES;
 use cluster::{NetworkName, TaskId};
 use images::volume::Volumes;
 use images::{Credentials, Image, ImageStore, PullPolicy};
@@ -15,6 +13,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
 use crate::backend::{Backend, Containers, ExecEvent};
+use crate::blobs::{copy_bundle, fetch};
 use crate::chain;
 use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, Outcome};
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
@@ -121,7 +120,8 @@ impl Tools {
                     config: Arc::new(image.config),
                 })
             }
-            Action::FetchBlob { digest } => self.fetch(digest).await,
+            Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
+            Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
             Action::RemoveNetwork(name) => of_net(net.remove_network(&name.0).await),
             Action::EnsureVolume(name, labels) => {
@@ -241,32 +241,10 @@ impl Tools {
         }
     }
 
-    async fn fetch(&self, digest: String) -> ActionResult {
-        let failed = |status: tonic::Status| Failure {
-            message: format!(
-                "cannot get the secret or config {digest} from the manager: {}",
-                status.message()
-            ),
-            kind: FailureKind::Transient,
-        };
-        let request = BlobRequest {
-            digest: digest.clone(),
-        };
-        let mut client = api::dispatch_client(self.manager.clone());
-        let mut parts = client.get_blob(request).await.map_err(failed)?.into_inner();
-        let mut content = Vec::new();
-        while let Some(part) = parts.message().await.map_err(failed)? {
-            content.extend_from_slice(&part.data);
-            if content.len() > MAX_BLOB_BYTES {
-                let message =
-                    format!("the secret or config {digest} is larger than {MAX_BLOB_BYTES} bytes");
-                return Err(Failure {
-                    message,
-                    kind: FailureKind::Permanent,
-                });
-            }
-        }
-        Ok(Outcome::Blob(content))
+    async fn copy_bundle(&self, name: String, parts: Vec<String>) -> ActionResult {
+        let manager = self.manager.clone();
+        self.on_disk(move |volumes| copy_bundle(&volumes, manager, &name, parts).map(Outcome::Path))
+            .await
     }
 }
 

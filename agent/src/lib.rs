@@ -13,6 +13,7 @@
 
 mod adopt;
 mod backend;
+mod blobs;
 mod build;
 pub mod core;
 mod execute;

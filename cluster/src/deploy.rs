@@ -96,7 +96,8 @@ impl ServiceSpec {
     /// the file gives them relative to its own directory.
     #[must_use]
     pub fn keeps_paths(&self) -> bool {
-        let mut mounts = self.compose.volumes.iter();
+        let mounts = self.compose.volumes.iter();
+        let mut mounts = mounts.filter(|mount| mount.source.is_some());
         let writes = mounts.any(|mount| mount.kind == MountKind::Bind && !mount.read_only);
         !self.is_global() && (self.relative_paths || writes)
     }

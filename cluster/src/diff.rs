@@ -134,7 +134,7 @@ fn attributes(spec: &ServiceSpec) -> Map<String, Value> {
     attributes
 }
 
-/// Returns the secrets and configs whose content changed. Other changes show in the attributes.
+/// Returns the secrets, configs and mounted files whose content changed. Other changes show in the attributes.
 fn changed_files(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let mut found = Vec::new();
     for (position, file) in new.files.iter().enumerate() {
@@ -145,6 +145,17 @@ fn changed_files(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
             found.push(Difference {
                 attribute: if is_secret { "secrets" } else { "configs" }.to_owned(),
                 text: format!("content of {} changed", file.target),
+            });
+        }
+    }
+    for bundle in &new.bundles {
+        if old
+            .bundle_at(&bundle.target)
+            .is_some_and(|old| old != bundle)
+        {
+            found.push(Difference {
+                attribute: "volumes".to_owned(),
+                text: format!("content of {} changed", bundle.target),
             });
         }
     }

@@ -51,7 +51,7 @@ impl Import {
                 .values()
                 .flat_map(|history| history.specs.values()),
         );
-        specs.flat_map(|spec| spec.files.iter().map(|file| file.digest.as_str()))
+        specs.flat_map(|spec| spec.digests())
     }
 
     /// Forgets the containers, networks and addresses of a stack, so that the cluster creates new ones. Volumes stay.

@@ -11,6 +11,7 @@
 
 mod apply;
 mod apply_stack;
+mod bundle;
 mod change;
 pub mod convergence;
 mod deploy;
@@ -46,6 +47,7 @@ pub mod view;
 pub use compose_spec;
 
 pub use apply_stack::ApplyStack;
+pub use bundle::Bundle;
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
 pub use deploy::Constraint;
 pub use devices::device_names;

@@ -33,10 +33,13 @@ pub struct ServiceSpec {
     pub networks: BTreeMap<NetworkName, Attachment>,
     /// Secrets and configs, by digest.
     pub files: Vec<FileMount>,
+    /// The mounted files of a commit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bundles: Vec<crate::Bundle>,
     /// The full names of the named volumes in `compose.volumes`, by their key in the file.
     pub volumes: BTreeMap<String, VolumeName>,
     /// The hash of everything that affects a container. A new hash means that the tasks are replaced. It consists of
-    /// the hash of `compose_spec` and the digests of `files`.
+    /// the hash of `compose_spec` and the digests of `files` and `bundles`.
     pub hash: String,
     /// Set for a one-off (`orc run`). One-offs are not part of the file, are never orphans, and are removed with the
     /// stack.

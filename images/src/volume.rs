@@ -26,6 +26,7 @@ use crate::xattr;
 use crate::{Error, Result, inside, limits};
 
 pub mod device;
+mod unpack;
 
 pub use device::VolumeDevice;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use api::hex;
 use api::limits::MAX_BLOB_BYTES;
-use cluster::{ServiceSpec, State};
+use cluster::State;
 use sha2::{Digest, Sha256};
 
 use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
@@ -108,13 +108,13 @@ impl Blobs {
         self.path(digest).is_some_and(|path| path.exists())
     }
 
-    /// Records that a service became part of the state. `requested_at` is the time of its request, which follows the
+    /// Records that the user of these blobs became part of the state. `requested_at` is the time of its request, which follows the
     /// upload of its blobs.
-    pub(crate) fn used(&self, service: &ServiceSpec, requested_at: Instant) {
+    pub(crate) fn used<'a>(&self, digests: impl Iterator<Item = &'a str>, requested_at: Instant) {
         let mut recent = self.recent();
-        for file in &service.files {
+        for digest in digests {
             if let Some(found) = recent
-                .get_mut(&file.digest)
+                .get_mut(digest)
                 .filter(|found| found.stored_at <= requested_at)
             {
                 found.used_at = Some(Instant::now());
@@ -171,12 +171,7 @@ pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
     services
         .chain(tasks)
         .chain(revisions)
-        .flat_map(|spec| {
-            spec.files
-                .iter()
-                .map(|file| file.digest.clone())
-                .collect::<Vec<_>>()
-        })
+        .flat_map(|spec| spec.digests().map(str::to_owned).collect::<Vec<_>>())
         .chain(state.files.values().map(|file| file.digest.clone()))
         .collect()
 }
@@ -217,7 +212,7 @@ mod tests {
         let blobs = Blobs::open(directory.path().to_owned()).unwrap();
         let digest = blobs.put(b"secret").unwrap();
         let used = BTreeSet::from([digest.clone()]);
-        let service: ServiceSpec = serde_json::from_value(serde_json::json!({
+        let service: cluster::ServiceSpec = serde_json::from_value(serde_json::json!({
             "compose": {}, "networks": {}, "volumes": {}, "hash": "",
             "files": [{"target": "/x", "digest": digest, "uid": null, "gid": null, "mode": 0}],
         }))
@@ -232,7 +227,7 @@ mod tests {
             "its service does not exist yet"
         );
         let before = Instant::now();
-        blobs.used(&service, Instant::now());
+        blobs.used(service.digests(), Instant::now());
         assert!(
             remove_unused(&nothing, before),
             "its service was created after the check"
@@ -240,12 +235,12 @@ mod tests {
         assert!(remove_unused(&used, Instant::now()));
         let requested_at = Instant::now();
         blobs.put(b"secret").unwrap();
-        blobs.used(&service, requested_at);
+        blobs.used(service.digests(), requested_at);
         assert!(
             remove_unused(&nothing, Instant::now()),
             "stored again for another service"
         );
-        blobs.used(&service, Instant::now());
+        blobs.used(service.digests(), Instant::now());
         assert!(!remove_unused(&nothing, Instant::now()));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
     }

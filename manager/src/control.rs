@@ -111,18 +111,14 @@ impl ControlService {
     /// Refuses a spec whose secrets or configs were not stored. No agent could start its containers.
     fn check_files(&self, put: &ApplyStack) -> Result<(), Status> {
         for (name, service) in &put.spec.services {
-            if let Some(file) = service
-                .files
-                .iter()
+            if let Some(digest) = service
+                .digests()
                 // The name of an external secret stands for its digest.
-                .find(|file| !file.digest.contains('/') && !self.blobs.has(&file.digest))
+                .find(|digest| !digest.contains('/') && !self.blobs.has(digest))
             {
                 return Err(refusal::status(
                     Code::FailedPrecondition,
-                    &format!(
-                        "service `{name}`: the content of {} ({}) is missing",
-                        file.target, file.digest
-                    ),
+                    &format!("service `{name}`: the content of a file ({digest}) is missing"),
                     Some("store it with PutBlob first"),
                 ));
             }
@@ -188,7 +184,7 @@ impl Control for ControlService {
             self.submit(ChangeKind::ApplyStack(Box::new(put))).await?;
         services
             .values()
-            .for_each(|service| self.blobs.used(service, requested_at));
+            .for_each(|service| self.blobs.used(service.digests(), requested_at));
         Ok(Response::new(ApplyStackReply {
             version: version.0,
             changed,
@@ -225,7 +221,7 @@ impl Control for ControlService {
                 held: request.held,
             })
             .await?;
-        self.blobs.used(&spec, requested_at);
+        self.blobs.used(spec.digests(), requested_at);
         accepted(applied)
     }
 

@@ -57,8 +57,8 @@ impl DispatchService {
     async fn check_use(&self, node: NodeId, digest: &str) -> Result<(), Status> {
         let wanted = digest.to_owned();
         let is_used = read(&self.events, move |state| {
-            let mut files = state.tasks_on(node).flat_map(|task| &task.spec.files);
-            files.any(|file| file.digest == wanted)
+            let mut digests = state.tasks_on(node).flat_map(|task| task.spec.digests());
+            digests.any(|digest| digest == wanted)
         });
         if is_used.await? {
             return Ok(());

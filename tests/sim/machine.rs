@@ -126,7 +126,7 @@ impl Machine {
                 self.bridges.remove(&name.0);
                 Outcome::Done
             }
-            Action::EnsureVolume(name, _) => {
+            Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
                 self.volumes.insert(name.clone());
                 Outcome::Path(PathBuf::from(format!("/volumes/{name}")))
             }

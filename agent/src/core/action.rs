@@ -126,6 +126,8 @@ pub enum Action {
     RemoveNetwork(NetworkName),
     /// Creates a volume with these labels unless it exists. Results in [`Outcome::Path`].
     EnsureVolume(String, BTreeMap<String, String>),
+    /// Creates a volume from these parts of a bundle unless it exists. Results in [`Outcome::Path`].
+    CopyBundle(String, Vec<String>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
     RemoveVolume(String),
     /// Creates the task's network namespace unless it exists. Results in [`Outcome::Path`].
@@ -248,6 +250,7 @@ impl fmt::Display for Action {
             Action::EnsureNetwork(spec) => write!(f, "ensure network {}", spec.id),
             Action::RemoveNetwork(name) => write!(f, "remove network {name}"),
             Action::EnsureVolume(name, _) => write!(f, "ensure volume {name}"),
+            Action::CopyBundle(name, _) => write!(f, "copy a bundle to volume {name}"),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
             Action::CreateNetns(task) => write!(f, "create netns {task}"),
             Action::RemoveNetns(task) => write!(f, "remove netns {task}"),

@@ -11,7 +11,7 @@ use super::AgentCore;
 use super::endpoints::NodeView;
 use super::shared::Shared;
 use super::sharing::Sharing;
-use super::task::{Goal, LocalTask};
+use super::task::{Container, Goal, LocalTask};
 
 /// The state outside of a task that its decisions depend on.
 #[derive(Debug)]
@@ -23,6 +23,8 @@ pub(crate) struct TaskContext<'a> {
     pub(super) volumes: &'a BTreeMap<VolumeName, Shared<PathBuf>>,
     /// Whether another task of the same slot inherits the slot's anonymous volumes.
     pub(super) has_successor: bool,
+    /// A copy of a bundle that must be removed with the task.
+    pub(super) unused_copy: Option<String>,
     /// Whether another task of the service is ready.
     pub(super) has_ready_peers: bool,
     /// Whether the task was found dead, and must wait for its dependencies to recover first.
@@ -47,6 +49,7 @@ impl AgentCore {
             networks: &self.networks,
             volumes: &self.volumes,
             has_successor: is_removing && self.has_successor(local),
+            unused_copy: is_removing.then(|| self.unused_copy(local)).flatten(),
             has_ready_peers: local.endpoint_status().running && self.has_ready_peers(local),
             waits_for_recovery: self.waits_for_recovery(local),
             sharing: self.sharing(local),
@@ -92,6 +95,18 @@ impl AgentCore {
             } else {
                 Timestamp(0)
             }
+        })
+    }
+
+    /// Returns a task's copy of a bundle that no other task needs.
+    fn unused_copy(&self, local: &LocalTask) -> Option<String> {
+        let needs_copies = |other: &&LocalTask| {
+            other.container != Container::Absent
+                || !matches!(other.goal(self.synced), Goal::Removed(_))
+        };
+        local.copies().into_iter().find(|name| {
+            let mut others = self.tasks.values().filter(needs_copies);
+            !others.any(|other| other.copies().contains(name))
         })
     }
 

@@ -47,6 +47,7 @@ pub(super) fn service_spec(
     let mut spec = ServiceSpec {
         networks,
         files,
+        bundles: Vec::new(),
         volumes: volumes
             .into_iter()
             .map(|(key, volume)| (key, volume.name))

@@ -83,6 +83,7 @@ fn share_path(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let is_same = |a: &Mount, b: &Mount| {
         a.kind == MountKind::Bind
             && b.kind == MountKind::Bind
+            && a.source.is_some()
             && a.source == b.source
             && !(a.read_only && b.read_only)
     };

@@ -27,6 +27,9 @@ pub(super) fn of_replacement(state: &State, task: &Task, service: &Service) -> S
     if old.files != new.files {
         differs.insert("content of secrets or configs".to_owned());
     }
+    if old.bundles != new.bundles {
+        differs.insert("mounted files".to_owned());
+    }
     match differs.into_iter().collect::<Vec<_>>().as_slice() {
         [] => "network changed".to_owned(),
         [one] => format!("{one} changed"),

@@ -75,6 +75,17 @@ impl LocalTask {
         }
     }
 
+    /// Returns the volumes with copies of bundles that the task has or will have.
+    pub(crate) fn copies(&self) -> Vec<String> {
+        let mut names = match (&self.origin, &self.task) {
+            (Some(origin), _) => origin.copies.clone(),
+            (None, Some(task)) => translate::copies(task).map(|(name, _)| name).collect(),
+            (None, None) => Vec::new(),
+        };
+        names.retain(|name| !self.removed_volumes.contains(name));
+        names
+    }
+
     pub(crate) fn tear_down(&mut self, context: &TaskContext<'_>) -> Todo {
         if self.container != Container::Absent {
             return Err(Some((
@@ -85,9 +96,9 @@ impl LocalTask {
         if self.netns != NetnsState::Absent {
             return Err(Some((Step::RemoveNetns, Action::RemoveNetns(self.id))));
         }
-        if let Some(origin) = self.origin.as_mut().filter(|_| !context.has_successor)
-            && let Some(name) = origin.anonymous.values().next().cloned()
-        {
+        let origin = self.origin.as_ref().filter(|_| !context.has_successor);
+        let anonymous = origin.and_then(|origin| origin.anonymous.values().next());
+        if let Some(name) = anonymous.or(context.unused_copy.as_ref()).cloned() {
             return Err(Some((
                 Step::RemoveOwnVolume(name.clone()),
                 Action::RemoveVolume(name),

@@ -53,8 +53,10 @@ pub(crate) struct LocalTask {
     pub(super) mounted_images: BTreeMap<String, String>,
     /// The contents of secrets and configs, by digest.
     pub(super) blobs: BTreeMap<String, Vec<u8>>,
-    /// The paths of anonymous volumes, by name.
+    /// The paths of anonymous volumes and copies of bundles, by name.
     pub(super) own_volumes: Volumes,
+    /// The task's own volumes that were removed already.
+    pub(super) removed_volumes: Vec<String>,
     pub(super) pre_start: PreStart,
     /// The resources that the container shares with others, once it exists.
     pub(super) join_state: Option<Box<JoinState>>,
@@ -158,6 +160,7 @@ impl LocalTask {
             mounted_images: BTreeMap::new(),
             blobs: BTreeMap::new(),
             own_volumes: Volumes::new(),
+            removed_volumes: Vec::new(),
             pre_start: PreStart::default(),
             join_state: None,
             stale_config: None,

@@ -62,6 +62,7 @@ impl LocalTask {
                 if let Some(origin) = &mut self.origin {
                     origin.anonymous.retain(|_, own| *own != name);
                 }
+                self.removed_volumes.push(name);
             }
             (Step::DeleteRecord, _) => self.record_saved = false,
             (Step::PreStartImage, Outcome::Image { id, config }) => {

@@ -100,6 +100,12 @@ impl LocalTask {
             )));
         }
         self.fetch(task)?;
+        let mut copies = translate::copies(task);
+        if let Some((name, bundle)) = copies.find(|(name, _)| !self.own_volumes.contains_key(name))
+        {
+            let action = Action::CopyBundle(name.clone(), bundle.parts.clone());
+            return Err(Some((Step::OwnVolume(name), action)));
+        }
         let mut own = self.origin.iter().flat_map(|origin| &origin.anonymous);
         if let Some((target, name)) = own.find(|(_, name)| !self.own_volumes.contains_key(*name)) {
             let (step, labels) = (

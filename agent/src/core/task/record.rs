@@ -73,6 +73,9 @@ pub struct Origin {
     pub volume_renewals: u64,
     /// Anonymous volumes, by their path in the container.
     pub anonymous: BTreeMap<String, String>,
+    /// The volumes that hold the slot's copies of bundles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<String>,
     /// Named volumes.
     pub volumes: Vec<VolumeName>,
     /// Networks.

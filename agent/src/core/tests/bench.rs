@@ -237,7 +237,7 @@ impl Bench {
                 config: Arc::new(self.image.clone()),
             },
             Action::CreateNetns(task) => Outcome::Path(PathBuf::from(format!("/run/netns/{task}"))),
-            Action::EnsureVolume(name, _) => {
+            Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
                 Outcome::Path(PathBuf::from(format!("/volumes/{name}")))
             }
             Action::FetchBlob { digest } => Outcome::Blob(digest.clone().into_bytes()),
@@ -467,6 +467,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
         one_off: None,
         image_id: None,
         relative_paths: false,
+        bundles: Vec::new(),
     }
 }
 

@@ -18,7 +18,7 @@ use images::ImageConfig;
 use runtime::{ContainerConfig, ExecConfig, HostNamespaces, Joined, PreStartCommand};
 
 pub(super) use files::files;
-pub(super) use mounts::{Devices, Volumes, mounted_images, volume_labels};
+pub(super) use mounts::{Devices, Volumes, copies, mounted_images, volume_labels};
 pub(super) use network::{endpoints, network_spec, protocol};
 
 use security::Security;
@@ -139,6 +139,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         grace_ms: compose.stop_grace_period.map_or(STOP_GRACE_MS, duration_ms),
         volume_renewals: task.volume_renewals,
         anonymous: mounts::anonymous_volumes(task, config),
+        copies: copies(task).map(|(name, _)| name).collect(),
         volumes: mounts::named_volumes(task),
         networks: networks(task),
     })

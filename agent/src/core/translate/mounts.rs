@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster::compose_spec::{BindOptions, Mount as ComposeMount, MountKind, TmpfsEntry};
-use cluster::{Task, VolumeName};
+use cluster::{Bundle, Task, VolumeName};
 use images::ImageConfig;
 use images::volume::VolumeDevice;
 use runtime::{Mount, MountSource, Propagation, Recursive, Tmpfs};
@@ -95,6 +95,19 @@ fn anonymous_name(task: &Task, target: &str) -> String {
     }
 }
 
+/// Returns the bundles of a task, each with the name of the volume that holds its copy.
+pub(crate) fn copies(task: &Task) -> impl Iterator<Item = (String, &Bundle)> {
+    let mounts = task.spec.compose.volumes.iter();
+    mounts.filter_map(|mount| copy_of(task, mount))
+}
+
+/// All tasks of a slot use the same copy until the content changes. A read-only mount never gets a modified copy.
+fn copy_of<'a>(task: &'a Task, mount: &ComposeMount) -> Option<(String, &'a Bundle)> {
+    let bundle = task.spec.bundle_at(&mount.target)?;
+    let key = format!("{}:{}:{}", mount.target, bundle.id(), mount.read_only);
+    Some((anonymous_name(task, &key), bundle))
+}
+
 pub(super) fn trimmed(target: &str) -> &str {
     match target.trim_end_matches('/') {
         "" => "/",
@@ -150,6 +163,14 @@ pub(super) fn mounts(
 }
 
 fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountSource, String> {
+    if let Some((name, _)) = copy_of(task, mount) {
+        return Ok(MountSource::Bind {
+            path: path_of(parts.volumes, &name)?.join(Bundle::ROOT),
+            create: false,
+            propagation: Propagation::RPrivate,
+            recursive: Recursive::All,
+        });
+    }
     match mount.kind {
         MountKind::Bind => {
             let path = mount
