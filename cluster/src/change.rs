@@ -321,7 +321,7 @@ pub enum Event {
     Source(String),
     /// A node changed.
     Node(NodeId),
-    /// A secret or config was created or removed by hand.
+    /// A secret or config was created or removed by hand, or a source has given up credentials.
     Files,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,

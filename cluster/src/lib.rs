@@ -82,5 +82,5 @@ pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
     SentSignal, StopOptions, Task, TaskStatus,
 };
-pub use time::Timestamp;
+pub use time::{Timestamp, age};
 pub use update::{Update, UpdateState, UpdateStep};

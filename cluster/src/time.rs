@@ -20,3 +20,14 @@ impl Timestamp {
         self.0.saturating_sub(earlier.0)
     }
 }
+
+/// Returns a duration in its largest unit: `8m`.
+#[must_use]
+pub fn age(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m", seconds / 60),
+        3600..86_400 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}

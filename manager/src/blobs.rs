@@ -162,16 +162,19 @@ impl Blobs {
     }
 }
 
-/// Returns the digests that services, tasks and stored revisions use.
+/// Returns the digests that services, tasks, sources and stored revisions use.
 pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
     let services = state.services().map(|(_, service)| service.spec.clone());
     let tasks = state.tasks.values().map(|task| task.spec.clone());
+    let sources = state.sources.values();
+    let credentials = sources.flat_map(|source| source.settings.credentials.digests());
     let histories = state.histories.values();
     let revisions = histories.flat_map(|history| history.specs.values().cloned());
     services
         .chain(tasks)
         .chain(revisions)
         .flat_map(|spec| spec.digests().map(str::to_owned).collect::<Vec<_>>())
+        .chain(credentials.map(str::to_owned))
         .chain(state.files.values().map(|file| file.digest.clone()))
         .collect()
 }

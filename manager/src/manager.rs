@@ -185,7 +185,7 @@ impl Manager {
     /// Returns access to the sources that the engine follows.
     #[must_use]
     pub fn sources(&self) -> Sources {
-        Sources(self.events.clone())
+        Sources(self.events.clone(), self.blobs.clone())
     }
 
     /// Returns whether the manager is idle: no stack exists, not even one that is being removed. The value follows

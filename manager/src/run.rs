@@ -265,6 +265,7 @@ impl Loop {
                             cluster::Event::ServiceGone(_)
                                 | cluster::Event::TaskGone(..)
                                 | cluster::Event::StackGone(_)
+                                | cluster::Event::Files
                         )
                     };
                     if changes.events.iter().any(is_gone) {

@@ -3,11 +3,14 @@
 mod load;
 mod remote;
 mod restricted;
+pub mod ssh;
 mod tags;
 
 use api::convert::{from_json, to_json};
 use api::sources::sources_client::SourcesClient;
-use api::sources::{ChangeRequest, ListRequest, PlanRequest, StackPlan, SyncReply, SyncRequest};
+use api::sources::{
+    AnnounceRequest, ChangeRequest, ListRequest, PlanRequest, StackPlan, SyncReply, SyncRequest,
+};
 use cluster::{Commit, FollowedView, Retry, SourceAction, SourceSettings, StackName};
 use tonic::Streaming;
 use tonic::transport::Channel;
@@ -45,6 +48,15 @@ impl Sources {
         reply
             .map(drop)
             .map_err(|status| refusal(&format!("cannot change source `{name}`"), &status))
+    }
+
+    /// Reports a push to the leading manager.
+    pub async fn announce(&mut self, name: &str) -> Outcome {
+        let name = name.to_owned();
+        let reply = self.0.announce(AnnounceRequest { name }).await;
+        reply
+            .map(drop)
+            .map_err(|status| refusal("cannot announce the push", &status))
     }
 
     /// Returns all sources.

@@ -30,6 +30,12 @@ impl Step<'_> {
                 });
             }
         };
+        let drops_credentials = match &action {
+            SourceAction::Follow(new) => new.credentials != source.settings.credentials,
+            action => *action == SourceAction::Unfollow,
+        };
+        self.events
+            .extend(drops_credentials.then_some(Event::Files));
         match action {
             SourceAction::Follow(settings) if settings == source.settings => {}
             SourceAction::Follow(settings) => {

@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{Timestamp, age};
 
 /// The options of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceSettings {
-    /// The URL of the repository.
+    /// The URL of a repository, without a password, or the absolute path of a plain directory.
     pub url: String,
-    /// The branch to follow; `None` means the default branch of the repository.
-    pub branch: Option<String>,
-    /// The directory of the Compose file, relative to the root of the repository; empty means the root.
+    /// A branch, a tag, a commit id or `semver:RANGE`; `None` means the default branch of the repository.
+    pub reference: Option<String>,
+    /// The followed directory, relative to the root of the repository; empty means the root.
     pub path: String,
     /// Variables for all of its Compose files (`--env`).
     pub env: BTreeMap<String, String>,
@@ -24,10 +24,48 @@ pub struct SourceSettings {
     pub adopt: bool,
     /// Milliseconds between two checks.
     pub interval_ms: u64,
+    /// How the engine and the server recognise each other.
+    pub credentials: SourceCredentials,
+    /// The node that has the files of a local source.
+    pub home: Option<SourceHome>,
     /// The secret of its webhook; empty if it has none.
     pub webhook_secret: String,
     /// The address on which the engine listens for webhooks of all sources; `None` if this source needs none.
     pub webhook_listener: Option<SocketAddr>,
+}
+
+/// The credentials of a source. Their contents are blobs, like those of secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SourceCredentials {
+    /// The user that the token belongs to.
+    pub user: Option<String>,
+    /// The digest of a token or password for https.
+    pub token: Option<String>,
+    /// The digest of the certificates that replace those of the host.
+    pub ca: Option<String>,
+    /// The digest of a private key for ssh.
+    pub key: Option<String>,
+    /// The public half of that key: `TYPE BASE64`.
+    pub public_key: Option<String>,
+    /// The public key of the ssh server: `TYPE BASE64`.
+    pub host_key: Option<String>,
+}
+
+impl SourceCredentials {
+    /// Returns the digests of their blobs.
+    pub fn digests(&self) -> impl Iterator<Item = &str> {
+        let all = [&self.token, &self.ca, &self.key];
+        all.into_iter().filter_map(Option::as_deref)
+    }
+}
+
+/// The node on which a local source was added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceHome {
+    /// The id of its engine, which stays the same when the node joins a cluster.
+    pub engine: String,
+    /// Its name at that time.
+    pub node: String,
 }
 
 /// The last check of a source. Only the engine's memory has it, because polling must not write to the log.
@@ -37,12 +75,19 @@ pub struct SourceCheck {
     pub at_ms: u64,
     /// Why the check failed; empty if it succeeded.
     pub error: String,
+    /// The time of the first of the checks that failed in a row.
+    pub failing_since_ms: u64,
+    /// The time of the next check.
+    pub next_at_ms: u64,
 }
 
 impl SourceCheck {
     /// Returns why the source cannot be checked.
     #[must_use]
-    pub fn problem(&self, _now: Timestamp) -> Option<String> {
-        (!self.error.is_empty()).then(|| format!("failing: {}", self.error))
+    pub fn problem(&self, now: Timestamp) -> Option<String> {
+        let since = age(now.ms_since(Timestamp(self.failing_since_ms)) / 1000);
+        let next = age(Timestamp(self.next_at_ms).ms_since(now).div_ceil(1000));
+        let error = &self.error;
+        (!error.is_empty()).then(|| format!("failing for {since}, next attempt in {next}: {error}"))
     }
 }

@@ -1,89 +1,101 @@
 //! The files of a commit, for loading Compose files without a checkout. Nothing outside the repository can be read.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster::compose_spec::Files;
 
-/// Symbolic links that are followed for one path.
-const MAX_LINKS: usize = 16;
+use super::unsupported::{Checked, unsupported};
+use crate::limits::{LINK_BYTES, MAX_LINKS};
+
+/// The entries of a commit by their path. The root has the empty path, and the parent of each entry is a directory.
+pub(super) type Tree = BTreeMap<PathBuf, Entry>;
 
 /// An entry of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Entry {
-    File(String),
-    Link(String),
+pub(super) struct Entry {
+    pub(super) kind: Kind,
+    /// Changes with the content of a file, or of a whole directory.
+    pub(super) id: String,
+    pub(super) size: u64,
+}
+
+/// The type of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    File,
+    Executable,
+    Link,
     Directory,
     /// A commit of another repository.
     Submodule,
 }
 
-/// Reads an object by its id.
-type Read = Box<dyn Fn(&str) -> io::Result<Vec<u8>> + Send + Sync>;
+impl Entry {
+    pub(super) fn is_file(&self) -> bool {
+        matches!(self.kind, Kind::File | Kind::Executable)
+    }
 
-/// The files of a commit. They appear below the directory `root`, which does not exist on the disk.
+    /// Returns the permission bits that a checkout gives it.
+    pub(super) fn mode(&self) -> u32 {
+        if self.kind == Kind::File {
+            0o644
+        } else {
+            0o755
+        }
+    }
+}
+
+/// Receives the content of a file as a stream.
+pub(super) type Consumer<'a> = &'a mut dyn FnMut(&mut dyn Read) -> io::Result<()>;
+
+/// Reads the entries of a commit.
+pub(super) trait Contents: Send {
+    /// Passes the content of a file, or the target of a link, to `consume`.
+    fn stream(&mut self, path: &Path, entry: &Entry, consume: Consumer<'_>) -> io::Result<()>;
+}
+
+/// The files of a commit. They appear below the directory `root`, which does not exist on the disk. Clones are cheap.
+#[derive(Clone)]
 pub(super) struct CommitFiles {
     root: PathBuf,
-    entries: BTreeMap<PathBuf, Entry>,
-    read: Read,
+    tree: Arc<Tree>,
+    contents: Arc<Mutex<dyn Contents>>,
 }
 
 impl CommitFiles {
-    /// Reads the output of `git ls-tree -r -t -z`.
-    pub(super) fn new(root: PathBuf, tree: &[u8], read: Read) -> Self {
-        let lines = tree.split(|byte| *byte == 0).map(String::from_utf8_lossy);
-        let entries = lines.filter_map(|line| {
-            let (object, path) = line.split_once('\t')?;
-            let mut words = object.split(' ');
-            let (mode, kind, id) = (words.next()?, words.next()?, words.next()?);
-            let entry = match (mode, kind) {
-                ("120000", _) => Entry::Link(id.to_owned()),
-                (_, "blob") => Entry::File(id.to_owned()),
-                (_, "tree") => Entry::Directory,
-                _ => Entry::Submodule,
-            };
-            Some((PathBuf::from(path), entry))
-        });
-        let mut entries: BTreeMap<PathBuf, Entry> = entries.collect();
-        entries.insert(PathBuf::new(), Entry::Directory);
+    pub(super) fn new(root: PathBuf, tree: Arc<Tree>, contents: impl Contents + 'static) -> Self {
         Self {
             root,
-            entries,
-            read,
+            tree,
+            contents: Arc::new(Mutex::new(contents)),
         }
     }
 
-    /// Returns the directory in which the files appear to be.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Returns the id of the content at a path.
+    /// Returns a text that changes whenever the file or directory at a path does; `None` if it is missing.
     pub(super) fn id(&self, path: &Path) -> Option<String> {
-        match self.find(path).ok()?.1 {
-            Entry::File(id) => Some(id.clone()),
-            _ => None,
+        match self.find(path) {
+            Ok((_, entry)) => Some(format!("{:o} {}", entry.mode(), entry.id)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => Some(error.to_string()),
         }
     }
 
-    /// Returns the names in a directory.
-    pub(super) fn children(&self, path: &Path) -> Vec<String> {
-        let directory = self.find(path).ok().map(|(found, _)| found);
-        let inside = self
-            .entries
-            .keys()
-            .filter(|path| path.parent() == directory.as_deref());
-        inside
-            .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
-            .collect()
-    }
-
     /// Returns the entry at a path, and its path without symbolic links, relative to the root.
-    fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
+    pub(super) fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
         let outside = || {
-            let message = "it is outside the repository";
-            io::Error::new(io::ErrorKind::PermissionDenied, message)
+            io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "it leads outside the repository",
+            )
         };
         let relative = path.strip_prefix(&self.root).map_err(|_| outside())?;
         let mut rest: Vec<PathBuf> = components(relative);
@@ -96,26 +108,101 @@ impl CommitFiles {
                 continue;
             }
             let here = found.join(next);
-            match self.entries.get(&here) {
-                None => return Err(io::ErrorKind::NotFound.into()),
-                Some(Entry::Submodule) => {
-                    let message = "it is in a submodule, which is not supported yet";
-                    return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+            match self.tree.get(&here).map(|entry| (entry.kind, entry)) {
+                Some((Kind::Submodule, _)) => {
+                    return Err(unsupported(&format!("`{}` is a submodule", here.display())));
                 }
-                Some(Entry::Link(id)) => {
+                Some((Kind::Link, entry)) => {
                     links += 1;
-                    let target =
-                        PathBuf::from(String::from_utf8_lossy(&(self.read)(id)?).into_owned());
-                    if links > MAX_LINKS || target.is_absolute() {
+                    let target = self.link_target(&here, entry)?;
+                    if target.is_absolute() {
                         return Err(outside());
+                    } else if links > MAX_LINKS {
+                        return Err(rustix::io::Errno::LOOP.into());
                     }
                     rest.extend(components(&target));
                 }
-                Some(Entry::File(_) | Entry::Directory) => found = here,
+                _ => found = here,
             }
         }
-        let entry = self.entries.get(&found).ok_or(io::ErrorKind::NotFound)?;
+        let entry = self.tree.get(&found).ok_or(rustix::io::Errno::NOENT)?;
         Ok((found, entry))
+    }
+
+    /// Returns the entry at a path from [`Self::find`] and all entries below it, parents first.
+    pub(super) fn below<'a>(
+        &'a self,
+        top: &'a Path,
+    ) -> impl Iterator<Item = (&'a PathBuf, &'a Entry)> {
+        let entries = self.tree.range(top.to_owned()..);
+        entries.take_while(move |(path, _)| path.starts_with(top))
+    }
+
+    /// Returns the names in a directory.
+    pub(super) fn children(&self, directory: &Path) -> Vec<String> {
+        let Ok((top, _)) = self.find(directory) else {
+            return Vec::new();
+        };
+        let paths = self
+            .below(&top)
+            .filter(|(path, _)| path.parent() == Some(&top));
+        paths
+            .filter_map(|(path, _)| Some(path.file_name()?.to_str()?.to_owned()))
+            .collect()
+    }
+
+    /// Visits the entries of [`Self::below`]. Fails at submodules and at links that leave the repository.
+    pub(super) fn walk(
+        &self,
+        top: &Path,
+        mut visit: impl FnMut(&Path, &Entry) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.below(top).try_for_each(|(path, entry)| {
+            let result = match self.find(&self.root.join(path)) {
+                Err(error) if entry.kind == Kind::Submodule => return Err(error),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => visit(path, entry),
+            };
+            result.map_err(|error| match path == top {
+                true => error,
+                false => io::Error::new(error.kind(), format!("`{}`: {error}", path.display())),
+            })
+        })
+    }
+
+    /// Passes the content of an entry to `consume`.
+    pub(super) fn stream(
+        &self,
+        path: &Path,
+        entry: &Entry,
+        consume: Consumer<'_>,
+    ) -> io::Result<()> {
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        contents
+            .stream(path, entry, &mut |content| {
+                consume(&mut Checked::new(content))
+            })
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::Unsupported => error,
+                // The entry exists, so this error says nothing about the commit.
+                _ => io::Error::other(error),
+            })
+    }
+
+    pub(super) fn link_target(&self, path: &Path, entry: &Entry) -> io::Result<PathBuf> {
+        Ok(OsString::from_vec(self.content(path, entry, LINK_BYTES)?).into())
+    }
+
+    fn content(&self, path: &Path, entry: &Entry, limit: u64) -> io::Result<Vec<u8>> {
+        if entry.size > limit {
+            let message = format!("it has {} bytes; the limit is {limit}", entry.size);
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+        }
+        let mut bytes = Vec::new();
+        self.stream(path, entry, &mut |content| {
+            content.read_to_end(&mut bytes).map(drop)
+        })?;
+        Ok(bytes)
     }
 }
 
@@ -128,26 +215,23 @@ fn components(path: &Path) -> Vec<PathBuf> {
 
 impl Files for CommitFiles {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-        let Entry::File(id) = self.find(path)?.1 else {
-            return Err(io::ErrorKind::IsADirectory.into());
-        };
-        let content = (self.read)(id)?;
-        if content.len() > limit {
-            return Err(io::ErrorKind::FileTooLarge.into());
+        match self.find(path)? {
+            (path, entry) if entry.is_file() => self.content(&path, entry, limit as u64),
+            _ => Err(io::ErrorKind::IsADirectory.into()),
         }
-        if content.starts_with(b"version https://git-lfs.github.com/spec/") {
-            let message = "it is stored in Git LFS, which is not supported yet";
-            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-        }
-        Ok(content)
     }
 
+    /// A forbidden path in the repository counts as a file. So the loader reports the reason, even for an optional file.
     fn is_file(&self, path: &Path) -> bool {
-        matches!(self.find(path), Ok((_, Entry::File(_))))
+        match self.find(path) {
+            Ok((_, entry)) => entry.is_file(),
+            Err(error) => error.kind() != io::ErrorKind::NotFound && path.starts_with(&self.root),
+        }
     }
 
     fn is_dir(&self, path: &Path) -> bool {
-        matches!(self.find(path), Ok((_, Entry::Directory)))
+        self.find(path)
+            .is_ok_and(|(_, entry)| entry.kind == Kind::Directory)
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {
@@ -157,47 +241,69 @@ impl Files for CommitFiles {
 }
 
 #[cfg(test)]
+impl CommitFiles {
+    /// Creates a commit below `/src/shop`. The content `-> PATH` is a link, and `submodule` is a submodule.
+    pub(super) fn fixture(files: &[(&str, &str)]) -> Self {
+        struct Ids;
+        impl Contents for Ids {
+            fn stream(&mut self, _: &Path, entry: &Entry, consume: Consumer<'_>) -> io::Result<()> {
+                consume(&mut entry.id.as_bytes())
+            }
+        }
+        let entry = |kind, id: &str| Entry {
+            kind,
+            id: id.to_owned(),
+            size: id.len() as u64,
+        };
+        let mut tree = Tree::new();
+        for (path, content) in files {
+            let new = match content.strip_prefix("-> ") {
+                Some(target) => entry(Kind::Link, target),
+                None if *content == "submodule" => entry(Kind::Submodule, ""),
+                None => entry(Kind::File, content),
+            };
+            tree.insert(path.into(), new);
+            for parent in Path::new(path).ancestors().skip(1) {
+                tree.entry(parent.to_owned())
+                    .or_insert(entry(Kind::Directory, ""))
+                    .id += content;
+            }
+        }
+        Self::new("/src/shop".into(), Arc::new(tree), Ids)
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_files_of_the_commit_can_be_read() {
-        let tree = "100644 blob a\tcompose.yaml\x00040000 tree b\tweb\x00100644 blob c\tweb/.env\x00120000 blob d\tweb/up\0\
-                    120000 blob e\tout\x00120000 blob f\tloop\x00160000 commit 9\tmodule\0";
-        let read = |id: &str| {
-            Ok(match id {
-                "d" => b"../compose.yaml".to_vec(),
-                "e" => b"../../etc/passwd".to_vec(),
-                "f" => b"loop".to_vec(),
-                other => other.as_bytes().to_vec(),
-            })
+        let files = CommitFiles::fixture(&[
+            ("compose.yaml", "top"),
+            ("web/.env", "nested"),
+            ("web/up", "-> ../compose.yaml"),
+            ("out", "-> missing/../../etc/passwd"),
+            ("loop", "-> loop"),
+            ("module", "submodule"),
+            ("large", "0123456789"),
+        ]);
+        let check = |path: &str, expect: &str| {
+            let found = match files.read(&files.root().join(path), 9) {
+                Ok(content) => String::from_utf8(content).expect("text"),
+                Err(error) => error.to_string(),
+            };
+            assert!(found.contains(expect), "{path}: {found}");
         };
-        let files = CommitFiles::new("/src/shop".into(), tree.as_bytes(), Box::new(read));
-        let check = |path: &str, expect: Result<&str, &str>| {
-            let content = files.read(Path::new(path), 99);
-            let content = content.map(|content| String::from_utf8(content).expect("text"));
-            match expect {
-                Ok(text) => assert_eq!(content.expect(path), text),
-                Err(text) => assert!(
-                    content.expect_err(path).to_string().contains(text),
-                    "{path}"
-                ),
-            }
-        };
-        check("/src/shop/compose.yaml", Ok("a"));
-        check("/src/shop/web/../web/.env", Ok("c"));
-        check("/src/shop/web/up", Ok("a"));
-        for outside in [
-            "/etc/passwd",
-            "/src/shop/out",
-            "/src/shop/../x",
-            "/src/shop/loop",
-        ] {
-            check(outside, Err("outside the repository"));
+        check("web/../web/.env", "nested");
+        check("web/up", "top");
+        for outside in ["/etc/passwd", "out", "../x"] {
+            check(outside, "outside the repository");
         }
-        check("/src/shop/module/x", Err("submodule"));
-        check("/src/shop/missing", Err("not found"));
-        assert!(files.is_dir(Path::new("/src/shop")) && files.is_dir(Path::new("/src/shop/web")));
-        assert!(!files.is_file(Path::new("/src/shop/web")));
+        check("loop", "symbolic links");
+        check("module/x", "`module` is a submodule");
+        check("missing", "No such file");
+        check("large", "it has 10 bytes; the limit is 9");
+        assert!(files.is_dir(files.root()) && !files.is_file(Path::new("/src/shop/web")));
     }
 }

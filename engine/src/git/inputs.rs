@@ -74,6 +74,13 @@ impl<'a> Recorder<'a> {
             .insert(Input::Content(path.to_owned()));
     }
 
+    /// Records an error of the commit's files. Only the kind `Other` may pass by itself.
+    pub(super) fn note(&self, error: &io::Error) {
+        if error.kind() == io::ErrorKind::Other {
+            self.has_failed.set(true);
+        }
+    }
+
     /// Returns whether a file could not be read for a reason that may pass.
     pub(super) fn has_failed(&self) -> bool {
         self.has_failed.get()
@@ -94,14 +101,9 @@ impl<'a> Recorder<'a> {
 impl Files for Recorder<'_> {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         self.depend_on(path);
-        let result = self.commit.read(path, limit);
-        if result
-            .as_ref()
-            .is_err_and(|error| error.kind() == io::ErrorKind::Other)
-        {
-            self.has_failed.set(true);
-        }
-        result
+        self.commit
+            .read(path, limit)
+            .inspect_err(|error| self.note(error))
     }
 
     fn is_file(&self, path: &Path) -> bool {

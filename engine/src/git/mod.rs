@@ -9,12 +9,12 @@ mod inputs;
 mod load;
 mod plan;
 mod prepare;
-mod program;
 mod remotes;
 mod service;
 mod signature;
 mod snapshot;
 mod sync;
+mod unsupported;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +80,7 @@ impl Follower {
     pub(crate) async fn run(self) {
         tokio::select! {
             () = self.0.remotes.run() => {}
+            () = webhook::listen(&self.0.sources, &self.0.dirs) => {}
             _ = self.run_jobs() => {}
         }
     }
@@ -152,7 +153,7 @@ impl Agenda {
         let (mut agenda, now) = (Self::default(), Timestamp(now_ms()));
         for (name, source) in &state.sources {
             let mut has_files = false;
-            if let Some(snapshot) = remotes.newest(name) {
+            if let Some(snapshot) = remotes.newest(name, &source.settings) {
                 let read = Job::Read(name.clone(), snapshot.commit.id.clone(), source.version);
                 has_files =
                     done.contains(&read) && source.commit.as_ref() == Some(&snapshot.commit);
@@ -191,4 +192,9 @@ async fn sleep_until(at: Option<Timestamp>) {
         }
         None => std::future::pending().await,
     }
+}
+
+/// Returns the SHA-256 digest of some bytes in hexadecimal.
+fn sha256(bytes: &[u8]) -> String {
+    api::hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
 }

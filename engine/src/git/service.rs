@@ -4,8 +4,8 @@ use api::convert::{from_json, to_json};
 use api::refusal;
 use api::sources::sources_server::Sources;
 use api::sources::{
-    ChangeReply, ChangeRequest, ListReply, ListRequest, PlanReply, PlanRequest, SyncReply,
-    SyncRequest,
+    AnnounceReply, AnnounceRequest, ChangeReply, ChangeRequest, ListReply, ListRequest, PlanReply,
+    PlanRequest, SyncReply, SyncRequest,
 };
 use client::failure::Failure;
 use client::now_ms;
@@ -70,22 +70,22 @@ impl Sources for Follower {
     async fn change(&self, request: Request<ChangeRequest>) -> Answer<ChangeReply> {
         let ChangeRequest { name, action_json } = request.into_inner();
         let action: SourceAction = from_json(&action_json, "the change of a source")?;
-        let changed = match &action {
-            SourceAction::Follow(settings) => {
-                check_source(&name, settings).map(|()| vec![&name])?
-            }
-            SourceAction::Rename(new) => check_name(new).map(|()| vec![&name, new])?,
-            SourceAction::Unfollow => vec![&name],
-            _ => Vec::new(),
-        };
-        self.0.sources.change(&name, action.clone()).await?;
+        match &action {
+            SourceAction::Follow(settings) => check_source(&name, settings)?,
+            SourceAction::Rename(new) => check_name(new)?,
+            _ => {}
+        }
+        self.0.sources.change(&name, action).await?;
         if self.source(&name).await.is_err() {
             self.forget(&name);
         }
-        for name in changed {
-            self.0.remotes.settings_changed(name).await;
-        }
+        self.0.remotes.refresh().await;
         Ok(Response::new(ChangeReply {}))
+    }
+
+    async fn announce(&self, request: Request<AnnounceRequest>) -> Answer<AnnounceReply> {
+        self.0.remotes.announce(&request.into_inner().name);
+        Ok(Response::new(AnnounceReply {}))
     }
 
     async fn list(&self, _: Request<ListRequest>) -> Answer<ListReply> {

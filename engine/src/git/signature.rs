@@ -1,7 +1,11 @@
 //! Checks that the sender of a webhook knows the secret. The body is hashed while it arrives, and not stored.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use ring::hmac;
+
+use crate::limits::WEBHOOK_CLOCK_SECONDS;
 
 /// Headers with the HMAC-SHA256 of the body in hexadecimal. GitHub's begins with `sha256=`.
 const SIGNATURES: [&str; 3] = [
@@ -12,69 +16,80 @@ const SIGNATURES: [&str; 3] = [
 
 /// The check of one request.
 pub(super) struct Check {
-    key: hmac::Key,
-    body: hmac::Context,
-    signatures: Vec<Vec<u8>>,
+    /// The hashes of the body so far, each with the signatures that the sender offers for it.
+    hashes: Vec<(hmac::Context, Vec<Vec<u8>>)>,
     /// Whether a header contains the secret itself.
+    has_token: bool,
     has_secret: bool,
 }
 
 impl Check {
     /// Begins the check with the headers of a request. An empty secret is never right.
-    pub(super) fn new(secret: &str, headers: &HeaderMap) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    pub(super) fn new(secret: &str, headers: &HeaderMap, now_seconds: u64) -> Self {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let signatures = SIGNATURES.iter().filter_map(|name| text(name));
-        let signatures =
-            signatures.filter_map(|text| parse_hex(text.strip_prefix("sha256=").unwrap_or(text)));
+        let signatures = SIGNATURES
+            .iter()
+            .filter_map(|name| api::hex::decode(text(name)?.trim_start_matches("sha256=")));
+        let mut hashes = vec![(hash(secret.as_bytes(), ""), signatures.collect())];
+        if let [Some(id), Some(time), Some(list)] =
+            ["webhook-id", "webhook-timestamp", "webhook-signature"].map(text)
+            && time
+                .parse()
+                .is_ok_and(|time| now_seconds.abs_diff(time) <= WEBHOOK_CLOCK_SECONDS)
+        {
+            let signatures = list
+                .split(' ')
+                .filter_map(|text| STANDARD.decode(text.strip_prefix("v1,")?).ok());
+            // Standard Webhooks write their keys in base64. Some senders use the text itself.
+            let decoded = STANDARD.decode(secret.trim_start_matches("whsec_"));
+            for key in [
+                decoded.as_deref().unwrap_or(secret.as_bytes()),
+                secret.as_bytes(),
+            ] {
+                hashes.push((
+                    hash(key, &format!("{id}.{time}.")),
+                    signatures.clone().collect(),
+                ));
+            }
+        }
         let bearer = text("authorization").and_then(|value| value.strip_prefix("Bearer "));
-        let tokens = [text("x-gitlab-token"), bearer];
-        let has_secret = tokens
-            .into_iter()
-            .flatten()
-            .any(|token| is_equal(&key, token.as_bytes(), secret.as_bytes()));
+        let mut tokens = text("x-gitlab-token").into_iter().chain(bearer);
         Self {
-            body: hmac::Context::with_key(&key),
-            signatures: signatures.collect(),
-            has_secret: has_secret && !secret.is_empty(),
-            key,
+            hashes,
+            has_token: tokens.any(|token| is_equal(token.as_bytes(), secret.as_bytes())),
+            has_secret: !secret.is_empty(),
         }
     }
 
     /// Adds a part of the body.
     pub(super) fn update(&mut self, part: &[u8]) {
-        self.body.update(part);
+        self.hashes
+            .iter_mut()
+            .for_each(|(hash, _)| hash.update(part));
     }
 
     /// Returns whether the sender knows the secret.
     pub(super) fn finish(self) -> bool {
-        let expected = self.body.sign();
-        let is_right = |signature: &Vec<u8>| is_equal(&self.key, signature, expected.as_ref());
-        self.has_secret || self.signatures.iter().any(is_right)
+        let is_signed = self.hashes.into_iter().any(|(hash, signatures)| {
+            let expected = hash.sign();
+            signatures
+                .iter()
+                .any(|signature| is_equal(signature, expected.as_ref()))
+        });
+        self.has_secret && (is_signed || self.has_token)
     }
 }
 
-/// Compares two texts in a time that does not depend on their content.
-fn is_equal(key: &hmac::Key, a: &[u8], b: &[u8]) -> bool {
-    hmac::verify(key, a, hmac::sign(key, b).as_ref()).is_ok()
+fn hash(key: &[u8], start: &str) -> hmac::Context {
+    let mut hash = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+    hash.update(start.as_bytes());
+    hash
 }
 
-fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .map(|digit| {
-            digit
-                .to_digit(16)
-                .and_then(|value| u8::try_from(value).ok())
-        })
-        .collect();
-    let digits = digits.filter(|digits| digits.len() == 64)?;
-    Some(
-        digits
-            .chunks(2)
-            .map(|pair| pair[0] << 4 | pair[1])
-            .collect(),
-    )
+/// Compares two texts in a time that does not depend on their content.
+fn is_equal(a: &[u8], b: &[u8]) -> bool {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &[]);
+    hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()
 }
 
 #[cfg(test)]
@@ -92,7 +107,7 @@ mod tests {
                 http::HeaderName::from_static(header),
                 http::HeaderValue::from_str(value).expect("a header"),
             )]);
-            let mut check = Check::new(secret, &headers);
+            let mut check = Check::new(secret, &headers, 0);
             check.update(b"Hello, ");
             check.update(b"World!");
             assert_eq!(check.finish(), expect, "{header}: {value}");
@@ -113,5 +128,22 @@ mod tests {
         check(SECRET, "authorization", &format!("Bearer {SECRET}"), true);
         check(SECRET, "authorization", SECRET, false);
         check("", "authorization", "Bearer ", false);
+    }
+
+    #[test]
+    fn a_standard_webhook_signs_its_id_and_time() {
+        let check = |secret: &str, id: &str, now: u64| {
+            let mut headers = HeaderMap::new();
+            let signatures = "v1,b2xk v1,erwiqKpQfjLq6kdYVFAUD7y1gXDhHJsd7m5+RLfY4k8=";
+            headers.insert("webhook-id", id.parse().unwrap());
+            headers.insert("webhook-timestamp", 1000.into());
+            headers.insert("webhook-signature", signatures.parse().unwrap());
+            let mut check = Check::new(secret, &headers, now);
+            check.update(b"{}");
+            check.finish()
+        };
+        assert!(check("whsec_b3VyIGtleQ==", "push-1", 1010) && check("our key", "push-1", 990));
+        assert!(!check("other", "push-1", 1000) && !check("our key", "push-2", 1000));
+        assert!(!check("our key", "push-1", 2000));
     }
 }

@@ -32,7 +32,7 @@ impl Follower {
     pub(super) async fn read_newest(&self, name: &str, retries: bool) -> Result<(), Status> {
         let mut cache = self.cache_of(name).lock_owned().await;
         let source = self.source(name).await?;
-        let Some(snapshot) = self.0.remotes.newest(name) else {
+        let Some(snapshot) = self.0.remotes.newest(name, &source.settings) else {
             return Ok(());
         };
         let mut stacks = std::mem::take(&mut cache.stacks);

@@ -1,133 +1,150 @@
-//! Receives webhooks. A request with the right secret triggers a sync and does nothing else.
+//! Receives webhooks on every manager. A request with the right secret makes the leader check a source, and does nothing
+//! else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
+use client::engine::dirs::Dirs;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::remotes::Remotes;
 use super::signature::Check;
+use crate::limits::{LISTEN_RETRY, WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
 
-/// The largest body, which is GitHub's own limit.
-const MAX_BODY_BYTES: usize = 25 * 1024 * 1024;
-/// Concurrent connections. Further ones wait.
-const MAX_CONNECTIONS: usize = 64;
-/// The longest time for a request.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a connection could not be accepted, for example because no file descriptor was free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// The open listeners, by address. Dropping them closes the listeners and their connections.
-#[derive(Default)]
-pub(super) struct Listeners(BTreeMap<SocketAddr, JoinSet<()>>);
-
-impl Listeners {
-    /// Opens and closes listeners, so that exactly these addresses have one.
-    pub(super) async fn update(&mut self, addresses: &BTreeSet<SocketAddr>, remotes: &Remotes) {
-        self.0.retain(|address, _| addresses.contains(address));
+/// Listens on the addresses that sources name, until the manager stops or the future is dropped.
+pub(super) async fn listen(sources: &manager::Sources, dirs: &Dirs) {
+    let mut known = Default::default();
+    let secrets = watch::Sender::default();
+    let mut listeners = BTreeMap::new();
+    while let Ok(all) = sources.next_settings(known).await {
+        let addresses: BTreeSet<SocketAddr> = all
+            .values()
+            .filter_map(|settings| settings.webhook_listener)
+            .collect();
+        secrets.send_replace(
+            all.iter()
+                .map(|(name, settings)| (name.clone(), settings.webhook_secret.clone()))
+                .collect(),
+        );
+        listeners.retain(|address, _| addresses.contains(address));
         for address in addresses {
-            if self.0.contains_key(address) {
-                continue;
-            }
-            match TcpListener::bind(address).await {
-                Ok(listener) => {
-                    let mut task = JoinSet::new();
-                    task.spawn(accept(listener, remotes.clone()));
-                    self.0.insert(*address, task);
-                }
-                Err(error) => tracing::warn!("cannot listen on {address} for webhooks: {error}"),
-            }
+            let receiver = Receiver {
+                secrets: secrets.subscribe(),
+                dirs: dirs.clone(),
+            };
+            listeners
+                .entry(address)
+                .or_insert_with(|| JoinSet::from_iter([receiver.accept(address)]));
         }
+        known = all;
     }
 }
 
-async fn accept(listener: TcpListener, remotes: Remotes) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut connections = JoinSet::new();
-    loop {
-        // The semaphore is never closed.
-        let Ok(place) = places.clone().acquire_owned().await else {
-            return;
+/// Answers requests. It has its own copy of the secrets, so that strangers cannot keep the manager busy.
+#[derive(Clone)]
+struct Receiver {
+    secrets: watch::Receiver<BTreeMap<String, String>>,
+    dirs: Dirs,
+}
+
+impl Receiver {
+    async fn accept(self, address: SocketAddr) {
+        let listener = bind(address).await;
+        let mut connections = JoinSet::new();
+        loop {
+            if connections.len() >= WEBHOOK_CONNECTIONS {
+                connections.join_next().await;
+            }
+            match listener.accept().await {
+                Ok((stream, _)) => drop(connections.spawn(self.clone().serve(stream))),
+                Err(_) => tokio::time::sleep(LISTEN_RETRY).await,
+            }
+        }
+    }
+
+    async fn serve(self, stream: TcpStream) {
+        let service =
+            service_fn(async |request| Ok::<_, Infallible>(response(self.receive(request).await)));
+        let mut server = hyper::server::conn::http1::Builder::new();
+        server.timer(TokioTimer::new()).keep_alive(false);
+        // An error only means that the sender was slow, or has closed the connection.
+        let _ = tokio::time::timeout(
+            WEBHOOK_TIMEOUT,
+            server.serve_connection(TokioIo::new(stream), service),
+        )
+        .await;
+    }
+
+    async fn receive(&self, request: Request<Incoming>) -> Result<(), StatusCode> {
+        let (head, mut body) = request.into_parts();
+        let name = head
+            .uri
+            .path()
+            .strip_prefix("/git/")
+            .ok_or(StatusCode::NOT_FOUND)?;
+        if head.method != Method::POST {
+            return Err(StatusCode::METHOD_NOT_ALLOWED);
+        }
+        // An unknown source is checked like a wrong secret, so that attackers cannot find out which sources exist.
+        let secret = self.secrets.borrow().get(name).cloned().unwrap_or_default();
+        let mut check = Check::new(&secret, &head.headers, client::now_ms() / 1000);
+        let mut bytes = 0;
+        loop {
+            if body.size_hint().lower().saturating_add(bytes) > WEBHOOK_BODY_BYTES {
+                return Err(StatusCode::PAYLOAD_TOO_LARGE);
+            }
+            let Some(frame) = body.frame().await else {
+                break;
+            };
+            let part = frame
+                .map_err(|_| StatusCode::BAD_REQUEST)?
+                .into_data()
+                .unwrap_or_default();
+            bytes += part.len() as u64;
+            check.update(&part);
+        }
+        if !check.finish() {
+            return Err(StatusCode::UNAUTHORIZED);
+        }
+        // The engine forwards this request if another manager leads.
+        let announce = async {
+            client::source::Sources::connect(&self.dirs)
+                .await?
+                .announce(name)
+                .await
         };
-        while connections.try_join_next().is_some() {}
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let remotes = remotes.clone();
-                connections.spawn(async move {
-                    // The sender sees an error if the time is over.
-                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, &remotes)).await;
-                    drop(place);
-                });
-            }
-            // A file descriptor may be free again later.
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-        }
+        announce.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
     }
 }
 
-async fn serve(stream: TcpStream, remotes: &Remotes) {
-    let service = service_fn(async |request| Ok::<_, Infallible>(answer(request, remotes).await));
-    let mut server = hyper::server::conn::http1::Builder::new();
-    server.timer(TokioTimer::new()).keep_alive(false);
-    // An error only means that the sender has closed the connection.
-    let _ = server.serve_connection(TokioIo::new(stream), service).await;
+/// Waits until the address is available. After a reboot, its interface may come up late.
+async fn bind(address: SocketAddr) -> TcpListener {
+    let mut has_warned = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(_) if has_warned => {}
+            Err(error) => tracing::warn!("cannot listen on {address} for webhooks: {error}"),
+        }
+        has_warned = true;
+        tokio::time::sleep(LISTEN_RETRY).await;
+    }
 }
 
-async fn answer(request: Request<Incoming>, remotes: &Remotes) -> Response<String> {
-    let (status, text) = match receive(request, remotes).await {
-        Ok(()) => (StatusCode::ACCEPTED, "the source will be checked\n"),
-        Err(StatusCode::UNAUTHORIZED) => (
-            StatusCode::UNAUTHORIZED,
-            "the secret or the name of the source is wrong\n",
-        ),
-        Err(status) => (status, status.canonical_reason().unwrap_or_default()),
+fn response(result: Result<(), StatusCode>) -> Response<String> {
+    let text = match result {
+        Ok(()) => "the source will be checked",
+        Err(StatusCode::UNAUTHORIZED) => "the secret or the name of the source is wrong",
+        Err(status) => status.canonical_reason().unwrap_or_default(),
     };
-    let mut response = Response::new(text.to_owned());
-    *response.status_mut() = status;
+    let mut response = Response::new(format!("{text}\n"));
+    *response.status_mut() = result.err().unwrap_or(StatusCode::ACCEPTED);
     response
-}
-
-async fn receive(request: Request<Incoming>, remotes: &Remotes) -> Result<(), StatusCode> {
-    if request.method() != Method::POST {
-        return Err(StatusCode::METHOD_NOT_ALLOWED);
-    }
-    let name = request
-        .uri()
-        .path()
-        .strip_prefix("/git/")
-        .map(str::to_owned);
-    let name = name.ok_or(StatusCode::NOT_FOUND)?;
-    let sources = remotes.0.sources.list().await;
-    let sources = sources.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-    // An unknown source is checked like a wrong secret, so that attackers cannot find out which sources exist.
-    let secret = sources
-        .get(&name)
-        .map(|source| source.settings.webhook_secret.clone());
-    let mut check = Check::new(&secret.clone().unwrap_or_default(), request.headers());
-    let mut body = request.into_body();
-    let mut bytes = 0;
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| StatusCode::BAD_REQUEST)?;
-        let part = frame.data_ref().map_or(&[][..], |part| part);
-        bytes += part.len();
-        if bytes > MAX_BODY_BYTES {
-            return Err(StatusCode::PAYLOAD_TOO_LARGE);
-        }
-        check.update(part);
-    }
-    if !check.finish() || secret.is_none_or(|secret| secret.is_empty()) {
-        return Err(StatusCode::UNAUTHORIZED);
-    }
-    remotes.request_sync(&name);
-    Ok(())
 }

@@ -1,6 +1,6 @@
 //! `orc history`: lists the revisions of a stack.
 
-use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, short_commit};
+use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, age, short_commit};
 use serde_json::{Value, json};
 
 use super::ps;
@@ -66,16 +66,6 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 pub(super) fn no_history(stack: &str) -> Failure {
     Failure::new(format!("stack `{stack}` has no history"))
         .hint("it begins with the first `orc up`; `orc ls -a` lists the stacks")
-}
-
-/// Returns a duration in its largest unit: `8m`.
-pub(super) fn age(seconds: u64) -> String {
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3600 => format!("{}m", seconds / 60),
-        3600..86_400 => format!("{}h", seconds / 3600),
-        _ => format!("{}d", seconds / 86_400),
-    }
 }
 
 fn origin(origin: &RevisionOrigin) -> String {

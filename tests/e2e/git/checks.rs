@@ -46,7 +46,7 @@ fn a_webhook_with_the_right_secret_triggers_a_sync() {
     let server = GitServer::new(&machine, "127.0.0.1:3000");
     server.push(&file("red"), "Start in red");
     machine
-        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .orc(&["git", "add", &server.url, "--interval", "99999h"])
         .ok();
     machine
         .orc(&["git", "webhook", "infra"])
@@ -74,8 +74,69 @@ fn a_webhook_with_the_right_secret_triggers_a_sync() {
     let wrong_secret = machine.shell("cat answer").ok().to_owned();
     assert_eq!(send_webhook(&machine, "other", '7'), "401");
     assert_eq!(machine.shell("cat answer").ok(), wrong_secret);
+    // The body has no declared length, so the engine must stop reading it.
+    let endless = "head -c 1G /dev/zero | curl -s -o answer -w '%{size_upload}' -X POST -T - http://127.0.0.1:4791/git/infra";
+    let sent: u64 = machine.shell(endless).stdout.parse().expect("a number");
+    assert!((25 << 20..100 << 20).contains(&sent), "{sent}");
     assert_eq!(color(&machine), "red");
     assert_eq!(send_webhook(&machine, "infra", '7'), "202");
     eventually("the push is applied", || color(&machine) == "blue");
+    end(&machine);
+}
+
+#[test]
+fn sources_of_one_url_share_a_request() {
+    let machine = Machine::new("git-requests");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    server.push("services: {web: {image: orc/demo, scale: 0}}", "Start");
+    for name in ["a", "b", "c", "d"] {
+        machine
+            .orc(&[
+                "git",
+                "add",
+                &server.url,
+                "--name",
+                name,
+                "--interval",
+                "1s",
+            ])
+            .ok();
+    }
+    let log = machine.work().join("served/requests");
+    let requests = || {
+        std::fs::read_to_string(&log)
+            .expect("a log")
+            .lines()
+            .count()
+    };
+    let (began, before) = (std::time::Instant::now(), requests());
+    eventually("the server is polled", || requests() >= before + 5);
+    assert!(began.elapsed().as_secs() >= 2);
+    for name in ["a", "b", "c", "d"] {
+        machine.orc(&["git", "rm", "--down", name]).ok();
+    }
+    machine.orc(&["engine", "stop"]).ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+fn the_local_copy_drops_old_commits_and_can_be_deleted() {
+    let machine = Machine::new("git-copy");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    server.push(&file("red"), "Start in red");
+    machine.orc(&["git", "add", &server.url]).ok();
+    for _ in 0..6 {
+        machine.shell("head -c 1M /dev/urandom > source/noise").ok();
+        server.commit("Replace a large file");
+        machine.orc(&["git", "sync"]).ok();
+    }
+    eventually("old commits are removed", || {
+        machine
+            .shell("test $(du -sm $ORC_DATA_DIR/git | cut -f 1) -le 4")
+            .code
+            == 0
+    });
+    machine.shell("rm -r $ORC_DATA_DIR/git").ok();
+    machine.orc(&["git", "sync"]).ok();
     end(&machine);
 }

@@ -1,6 +1,8 @@
 //! Following a repository: a push updates the running stack.
 
 mod checks;
+mod files;
+mod sources;
 mod stacks;
 mod updates;
 

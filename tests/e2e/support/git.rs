@@ -1,35 +1,43 @@
-//! A git server on the loopback address of a machine: `git http-backend` behind a small CGI server.
+//! Real git servers in the network of a machine. Their scripts are in `tests/git`.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use super::Machine;
 
-/// A repository with a branch `main`, and its working copy in the directory `source`.
+/// The repository `served/infra.git` with a branch `main`, and its working copy in the directory `source`.
 pub(crate) struct GitServer<'a> {
     machine: &'a Machine,
     /// The URL of the repository.
     pub(crate) url: String,
+    _daemon: Option<GitDaemon>,
 }
 
 impl<'a> GitServer<'a> {
-    /// Serves an empty repository at the address until the test process exits.
+    /// Serves the repository over HTTP, and creates it if necessary.
     pub(crate) fn new(machine: &'a Machine, address: &str) -> Self {
+        let local = Self::local(machine);
+        Self {
+            url: format!("http://{address}/infra.git"),
+            _daemon: Some(GitDaemon::http(machine, &[address])),
+            ..local
+        }
+    }
+
+    /// Creates the repository if necessary. Its URL is its path.
+    pub(crate) fn local(machine: &'a Machine) -> Self {
         let create = "git init -q --bare -b main served/infra.git && git init -q -b main source";
         machine.shell(create).ok();
-        let root = machine.work().join("served");
-        let listener = machine.listen(address);
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                // The client may close the connection at any time.
-                let _ = answer(stream, &root);
-            }
-        });
+        let url = machine
+            .work()
+            .join("served/infra.git")
+            .display()
+            .to_string();
         Self {
             machine,
-            url: format!("http://{address}/infra.git"),
+            url,
+            _daemon: None,
         }
     }
 
@@ -50,53 +58,63 @@ impl<'a> GitServer<'a> {
     }
 }
 
-/// Answers one request and closes the connection.
-fn answer(stream: TcpStream, root: &Path) -> io::Result<()> {
-    let mut reader = BufReader::new(stream.try_clone()?);
-    let mut lines = Vec::new();
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line)?;
-        match line.trim_end() {
-            "" => break,
-            text => lines.push(text.to_owned()),
-        }
+/// A process that serves the directory `served` until it is dropped.
+pub(crate) struct GitDaemon {
+    process: Child,
+    /// The first line that it printed. For ssh, that is the fingerprint of the host key.
+    pub(crate) greeting: String,
+}
+
+impl GitDaemon {
+    /// Starts `tests/git/http-server`.
+    pub(crate) fn http(machine: &Machine, args: &[&str]) -> Self {
+        Self::start(machine, script(machine, "http-server").args(args))
     }
-    let header = |name: &str| {
-        let mut pairs = lines.iter().filter_map(|line| line.split_once(": "));
-        let found = pairs.find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map_or(String::new(), |(_, value)| value.to_owned())
-    };
-    let mut request = lines.first().map_or("", String::as_str).split(' ');
-    let (method, target) = (request.next().unwrap_or(""), request.next().unwrap_or(""));
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let mut body = vec![0; header("Content-Length").parse().unwrap_or(0)];
-    reader.read_exact(&mut body)?;
-    let mut backend = Command::new("git")
-        .arg("http-backend")
-        .env("GIT_PROJECT_ROOT", PathBuf::from(root))
-        .env("GIT_HTTP_EXPORT_ALL", "1")
-        .env("GIT_PROTOCOL", header("Git-Protocol"))
-        .env("PATH_INFO", path)
-        .env("QUERY_STRING", query)
-        .env("REQUEST_METHOD", method)
-        .env("CONTENT_TYPE", header("Content-Type"))
-        .env("HTTP_CONTENT_ENCODING", header("Content-Encoding"))
-        .env("CONTENT_LENGTH", body.len().to_string())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()?;
-    backend.stdin.take().expect("a pipe").write_all(&body)?;
-    let output = backend.wait_with_output()?.stdout;
-    let text = String::from_utf8_lossy(&output);
-    let status = text
-        .strip_prefix("Status: ")
-        .and_then(|rest| rest.lines().next());
-    let mut stream = stream;
-    write!(
-        stream,
-        "HTTP/1.1 {}\r\nConnection: close\r\n",
-        status.unwrap_or("200 OK")
-    )?;
-    stream.write_all(&output)
+
+    /// Starts `tests/git/ssh-server`. `None` if OpenSSH is unavailable.
+    pub(crate) fn ssh(machine: &Machine, address: &str) -> Option<Self> {
+        if script(machine, "ssh-server")
+            .status()
+            .expect("bash runs")
+            .code()
+            == Some(75)
+        {
+            // Written directly, because the test harness hides the output of successful tests.
+            let _ = writeln!(io::stderr(), "skipped: cannot get the packages of OpenSSH");
+            return None;
+        }
+        Some(Self::start(
+            machine,
+            script(machine, "ssh-server").arg(address),
+        ))
+    }
+
+    fn start(machine: &Machine, command: &mut Command) -> Self {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = machine
+            .in_network(|| command.spawn())
+            .expect("the script runs");
+        let mut lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
+        let greeting = lines.next().expect("the server starts").expect("text");
+        Self { process, greeting }
+    }
+}
+
+impl Drop for GitDaemon {
+    fn drop(&mut self) {
+        // Waiting closes its standard input, which ends it.
+        let _ = self.process.wait();
+    }
+}
+
+fn script(machine: &Machine, name: &str) -> Command {
+    let mut command = Command::new(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../tests/git")
+            .join(name),
+    );
+    command
+        .arg(machine.work().join("served"))
+        .current_dir(machine.work());
+    command
 }

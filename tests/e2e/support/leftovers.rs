@@ -28,7 +28,9 @@ const KEPT_FILES: [&str; 13] = [
 ];
 
 /// Directories in the data directory that must be empty.
-const EMPTY_DIRECTORIES: [&str; 6] = [
+const EMPTY_DIRECTORIES: [&str; 8] = [
+    "git",
+    "run/git",
     "containers",
     "volumes",
     "snapshots",

@@ -14,7 +14,7 @@ mod uploads;
 mod wait;
 
 pub(crate) use cluster::Cluster;
-pub(crate) use git::GitServer;
+pub(crate) use git::{GitDaemon, GitServer};
 pub(crate) use http::Response;
 pub(crate) use load::Load;
 pub(crate) use machine::Machine;

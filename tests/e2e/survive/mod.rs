@@ -7,6 +7,7 @@ mod confinement;
 mod containers;
 mod disk;
 mod engines;
+mod git_servers;
 mod images;
 mod kills;
 mod names;

@@ -1,9 +1,11 @@
 //! `orc git add`: follows a source.
 
+use client::Client;
 use client::cluster::{Retry, SourceAction};
 use client::failure::{Failure, Outcome};
 use client::source::Sources;
 
+use super::credentials::hand_over_key;
 use super::options::Options;
 use super::{plan, sync};
 use crate::cli::Global;
@@ -16,7 +18,7 @@ pub(crate) struct Args {
     #[arg(short, long)]
     detach: bool,
     /// Print what the command would do, without doing it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "new_key")]
     dry_run: bool,
     /// URL or path of the repository, or a plain directory
     url: String,
@@ -31,7 +33,8 @@ pub(super) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let (name, settings) = args.options.new_source(&args.url, output).await?;
+    let mut client = Client::connect(&global.dirs()?).await?;
+    let (name, settings) = args.options.new_source(&args.url, &mut client).await?;
     if sources.list().await?.iter().any(|known| known.name == name) {
         return Err(Failure::new(format!("source `{name}` exists already"))
             .hint("choose another name with `--name`, or change it with `orc git set`"));
@@ -42,17 +45,22 @@ pub(super) async fn run(
             .map(drop);
     }
     sources
-        .change(&name, &SourceAction::Follow(settings))
+        .change(&name, &SourceAction::Follow(settings.clone()))
         .await?;
-    let watch = match sources.sync(&name, Some(&Retry::default())).await {
-        Ok(watch) => watch,
-        Err(failure) => {
-            // The repository cannot be read, so there is nothing to follow.
-            sources.change(&name, &SourceAction::Unfollow).await?;
-            return Err(failure);
-        }
-    };
-    let result = sync::wait(watch, None, args.detach, output).await;
+    let has_new_key = args.options.credentials.new_key;
+    let mut result = Ok(());
+    if !has_new_key || hand_over_key(&name, &settings.credentials, output) {
+        result = match sources.sync(&name, Some(&Retry::default())).await {
+            Ok(watch) => sync::wait(watch, None, args.detach, output).await,
+            // The source stays, because the server may get its key later.
+            Err(failure) if has_new_key => Err(failure),
+            Err(failure) => {
+                // The repository cannot be read, so there is nothing to follow.
+                sources.change(&name, &SourceAction::Unfollow).await?;
+                return Err(failure);
+            }
+        };
+    }
     if !engine::install::is_installed(&global.dirs()?) {
         output.warning("the engine will not start after a reboot; run `orc engine install`");
     }

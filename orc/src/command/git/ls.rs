@@ -11,11 +11,11 @@ use tokio::task::JoinSet;
 
 use super::{find, suspend};
 use crate::cli::Global;
-use crate::command::history::age;
 use crate::command::ps::time;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
+use client::cluster::age;
 
 /// Flags of `orc git ls`.
 #[derive(Debug, clap::Args)]

@@ -1,10 +1,12 @@
 //! `orc git`: follows repositories. The engine applies their newest commit.
 
 mod add;
+mod credentials;
 mod ls;
 mod options;
 mod plan;
 mod rm;
+mod set;
 mod suspend;
 mod sync;
 mod webhook;
@@ -29,6 +31,8 @@ pub(crate) enum Command {
     /// Follow a repository or directory, and run the stacks in it
     // Its `--dry-run` must be defined before the global one, so it cannot be lazy.
     Add(Box<add::Args>),
+    /// Change the options or credentials of a source
+    Set(Lazy<set::Args>),
     /// List the sources, or the stacks of one source
     Ls(Lazy<ls::Args>),
     /// Apply the newest commit now, retry failures, and wait
@@ -80,6 +84,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
     };
     match command {
         Command::Add(args) => add::run(args, &mut connect().await?, global, output).await,
+        Command::Set(args) => set::run(args, &mut connect().await?, global, output).await,
         Command::Ls(args) => ls::run(args, &mut connect().await?, global, output).await,
         Command::Sync(args) => sync::run(args, &mut connect().await?, global, output).await,
         Command::Plan(args) => plan::run(args, &mut connect().await?, output).await,

@@ -1,26 +1,33 @@
 //! The options of a source, which `orc git add` and `orc git set` share.
 
-use client::cluster::SourceSettings;
-use client::failure::{Failure, Outcome};
+use std::path::Path;
+
+use client::Client;
+use client::cluster::{SourceHome, SourceSettings};
+use client::engine::identity::engine_id;
+use client::failure::{Context, Failure, Outcome};
+use client::source::{Remote, check_url, split_credentials};
 use serde_json::json;
 
-use crate::output::Output;
+use super::credentials::Credentials;
+
+const DEFAULT_INTERVAL_MS: u64 = 60_000;
 
 /// The flags that become the options of a source.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Name of the source [default: from the URL]
     #[arg(long)]
-    name: Option<String>,
-    /// Branch to follow [default: the repository's]
-    #[arg(long = "ref", value_name = "BRANCH")]
-    branch: Option<String>,
-    /// Directory of the Compose file in the repository
-    #[arg(long, value_name = "DIR", default_value = "")]
-    path: String,
-    /// Time between two checks
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_interval)]
-    interval: u64,
+    pub(super) name: Option<String>,
+    /// Branch, tag, full commit id, or range of tags like `semver:>=1.2, <2` [default: the repository's branch]
+    #[arg(long = "ref", value_name = "REF")]
+    reference: Option<String>,
+    /// Directory of `orc.yaml` or the Compose file in the repository
+    #[arg(long, value_name = "DIR")]
+    path: Option<String>,
+    /// Time between two checks [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+    interval: Option<u64>,
     /// Allow an unencrypted URL
     #[arg(long)]
     insecure: bool,
@@ -28,11 +35,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_variable)]
     env: Vec<(String, String)>,
     /// Reject everything that gives a container access to its node
-    #[arg(long)]
-    restricted: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    restricted: Option<bool>,
     /// Take over stacks that `orc up` has started
-    #[arg(long)]
-    adopt: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    adopt: Option<bool>,
+    #[command(flatten)]
+    pub(super) credentials: Credentials,
 }
 
 impl Options {
@@ -40,21 +49,91 @@ impl Options {
     pub(super) async fn new_source(
         &self,
         url: &str,
-        _output: &Output,
+        client: &mut Client,
     ) -> Outcome<(String, SourceSettings)> {
-        client::source::check_url(url, self.insecure).map_err(Failure::new)?;
-        let settings = SourceSettings {
-            url: url.to_owned(),
-            branch: self.branch.clone(),
-            path: self.path.trim_matches('/').to_owned(),
-            env: self.env.iter().cloned().collect(),
-            restricted: self.restricted,
-            adopt: self.adopt,
-            interval_ms: self.interval,
+        let mut settings = SourceSettings {
+            interval_ms: DEFAULT_INTERVAL_MS,
             ..SourceSettings::default()
         };
-        Ok((self.name.clone().unwrap_or_else(|| name_of(url)), settings))
+        self.apply(Some(url), &mut settings, client).await?;
+        Ok((
+            self.name.clone().unwrap_or_else(|| name_of(&settings.url)),
+            settings,
+        ))
     }
+
+    /// Changes the options that the flags name, and stores new credentials in the engine.
+    pub(super) async fn apply(
+        &self,
+        url: Option<&str>,
+        settings: &mut SourceSettings,
+        client: &mut Client,
+    ) -> Outcome {
+        let mut login = (None, None);
+        if let Some((url, user, password)) = url.map(split_credentials) {
+            self.set_url(url, settings, client).await?;
+            login = (user, password);
+        }
+        if let Some(reference) = &self.reference {
+            settings.reference =
+                Some(reference.clone()).filter(|name| !name.is_empty() && name != "HEAD");
+        }
+        if let Some(path) = &self.path {
+            let parts: Vec<&str> = path
+                .split('/')
+                .filter(|part| !matches!(*part, "" | "."))
+                .collect();
+            settings.path = parts.join("/");
+        }
+        settings.env.extend(self.env.iter().cloned());
+        settings.interval_ms = self.interval.unwrap_or(settings.interval_ms);
+        settings.restricted = self.restricted.unwrap_or(settings.restricted);
+        settings.adopt = self.adopt.unwrap_or(settings.adopt);
+        let remote = Remote::parse(&settings.url).map_err(Failure::new)?;
+        if matches!(remote, Remote::Directory(_)) && self.reference.is_some() {
+            return Err(Failure::new(format!(
+                "cannot use `--ref`: `{}` is not a repository",
+                settings.url
+            )));
+        }
+        self.credentials
+            .apply(remote, login, &mut settings.credentials, client)
+            .await
+    }
+
+    async fn set_url(
+        &self,
+        url: String,
+        settings: &mut SourceSettings,
+        client: &mut Client,
+    ) -> Outcome {
+        let remote = check_url(&url, self.insecure).and_then(|()| Remote::parse(&url));
+        let remote =
+            remote.map_err(|cause| Failure::new(format!("cannot follow the URL: {cause}")))?;
+        // Credentials must not reach another server.
+        if Remote::parse(&settings.url) != Ok(remote) {
+            settings.credentials = Default::default();
+        }
+        (settings.url, settings.home) = match remote {
+            Remote::Http { .. } | Remote::Ssh { .. } => (url, None),
+            Remote::Repository(path) | Remote::Directory(path) => {
+                let (engine, node) = (engine_id(client.data_dir())?, client.describe().await?.name);
+                (local_url(path)?, Some(SourceHome { engine, node }))
+            }
+        };
+        Ok(())
+    }
+}
+
+/// Returns `file://PATH` for a repository, and the absolute path of a plain directory.
+fn local_url(path: &Path) -> Outcome<String> {
+    let full = path.read_dir().and_then(|_| path.canonicalize());
+    let full = full.doing(|| format!("cannot follow `{}`", path.display()))?;
+    let is_bare = full.join("HEAD").is_file() && full.join("objects").is_dir();
+    Ok(match is_bare || full.join(".git").exists() {
+        true => format!("file://{}", full.display()),
+        false => full.display().to_string(),
+    })
 }
 
 fn parse_variable(text: &str) -> Result<(String, String), &'static str> {
@@ -76,7 +155,8 @@ pub(super) fn parse_interval(text: &str) -> Result<u64, String> {
 fn name_of(url: &str) -> String {
     let last = url
         .trim_end_matches('/')
-        .rsplit('/')
+        .trim_end_matches("/.git")
+        .rsplit(['/', ':'])
         .next()
         .unwrap_or_default();
     last.strip_suffix(".git").unwrap_or(last).to_owned()
@@ -91,6 +171,8 @@ mod tests {
         for url in [
             "https://git.example.org/team/infra.git",
             "https://git.example.org/infra/",
+            "git@git.example.org:infra.git",
+            "file:///srv/infra/.git",
         ] {
             assert_eq!(name_of(url), "infra");
         }

@@ -36,7 +36,7 @@ pub(super) enum Format {
 /// Prints the plan. The exit code is 2 if anything would change, and 1 if a stack would be rejected.
 pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> Outcome {
     let mut settings = find(sources, &args.source).await?.settings;
-    settings.branch = args.reference.clone().or(settings.branch);
+    settings.reference = args.reference.clone().or(settings.reference);
     match show(&args.source, &settings, args.format, sources, output).await? {
         true => Err(Failure::Exit(CHANGES)),
         false => Ok(()),

@@ -8,11 +8,11 @@ use client::{Client, now_ms};
 use super::options::parse_interval;
 use super::{Selection, sync};
 use crate::cli::Global;
-use crate::command::history::age;
 use crate::command::ps::time;
 use crate::command::runtime;
 use crate::output::{Output, ProgressMode};
 use crate::project;
+use client::cluster::age;
 
 /// Flags of `orc git suspend`.
 #[derive(Debug, clap::Args)]

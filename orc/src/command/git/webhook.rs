@@ -1,12 +1,13 @@
 //! `orc git webhook`: shows the URL and the secret of a webhook.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use client::cluster::SourceAction;
 use client::failure::{Context, Failure, Outcome};
 use client::source::Sources;
 
+use super::credentials::read_secret;
 use super::unknown_source;
 use crate::output::Output;
 
@@ -19,6 +20,9 @@ pub(crate) struct Args {
     /// Use the secret in this file instead of a random one
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Remove the source's secret and listener
+    #[arg(long, conflicts_with_all = ["listen", "secret_file"])]
+    off: bool,
     /// The source
     source: String,
 }
@@ -31,28 +35,45 @@ pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> 
         return Err(unknown_source(name));
     };
     let mut settings = view.settings.clone();
+    if args.off {
+        (settings.webhook_secret, settings.webhook_listener) = Default::default();
+        sources
+            .change(name, &SourceAction::Follow(settings))
+            .await?;
+        output.note(&format!("removed the webhook of `{name}`"));
+        return Ok(());
+    }
+    let open: Vec<SocketAddr> = all
+        .iter()
+        .filter_map(|view| view.settings.webhook_listener)
+        .collect();
+    let Some(address) = args
+        .listen
+        .or(settings.webhook_listener)
+        .or(open.first().copied())
+    else {
+        let hint = format!("choose an address: orc git webhook {name} --listen 127.0.0.1:4791");
+        return Err(Failure::new("the engine does not listen for webhooks").hint(hint));
+    };
+    // The engine would wait for an address that is in use, so the command reports that.
+    let address = match open.iter().any(|open| open.port() == address.port()) {
+        true => address,
+        false => TcpListener::bind(address)
+            .and_then(|free| free.local_addr())
+            .doing(|| format!("cannot listen on {address}"))?,
+    };
     if let Some(path) = &args.secret_file {
-        let text =
-            std::fs::read_to_string(path).doing(|| format!("cannot read `{}`", path.display()))?;
-        text.trim_end().clone_into(&mut settings.webhook_secret);
+        settings.webhook_secret = read_secret(path)?;
     }
     if settings.webhook_secret.is_empty() {
         settings.webhook_secret = client::source::new_secret()?;
     }
-    settings.webhook_listener = args.listen.or(settings.webhook_listener);
+    settings.webhook_listener = Some(address);
     if settings != view.settings {
         sources
             .change(name, &SourceAction::Follow(settings.clone()))
             .await?;
     }
-    let listeners = all.iter().filter_map(|view| view.settings.webhook_listener);
-    let Some(address) = settings.webhook_listener.or_else(|| { listeners }.next()) else {
-        return Err(
-            Failure::new("the engine does not listen for webhooks").hint(format!(
-                "choose an address: orc git webhook {name} --listen 127.0.0.1:4791"
-            )),
-        );
-    };
     output.line(&format!("url     http://{address}/git/{name}"));
     output.line(&format!("secret  {}", settings.webhook_secret));
     Ok(())

@@ -1,0 +1,161 @@
+#!/usr/bin/env bash
+# Measures GitOps against real git servers on loopback, and prints each value beside its target. Needs `git`, `curl`,
+# `openssl` and `python3`. All parts together take about eight minutes.
+#
+#   benches/gitops.sh [push] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
+#
+# STACKS=200, COMMITS=1000 and IDLE=60 (seconds) set the sizes.
+set -euo pipefail
+RUNS=${RUNS:-20}
+source "$(dirname "$0")/lib.sh"
+own_machine "$@"
+servers=$PWD/tests/git count=${STACKS:-200} commits=${COMMITS:-1000} idle=${IDLE:-60} http=http://127.0.0.1:3000
+unset http_proxy HTTP_PROXY
+export GIT_CONFIG_GLOBAL=$work/gitconfig
+git config --global user.name dev
+git config --global user.email dev@example.org
+git config --global gc.auto 0
+mkdir "$work/served"
+read -r < <(sleep infinity | "$servers/http-server" "$work/served" 127.0.0.1:3000)
+
+quiet() { ms "$@" >/dev/null; }
+result() { printf '%-58s %-26s %s\n' "$@"; }
+calc() { awk "BEGIN { printf \"%.${2:-1}f\", $1 }"; }
+# percentile PERCENT FIGURES...
+percentile() { printf '%s\n' "${@:2}" | sort -n | sed -n "$((($1 * ($# - 1) + 99) / 100))p"; }
+memory() { awk -v key="$1:" '$1 == key { print $2 }' "/proc/$pid/status"; }
+written() { awk '$1 == "write_bytes:" { print $2 }' "/proc/$pid/io"; }
+
+# Removes all stacks and the engine's data.
+reset() {
+    for source in $("$orc" git ls --format '{{.Source}}'); do quiet "$orc" git rm --down "$source"; done
+    quiet "$orc" engine stop
+    rm -rf "$ORC_DATA_DIR"
+}
+trap 'reset; rm -rf "$work"' EXIT
+
+# repository NAME : creates a repository, and enters its working copy
+repository() {
+    git init -q --bare -b main "$work/served/$1.git"
+    git init -q -b main "$work/$1"
+    cd "$work/$1"
+    git remote add origin "$http/$1.git"
+}
+commit() { git add -A && git commit -q -m "$1" && git push -q origin main; }
+
+# Prints the percentage of a core that the engine, its children and its ssh connections use while nothing changes.
+idle_load() {
+    local processes before
+    processes="$pid $(pgrep -f '^ssh: .*\[mux\]' || true)"
+    total() { for process in $processes; do ticks "$process"; done | awk '{ sum += $1 } END { print sum }'; }
+    before=$(total)
+    sleep "$idle"
+    calc "($(total) - $before) / $idle" 2
+}
+
+# The service answers with its host name.
+web() { stack compose.yaml 1 "hostname: $1" 'ports: ["18080:80"]' && sed -i 's/sleep/serve, "80"/' compose.yaml && commit "$1"; }
+answers() {
+    local deadline=$((SECONDS + 30))
+    until [[ $(curl -s -m 0.2 http://127.0.0.1:18080/) == *"$1"* ]]; do
+        ((SECONDS < deadline)) || return 1
+        sleep 0.01
+    done
+}
+
+# pushes NAME LIMIT_MS
+pushes() {
+    local took=() fast=0 r
+    for ((r = 1; r <= runs; r++)); do
+        # Pushes come at any moment of the interval, and not faster than one per second.
+        sleep "1.$((RANDOM % 10))"
+        web "v$2-$r"
+        took+=("$(ms answers "v$2-$r")")
+        fast=$((fast + (${took[-1]%.*} < $2)))
+    done
+    result "push until the new answer, $1" "$(percentile 95 "${took[@]}") ms, $fast of $runs" "$2 ms in 95 % of cases"
+}
+
+measure_push() {
+    repository web
+    web first
+    quiet "$orc" git add "$http/web.git" --interval 2s
+    pushes "interval 2s" 3000
+    quiet "$orc" git set web --interval 1h
+    local secret hook=$work/served/web.git/hooks/post-receive
+    secret=$("$orc" git webhook web --listen 127.0.0.1:4791 | awk '$1 == "secret" { print $2 }')
+    cat >"$hook" <<HOOK
+#!/bin/sh
+body=\$(cat)
+signature=\$(printf %s "\$body" | openssl dgst -sha256 -hmac $secret -r | cut -d ' ' -f 1)
+curl -fsS -o /dev/null -H "X-Hub-Signature-256: sha256=\$signature" -d "\$body" http://127.0.0.1:4791/git/web
+HOOK
+    chmod +x "$hook"
+    pushes webhook 1000
+}
+
+# The stacks have no replicas, so the figures show the cost of following them and not that of their containers.
+app() { stack "apps/s$1/compose.yaml" 1 'scale: 0' 'network_mode: none' 'volumes: ["./conf:/conf:ro"]' && echo "$1 $2" >"apps/s$1/conf"; }
+
+measure_stacks() {
+    local i took=() rest bytes disk
+    repository many
+    echo 'discover: apps/*' >orc.yaml
+    for ((i = 0; i < count; i++)); do app "$i" 0; done
+    commit first
+    quiet "$orc" git ls
+    pid=$(engine)
+    rest=$(memory VmRSS) disk=$(du -sk "$ORC_DATA_DIR" | cut -f 1)
+    result "first sync of $count stacks" "$(ms "$orc" git add -d "$http/many.git") ms" "5000 ms"
+    quiet "$orc" git sync
+    sleep 2
+    bytes=$(written)
+    result "$count stacks, no changes" "$(idle_load) %, $(($(written) - bytes)) bytes" "0.1 % of a core, no writes"
+    result "more memory at rest" "$(calc "($(memory VmRSS) - $rest) / 1024") MiB" "10 MiB"
+    result "more memory at the peak" "$(calc "($(memory VmHWM) - $rest) / 1024") MiB" "40 MiB"
+    git remote set-url origin "$work/served/many.git"
+    for ((i = 1; i <= commits; i++)); do
+        app $((i % count)) "$i"
+        commit "change $i"
+        took+=("$(ms "$orc" git sync -d)")
+    done
+    result "a commit to 1 of $count stacks, 95th percentile" \
+        "$(percentile 95 "${took[@]}") ms, $(grep -o 'loaded [1-9][0-9]*' "$ORC_DATA_DIR/engine.log" | tail -1)" "300 ms, loaded 1"
+    result "more disk space after $commits commits" "$(calc "($(du -sk "$ORC_DATA_DIR" | cut -f 1) - $disk) / 1024") MiB" \
+        "$(calc "50 + 2 * $(git archive HEAD | wc -c) / 1048576") MiB"
+}
+
+# follow_all PROTOCOL BASE_URL [FLAG...]
+follow_all() {
+    for ((i = 0; i < count; i++)); do
+        ln -sfn one.git "$work/served/r$i.git"
+        quiet "$orc" git add -d "$2r$i.git" "${@:3}"
+    done
+    pid=$(engine)
+    result "$count repositories over $1, no changes" "$(idle_load) %" "10 % of a core"
+    if "$orc" git ls | grep failing; then exit 1; fi
+}
+
+measure_repositories() {
+    local host_key
+    repository one
+    stack compose.yaml 1 'scale: 0' 'network_mode: none'
+    commit first
+    follow_all http "$http/"
+    reset
+    if [ ! -x /usr/sbin/sshd ]; then
+        echo 'skipped ssh: install the package `openssh-server`' >&2
+        return
+    fi
+    read -r host_key < <(sleep infinity | "$servers/ssh-server" "$work/served" 127.0.0.1:22)
+    ssh-keygen -q -t ed25519 -N '' -f "$work/key"
+    cp "$work/key.pub" "$work/served/authorized_keys"
+    follow_all ssh git@127.0.0.1: --key "$work/key" --host-key "$host_key"
+}
+
+[ $# != 0 ] || set -- push stacks repositories
+result MEASURED VALUE "AT MOST"
+for part; do
+    "measure_$part"
+    reset
+done

@@ -1,0 +1,324 @@
+//! Builds images from a commit. An image's tag is a hash of everything that its build reads. So a changed context builds
+//! and replaces only its own service, and all nodes get the same image.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
+
+use client::Client;
+use client::build::{BuildOptions, image_name, in_build_order, is_remote};
+use client::failure::{Context, Failure, Outcome};
+use client::files::DiskFiles;
+use client::report::Report;
+use client::source::located;
+use cluster::compose_spec::{self, Diagnostic, Loaded, Project};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::Origin;
+use super::mounts::relative;
+use crate::git::files::{CommitFiles, Kind};
+use crate::git::sha256;
+use crate::git::snapshot::temporary_directory;
+use crate::limits::CONTEXT_BYTES;
+
+/// Separates an image's name from the hash in its tag.
+const TAG: &str = ":source-";
+
+/// An image that a stack needs.
+#[derive(Clone)]
+pub(super) struct Build {
+    stack: String,
+    image: String,
+    /// The options, with paths relative to the root of the repository.
+    options: BuildOptions,
+    /// The files and directories that the build reads, and their ids.
+    inputs: Vec<(PathBuf, String)>,
+}
+
+/// Replaces the `build` section of each service by the name of its image. Returns the builds in their order.
+pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<Build>, String> {
+    let names: Vec<String> = project.services.keys().cloned().collect();
+    let (mut builds, mut renamed) = (Vec::new(), BTreeMap::new());
+    let use_image = |service: &mut compose_spec::Service, image: &String| {
+        service.pull_policy = Some("never".to_owned());
+        (service.build, service.pull_refresh_after) = (None, None);
+        service.image.replace(image.clone())
+    };
+    for name in in_build_order(project, &names).map_err(Failure::in_one_line)? {
+        let build = Build::of(origin, project, &name).map_err(|cause| {
+            origin.error(
+                &["services", &name, "build"],
+                format!("cannot build `{name}`: {cause}"),
+            )
+        })?;
+        if let Some((build, service)) = build.zip(project.services.get_mut(&name)) {
+            let old = use_image(service, &build.image);
+            renamed.insert(
+                old.unwrap_or(image_name(&project.name, &name)),
+                build.image.clone(),
+            );
+            builds.push(build);
+        }
+    }
+    // A service can use the image that another one builds.
+    for service in project.services.values_mut() {
+        if let Some(image) = service.image.as_ref().and_then(|image| renamed.get(image)) {
+            use_image(service, image);
+        }
+    }
+    Ok(builds)
+}
+
+/// Refuses everything that a build would take from the engine's host or environment.
+fn check(build: &compose_spec::Build, project: &Project, loaded: &Loaded) -> Result<(), String> {
+    if !build.ssh.is_empty() {
+        return Err("`ssh` needs the agent of a user, which a source does not have".to_owned());
+    }
+    let secrets = build
+        .secrets
+        .iter()
+        .filter_map(|secret| project.secrets.get(&secret.source));
+    let mut variables = secrets.filter_map(|secret| secret.environment.as_ref());
+    if let Some(name) = variables.find(|name| !loaded.environment.contains_key(*name)) {
+        return Err(format!(
+            "a secret comes from variable `{name}`, which is not set"
+        ));
+    }
+    let mut dockerfile = build
+        .dockerfile
+        .iter()
+        .flat_map(|path| Path::new(path).components());
+    if build.context.as_deref().is_some_and(is_remote)
+        && dockerfile.any(|part| matches!(part, Component::RootDir | Component::ParentDir))
+    {
+        return Err("`dockerfile` leads outside the context".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns whether a context comes from a server or an image, and so neither from the commit nor from the host.
+fn is_external(context: &str) -> bool {
+    ["https://", "http://", "git://", "docker-image://"]
+        .iter()
+        .any(|protocol| context.starts_with(protocol))
+}
+
+impl Build {
+    fn of(origin: Origin<'_>, project: &Project, name: &str) -> Result<Option<Self>, String> {
+        let Some(section) = project
+            .services
+            .get(name)
+            .and_then(|service| service.build.as_deref())
+        else {
+            return Ok(None);
+        };
+        check(section, project, origin.loaded)?;
+        let options = BuildOptions::of_service(origin.loaded, project, name, origin.files);
+        let options = options.map_err(Failure::in_one_line)?.unwrap_or_default();
+        let mut build = Self {
+            stack: project.name.clone(),
+            image: String::new(),
+            options,
+            inputs: Vec::new(),
+        };
+        build.find_inputs(origin)?;
+
+        // Paths are left out of the hash, and the contents behind them count instead.
+        let mut section = section.clone();
+        section.context.take_if(|context| !is_external(context));
+        section.dockerfile.take_if(|_| section.context.is_none());
+        section
+            .additional_contexts
+            .clone_from(&build.options.contexts);
+        section
+            .additional_contexts
+            .values_mut()
+            .filter(|context| !is_external(context))
+            .for_each(String::clear);
+        let ids: Vec<&String> = build.inputs.iter().map(|(_, id)| id).collect();
+        let hash = sha256(&api::convert::to_json(&(
+            section,
+            ids,
+            &build.options.args,
+            &build.options.secrets,
+        )));
+        build.image = format!(
+            "{}{TAG}{}",
+            image_name(&project.name, name).to_lowercase(),
+            &hash[..16]
+        );
+        // Other names are not set: a source must not replace the images of other stacks.
+        build.options.names = vec![build.image.clone()];
+        Ok(Some(build))
+    }
+
+    fn find_inputs(&mut self, origin: Origin<'_>) -> Result<(), String> {
+        let (files, options) = (origin.files.commit(), &mut self.options);
+        let mut add = |path: &Path| {
+            if path.is_relative() {
+                return Err(
+                    "a context must be a directory of the repository, an image or a public URL"
+                        .to_owned(),
+                );
+            }
+            origin.files.depend_on(path);
+            let found = files.find(path);
+            let (real, entry) =
+                found.map_err(|error| format!("`{}`: {error}", relative(path, files.root())))?;
+            self.inputs.push((real.clone(), entry.id.clone()));
+            Ok(real)
+        };
+        if !is_external(&options.context.to_string_lossy()) {
+            let context = options.context.clone();
+            options.context = add(&context)?;
+            if options.inline.is_none() {
+                let dockerfile =
+                    add(&context.join(options.dockerfile.take().unwrap_or("Dockerfile".into())))?;
+                // This file is optional.
+                let _ = add(&files
+                    .root()
+                    .join(format!("{}.dockerignore", dockerfile.display())));
+                options.dockerfile = Some(dockerfile);
+            }
+            let _ = add(&context.join(".dockerignore"));
+        }
+        for context in options
+            .contexts
+            .values_mut()
+            .filter(|context| !is_external(context))
+        {
+            *context = add(Path::new(context))?.display().to_string();
+        }
+        let entries = self.inputs.iter().flat_map(|(path, _)| files.below(path));
+        match entries.map(|(_, entry)| entry.size).sum() {
+            ..=CONTEXT_BYTES => Ok(()),
+            bytes => Err(format!(
+                "its context has {bytes} bytes; the limit is {CONTEXT_BYTES}"
+            )),
+        }
+    }
+
+    /// Builds the image unless this node has it. Dropping the future cancels the build.
+    pub(super) async fn provide(&self, files: &CommitFiles, client: &mut Client) -> Outcome {
+        if !client.images(Some(self.image.clone())).await?.is_empty() {
+            return Ok(());
+        }
+        let (build, files, mut builder) = (self.clone(), files.clone(), client.clone());
+        let (_running, cancelled) = oneshot::channel::<()>();
+        // The build has its own thread, because it reads and writes files.
+        let building = tokio::task::spawn_blocking(move || {
+            Handle::current().block_on(async {
+                tokio::select! {
+                    result = build.run(&files, &mut builder) => result,
+                    _ = cancelled => Ok(()),
+                }
+            })
+        });
+        building.await.doing(|| self.failed())??;
+        self.remove_old_images(client).await
+    }
+
+    async fn run(&self, files: &CommitFiles, client: &mut Client) -> Outcome {
+        let checkout = temporary_directory(client.data_dir()).doing(|| self.failed())?;
+        // The root of the repository gets the usual permissions, so it lies inside the private directory.
+        let root = checkout.path().join("files");
+        for (path, _) in &self.inputs {
+            export(files, path, &root).doing(|| self.failed())?;
+        }
+        let mut options = self.options.clone();
+        if !is_external(&options.context.to_string_lossy()) {
+            options.context = root.join(options.context);
+            options.dockerfile = options.dockerfile.map(|file| root.join(file));
+        }
+        for context in options
+            .contexts
+            .values_mut()
+            .filter(|context| !is_external(context))
+        {
+            *context = root.join(&context).display().to_string();
+        }
+        let report = FirstError {
+            root: files.root(),
+            text: OnceLock::new(),
+        };
+        let result = options
+            .run(client, &DiskFiles::default(), &report, &mut |_| {})
+            .await;
+        result.map(drop).map_err(|failure| match report.text.get() {
+            Some(text) => Failure::new(text.replace(&format!("{}/", root.display()), ""))
+                .while_doing(&self.failed()),
+            None => failure,
+        })
+    }
+
+    fn failed(&self) -> String {
+        format!("cannot build `{}`", self.options.name)
+    }
+
+    /// Removes the service's images from earlier commits, unless a revision needs them for a rollback.
+    async fn remove_old_images(&self, client: &mut Client) -> Outcome {
+        let history = client.history(&self.stack).await?;
+        let specs = history.iter().flat_map(|history| history.specs.values());
+        let needed: Vec<&String> = specs
+            .flat_map(|spec| &spec.compose.image)
+            .chain([&self.image])
+            .collect();
+        let prefix = self.image.trim_end_matches(|c: char| c.is_ascii_hexdigit());
+        let names = client
+            .images(None)
+            .await?
+            .into_iter()
+            .flat_map(|image| image.references);
+        for name in names.collect::<Vec<_>>() {
+            if name.starts_with(prefix) && !needed.contains(&&name) {
+                // An image that a container uses stays until the next build.
+                let _ = client.remove_images(vec![name], false).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes a file or directory of the commit to its path below `root`.
+fn export(files: &CommitFiles, top: &Path, root: &Path) -> io::Result<()> {
+    fs::create_dir_all(root.join(top.parent().unwrap_or(top)))?;
+    files.walk(top, |path, entry| {
+        let target = root.join(path);
+        match entry.kind {
+            Kind::Directory => fs::create_dir_all(&target)?,
+            // Inputs can overlap.
+            _ if target.symlink_metadata().is_ok() => return Ok(()),
+            Kind::Link => return symlink(files.link_target(path, entry)?, target),
+            _ => files.stream(path, entry, &mut |content| {
+                io::copy(content, &mut File::create_new(&target)?).map(drop)
+            })?,
+        }
+        fs::set_permissions(target, Permissions::from_mode(entry.mode()))
+    })
+}
+
+/// Keeps the first error of a build, with its location. Other messages go to the engine's log.
+struct FirstError<'a> {
+    root: &'a Path,
+    text: OnceLock<String>,
+}
+
+impl Report for FirstError<'_> {
+    fn note(&self, text: &str) {
+        tracing::info!("{text}");
+    }
+
+    fn warning(&self, text: &str) {
+        tracing::warn!("{text}");
+    }
+
+    fn diagnostics(&self, diagnostics: &[Diagnostic], loaded: &Loaded) {
+        if let Some(error) = diagnostics.iter().find(|found| found.is_error()) {
+            self.text.get_or_init(|| located(error, loaded, self.root));
+        }
+    }
+}

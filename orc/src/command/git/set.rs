@@ -1,0 +1,59 @@
+//! `orc git set`: changes the options of a source.
+
+use client::Client;
+use client::cluster::SourceAction;
+use client::failure::Outcome;
+use client::source::Sources;
+
+use super::credentials::hand_over_key;
+use super::options::Options;
+use super::{find, sync};
+use crate::cli::Global;
+use crate::output::Output;
+
+/// Flags of `orc git set`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Do not wait until the stacks are healthy
+    #[arg(short, long)]
+    detach: bool,
+    /// New URL or path
+    #[arg(long)]
+    url: Option<String>,
+    /// Remove a variable of `--env`
+    #[arg(long, value_name = "KEY")]
+    unset_env: Vec<String>,
+    /// The source
+    source: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Changes the options, and syncs the source with them.
+pub(super) async fn run(
+    args: &Args,
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let mut settings = find(sources, &args.source).await?.settings;
+    let mut client = Client::connect(&global.dirs()?).await?;
+    settings.env.retain(|key, _| !args.unset_env.contains(key));
+    args.options
+        .apply(args.url.as_deref(), &mut settings, &mut client)
+        .await?;
+    let name = args.options.name.as_ref().unwrap_or(&args.source);
+    if *name != args.source {
+        sources
+            .change(&args.source, &SourceAction::Rename(name.clone()))
+            .await?;
+    }
+    sources
+        .change(name, &SourceAction::Follow(settings.clone()))
+        .await?;
+    output.note(&format!("changed source `{name}`"));
+    if args.options.credentials.new_key && !hand_over_key(name, &settings.credentials, output) {
+        return Ok(());
+    }
+    sync::wait(sources.sync(name, None).await?, None, args.detach, output).await
+}

@@ -1,0 +1,217 @@
+//! Files of a commit in containers: mounts, data volumes and builds.
+
+use super::{end, row};
+use crate::support::{Cluster, GitServer, Machine, Outcome, eventually, eventually_some};
+
+fn demo(machine: &Machine, service: &str, index: u32, words: &[&str]) -> Outcome {
+    let index = index.to_string();
+    machine.orc(
+        &[
+            &[
+                "-p", "shop", "exec", "-T", "--index", &index, service, "demo",
+            ],
+            words,
+        ]
+        .concat(),
+    )
+}
+
+fn containers(machine: &Machine, service: &str) -> String {
+    machine
+        .orc(&["-p", "shop", "ps", "-q", service])
+        .ok()
+        .to_owned()
+}
+
+fn push(machine: &Machine, server: &GitServer<'_>, script: &str) -> Outcome {
+    machine.shell(&format!("cd source && {script}")).ok();
+    server.commit("Change the stack");
+    machine.orc(&["git", "sync"])
+}
+
+#[test]
+fn a_changed_file_replaces_only_the_services_that_mount_it() {
+    let machine = Machine::new("git-mounts");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let compose = "services:
+  web: {image: orc/demo, command: [demo, sleep], scale: 2, volumes: ['./site:/site'], labels: [a=old]}
+  edge: {image: orc/demo, command: [demo, sleep], volumes: ['./edge.conf:/edge.conf:ro'], env_file: edge.conf}
+";
+    machine
+        .file("source/orc.yaml", "stacks: {shop: {path: app}}")
+        .file("source/app/compose.yaml", compose);
+    machine
+        .file("source/app/site/page", "one")
+        .file("source/app/edge.conf", "A=1");
+    machine
+        .shell("cd source/app/site && seq 400000 > large && chmod +x large && ln -s page link")
+        .ok();
+    server.commit("Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    assert!(
+        demo(&machine, "web", 1, &["cat", "/site/large"]).ok() == machine.shell("seq 400000").ok()
+    );
+    demo(&machine, "web", 1, &["stat", "/site/large"]).says("755");
+    demo(&machine, "edge", 1, &["write", "/edge.conf", "x"]).says("Read-only");
+    demo(&machine, "web", 1, &["write", "/site/page", "mine"]).ok();
+    let pages = || {
+        [1, 2].map(|index| {
+            demo(&machine, "web", index, &["cat", "/site/link"])
+                .ok()
+                .to_owned()
+        })
+    };
+    assert_eq!(pages(), ["mine", "one"]);
+
+    let replaced_by = |script: &str| {
+        let mut services =
+            Vec::from(["web", "edge"].map(|name| (name, containers(&machine, name))));
+        push(&machine, &server, script).ok();
+        services.retain(|(name, before)| containers(&machine, name) != *before);
+        services
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect::<String>()
+    };
+    assert_eq!(replaced_by("echo '\n# note' >> app/edge.conf"), "edge");
+    assert_eq!(
+        replaced_by("mv app moved && sed -i s/app/moved/ orc.yaml"),
+        ""
+    );
+    assert_eq!(
+        replaced_by("sed -i s/a=old/a=new/ moved/compose.yaml"),
+        "web"
+    );
+    assert_eq!(pages(), ["mine", "one"]);
+    assert_eq!(replaced_by("echo two > moved/site/page"), "web");
+    assert_eq!(pages(), ["two", "two"]);
+    machine.orc(&["-p", "shop", "rollback"]).ok();
+    assert_eq!(pages(), ["one", "one"]);
+
+    let too_large = push(&machine, &server, "truncate -s 65M moved/site/large");
+    too_large
+        .exits(1)
+        .says("moved/compose.yaml:2:")
+        .says("`moved/site`")
+        .says("66 MiB of files; the limit is 64 MiB");
+    end(&machine);
+}
+
+#[test]
+fn a_directory_that_the_commit_lacks_keeps_its_data() {
+    let machine = Machine::new("git-data");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    machine.file("source/site/page", "0");
+    let compose = "name: shop
+services:
+  db: {image: orc/demo, command: [demo, sleep], volumes: ['./site:/site:ro', './data:/site/data']}
+";
+    server.push(compose, "Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    demo(&machine, "db", 1, &["write", "/site/data/row", "kept"]).ok();
+    for number in 1..=10 {
+        push(
+            &machine,
+            &server,
+            &format!("echo {number} > site/page && mkdir -p data && touch data/.gitkeep"),
+        )
+        .ok();
+    }
+    machine
+        .orc(&["-p", "shop", "volumes"])
+        .says("shop_dir.data");
+    push(&machine, &server, "touch data/seed")
+        .exits(1)
+        .says("`data`")
+        .says("data volume `shop_dir.data`");
+    assert_eq!(
+        demo(&machine, "db", 1, &["cat", "/site/page", "/site/data/row"]).ok(),
+        "10\nkept"
+    );
+    end(&machine);
+}
+
+#[test]
+fn a_changed_context_rebuilds_only_its_service() {
+    let machine = Machine::new("git-builds");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    for name in ["api", "web"] {
+        let dockerfile = "FROM orc/demo\nCOPY . /app\nCMD [\"demo\", \"sleep\"]\n";
+        machine
+            .file(&format!("source/{name}/Dockerfile"), dockerfile)
+            .file(&format!("source/{name}/text"), "one");
+    }
+    server.push("name: shop\nservices: {api: {build: api}, web: {build: web, image: site}, worker: {image: site}}", "Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    let api = containers(&machine, "api");
+    push(&machine, &server, "echo two > web/text").ok();
+    let text = |service| {
+        demo(&machine, service, 1, &["cat", "/app/text"])
+            .ok()
+            .to_owned()
+    };
+    assert_eq!(["api", "web", "worker"].map(text), ["one", "two", "two"]);
+    assert_eq!(containers(&machine, "api"), api);
+
+    push(&machine, &server, "echo 'COPY missing /' >> web/Dockerfile")
+        .exits(1)
+        .says(" web/Dockerfile:4:");
+    assert_eq!(text("web"), "two");
+    machine.orc(&["-p", "shop", "rollback"]).ok();
+    assert_eq!(text("web"), "one");
+    end(&machine);
+}
+
+#[test]
+fn files_reach_three_nodes_and_a_rollout_survives_the_manager() {
+    let cluster = Cluster::new("git-nodes", 2);
+    let n1 = cluster.on(1);
+    let server = GitServer::new(n1, "127.0.0.1:3000");
+    let compose = "name: shop
+services:
+  web:
+    build: image
+    command: [demo, sleep]
+    volumes: ['./site:/site']
+    healthcheck: {test: [CMD, demo, cat, /site/ready], interval: 200ms, retries: 9999}
+    deploy: {replicas: 3, placement: {max_replicas_per_node: 1}, update_config: {parallelism: 3, monitor: 1ms}}
+";
+    n1.file("source/site/ready", "").file(
+        "source/image/Dockerfile",
+        "FROM orc/demo\nCOPY Dockerfile /\n",
+    );
+    server.push(compose, "Start");
+    n1.orc(&["git", "add", &server.url]).ok();
+
+    n1.shell("cd source/site && rm ready && echo new > page")
+        .ok();
+    server.commit("Wait for the test");
+    n1.orc(&["git", "sync", "-d"]).ok();
+    let on_all = |words: &[&str]| (1..=3).all(|index| demo(n1, "web", index, words).code == 0);
+    eventually("all replicas have the new file", || {
+        on_all(&["cat", "/site/page"])
+    });
+    let processes = || [1, 2, 3].map(|node| cluster.on(node).pids_of("demo sleep"));
+    let before = processes();
+    assert!(before.iter().all(|pids| !pids.is_empty()), "{before:?}");
+
+    let deadline = || row(n1, "shop")["Deadline"].as_str().map(str::to_owned);
+    eventually("all replicas wait for their health check", || {
+        n1.orc(&["-p", "shop", "ps", "--format", "{{.Health}}"])
+            .stdout
+            == "starting\n".repeat(3)
+    });
+    let promised = eventually_some("the rollout has a deadline", deadline);
+    n1.kill_engine();
+    assert_eq!(deadline(), Some(promised));
+    eventually("all replicas become ready", || {
+        on_all(&["write", "/site/ready", "yes"])
+    });
+    n1.orc(&["git", "sync"]).ok();
+    assert_eq!(processes(), before);
+    n1.orc(&["-p", "shop", "history"])
+        .says("r2")
+        .never_says("r3");
+    n1.orc(&["git", "rm", "infra", "--down"]).ok();
+    cluster.dissolves();
+}
