@@ -169,16 +169,17 @@ fn files_reach_three_nodes_and_a_rollout_survives_the_manager() {
     let server = GitServer::new(n1, "127.0.0.1:3000");
     let compose = "name: shop
 services:
+  assets: {build: image, scale: 0}
   web:
-    build: image
+    image: orc/demo
     command: [demo, sleep]
-    volumes: ['./site:/site']
+    volumes: ['./site:/site', {type: image, source: shop-assets, target: /assets}]
     healthcheck: {test: [CMD, demo, cat, /site/ready], interval: 200ms, retries: 9999}
     deploy: {replicas: 3, placement: {max_replicas_per_node: 1}, update_config: {parallelism: 3, monitor: 1ms}}
 ";
     n1.file("source/site/ready", "").file(
         "source/image/Dockerfile",
-        "FROM orc/demo\nCOPY Dockerfile /\n",
+        "FROM scratch\nCOPY Dockerfile /\n",
     );
     server.push(compose, "Start");
     n1.orc(&["git", "add", &server.url]).ok();
@@ -189,7 +190,7 @@ services:
     n1.orc(&["git", "sync", "-d"]).ok();
     let on_all = |words: &[&str]| (1..=3).all(|index| demo(n1, "web", index, words).code == 0);
     eventually("all replicas have the new file", || {
-        on_all(&["cat", "/site/page"])
+        on_all(&["cat", "/site/page", "/assets/Dockerfile"])
     });
     let processes = || [1, 2, 3].map(|node| cluster.on(node).pids_of("demo sleep"));
     let before = processes();

@@ -14,7 +14,7 @@ use client::failure::{Context, Failure, Outcome};
 use client::files::DiskFiles;
 use client::report::Report;
 use client::source::located;
-use cluster::compose_spec::{self, Diagnostic, Loaded, Project};
+use cluster::compose_spec::{self, Diagnostic, Loaded, MountKind, Project};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -64,10 +64,17 @@ pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<B
             builds.push(build);
         }
     }
-    // A service can use the image that another one builds.
+    // A service can run or mount the image that another one builds.
     for service in project.services.values_mut() {
         if let Some(image) = service.image.as_ref().and_then(|image| renamed.get(image)) {
             use_image(service, image);
+        }
+        let mounts = service
+            .volumes
+            .iter_mut()
+            .filter(|mount| mount.kind == MountKind::Image);
+        for image in mounts.flat_map(|mount| &mut mount.source) {
+            *image = renamed.get(image).unwrap_or(image).clone();
         }
     }
     Ok(builds)

@@ -39,7 +39,7 @@ fn a_spec_depends_on_contents_and_not_on_their_directory() {
     for web in [
         "volumes: ['./c:/c', './data:/data']",
         "volumes: ['./c/f:/f:ro']",
-        "volumes: ['v:/v']\nvolumes: {v: {driver_opts: {type: none, o: bind, device: ./c}}}",
+        "volumes: ['conf:/v']\nvolumes: {conf: {driver_opts: {type: none, o: bind, device: ./c}}}",
         "env_file: c/f",
         "label_file: c/f",
         "build: c",
