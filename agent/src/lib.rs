@@ -250,6 +250,12 @@ impl Agent {
         self.node.peers.members()
     }
 
+    /// Returns a receiver that changes whenever the host's routes or addresses change.
+    #[must_use]
+    pub fn route_changes(&self) -> watch::Receiver<()> {
+        self.node.net.route_changes()
+    }
+
     /// Waits until the manager knows what this agent found on its node. Before that, the manager
     /// may show the status from an earlier run. Never returns if the agent has stopped.
     pub async fn known(&self) {

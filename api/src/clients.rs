@@ -22,7 +22,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
     count: watch::Sender<usize>,
-    closed: watch::Sender<bool>,
 }
 
 impl Clients {
@@ -32,11 +31,6 @@ impl Clients {
         self.count.subscribe()
     }
 
-    /// Closes all connections, also those with running requests.
-    pub fn close(&self) {
-        self.closed.send_replace(true);
-    }
-
     /// Counts a connection until it is closed. Returns `None` if there are too many.
     fn admit(&self, stream: UnixStream) -> Option<Client> {
         let admitted = self.count.send_if_modified(|count| {
@@ -44,15 +38,9 @@ impl Clients {
             *count += usize::from(room);
             room
         });
-        let mut closed = self.closed.subscribe();
-        let end = async move {
-            // The sender lives as long as the connection.
-            let _ = closed.wait_for(|closed| *closed).await;
-        };
         admitted.then(|| Client {
             stream,
             clients: self.clone(),
-            end: Box::pin(end),
         })
     }
 
@@ -85,8 +73,6 @@ impl Clients {
 pub(crate) struct Client {
     stream: UnixStream,
     clients: Clients,
-    /// Is done when the connection must be closed.
-    end: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 impl Drop for Client {
@@ -109,11 +95,6 @@ impl AsyncRead for Client {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.end.as_mut().poll(cx).is_ready() {
-            // The future must not be polled again.
-            self.end = Box::pin(std::future::ready(()));
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }

@@ -13,6 +13,7 @@ pub mod in_process;
 pub mod limits;
 pub mod pki;
 pub mod refusal;
+pub mod relay;
 mod router;
 pub mod tls;
 pub mod token;
@@ -44,6 +45,17 @@ pub mod control {
 )]
 pub mod dispatch {
     include!("generated/orc.dispatch.v1.rs");
+}
+
+/// Several managers (`proto/managers.proto`).
+#[allow(
+    unreachable_pub,
+    clippy::all,
+    clippy::too_many_lines,
+    reason = "generated"
+)]
+pub mod managers {
+    include!("generated/orc.managers.v1.rs");
 }
 
 /// Joining and leaving clusters (`proto/membership.proto`).
@@ -117,6 +129,9 @@ mod limited {
 
     use crate::control::control_server::ControlServer;
     use crate::dispatch::dispatch_server::DispatchServer;
+    use crate::managers::recovery_server::RecoveryServer;
+    use crate::managers::replication_server::ReplicationServer;
+    use crate::managers::roster_server::RosterServer;
     use crate::membership::admission_server::AdmissionServer;
     use crate::membership::membership_server::MembershipServer;
     use crate::node::node_server::NodeServer;
@@ -163,9 +178,31 @@ mod limited {
         NodeServer,
         crate::node::node_server::Node
     );
+    limited!(
+        replication_client,
+        crate::managers::replication_client::ReplicationClient<Channel>,
+        replication_server,
+        ReplicationServer,
+        crate::managers::replication_server::Replication
+    );
+    limited!(
+        roster_client,
+        crate::managers::roster_client::RosterClient<Channel>,
+        roster_server,
+        RosterServer,
+        crate::managers::roster_server::Roster
+    );
+    limited!(
+        recovery_client,
+        crate::managers::recovery_client::RecoveryClient<Channel>,
+        recovery_server,
+        RecoveryServer,
+        crate::managers::recovery_server::Recovery
+    );
 }
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
     dispatch_server, membership_client, membership_server, node_client, node_server,
-    sources_client, sources_server,
+    recovery_client, recovery_server, replication_client, replication_server, roster_client,
+    roster_server, sources_client, sources_server,
 };

@@ -30,3 +30,5 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 pub const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client waits for another node to answer.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client waits for one address of a node before it also tries the next one.
+pub const CONNECT_STAGGER: Duration = Duration::from_millis(100);

@@ -63,6 +63,13 @@ pub fn to_status(refusal: &Refusal) -> Status {
     )
 }
 
+/// Translates the reason why the managers cannot accept any change now.
+#[must_use]
+pub fn unavailable(reason: &Refusal) -> Status {
+    let status = to_status(reason);
+    with_details(Code::Unavailable, status.message(), &Details::of(&status))
+}
+
 /// Returns the error for nodes that were removed from the cluster. Their certificates are still valid.
 #[must_use]
 pub fn not_a_member() -> Status {

@@ -9,44 +9,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tonic::Status;
-use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic::transport::server::UdsConnectInfo;
 use tower::Service;
 
-type Request = http::Request<Body>;
-type Response = http::Response<Body>;
+use crate::relay::{Request, Response};
+
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
 
 /// The services of one socket.
 #[derive(Clone, Default)]
 pub struct Router {
-    services: Arc<BTreeMap<&'static str, Box<dyn Endpoint>>>,
+    services: Arc<BTreeMap<&'static str, Handler>>,
     allowed_user: Option<u32>,
 }
 
-/// A service of any type.
-trait Endpoint: Send + Sync {
-    fn call(&self, request: Request) -> ResponseFuture;
-    fn boxed(&self) -> Box<dyn Endpoint>;
-}
-
-struct TypedService<S>(S);
-
-impl<S> Endpoint for TypedService<S>
-where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + Sync + 'static,
-    S::Future: Send + 'static,
-{
-    fn call(&self, request: Request) -> ResponseFuture {
-        // Generated services are always ready, so `poll_ready` is not needed.
-        Box::pin(self.0.clone().call(request))
-    }
-
-    fn boxed(&self) -> Box<dyn Endpoint> {
-        Box::new(Self(self.0.clone()))
-    }
-}
+/// Answers the requests for one service.
+type Handler = Arc<dyn Fn(Request) -> ResponseFuture + Send + Sync>;
 
 impl Router {
     /// Creates a router without services.
@@ -67,16 +46,63 @@ impl Router {
             + 'static,
         S::Future: Send + 'static,
     {
-        let mut services: BTreeMap<_, _> = self
-            .services
-            .iter()
-            .map(|(name, service)| (*name, service.boxed()))
-            .collect();
-        services.insert(S::NAME, Box::new(TypedService(service)));
-        Self {
-            services: Arc::new(services),
-            allowed_user: self.allowed_user,
-        }
+        // Generated services are always ready, so `poll_ready` is not needed.
+        self.insert(
+            S::NAME,
+            Arc::new(move |request| Box::pin(service.clone().call(request))),
+        )
+    }
+
+    /// Adds a function that answers all requests for the service with this name.
+    #[must_use]
+    pub fn with_handler<F>(
+        self,
+        name: &'static str,
+        handler: impl Fn(Request) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Response, Status>> + Send + 'static,
+    {
+        let handler = move |request| -> ResponseFuture {
+            let reply = handler(request);
+            Box::pin(async { Ok(reply.await.unwrap_or_else(Status::into_http)) })
+        };
+        self.insert(name, Arc::new(handler))
+    }
+
+    /// Adds all services of another router.
+    #[must_use]
+    pub fn with_all(self, other: &Self) -> Self {
+        let services = other.services.iter();
+        services.fold(self, |all, (name, handler)| {
+            all.insert(name, handler.clone())
+        })
+    }
+
+    /// Returns a router that passes each request to `outer`, together with this router.
+    #[must_use]
+    pub fn behind<F>(
+        self,
+        outer: impl Fn(Request, Self) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Response, Status>> + Send + 'static,
+    {
+        self.services.keys().fold(Self::new(), |all, name| {
+            let (outer, inner) = (outer.clone(), self.clone());
+            all.with_handler(name, move |request| outer(request, inner.clone()))
+        })
+    }
+
+    /// Answers a request.
+    pub async fn answer(mut self, request: Request) -> Response {
+        let Ok(response) = self.call(request).await;
+        response
+    }
+
+    fn insert(mut self, name: &'static str, handler: Handler) -> Self {
+        Arc::make_mut(&mut self.services).insert(name, handler);
+        self
     }
 
     /// Accepts requests only from processes of this user and of root. All others get `PermissionDenied`.
@@ -131,7 +157,7 @@ impl Service<Request> for Router {
         }
         let name = service_of(&request);
         match self.services.get(name) {
-            Some(service) => service.call(request),
+            Some(handler) => handler(request),
             None => {
                 let status = Status::unimplemented(format!("this engine has no service `{name}`"));
                 Box::pin(std::future::ready(Ok(status.into_http())))

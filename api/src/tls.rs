@@ -15,7 +15,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use webpki::EndEntityCert;
 
-pub use self::client::{Expected, connect};
+pub use self::client::{Expected, connect, connect_with_keep_alive};
 pub use self::first_contact::{
     FirstContact, FirstContactError, first_contact, first_contact_within,
 };
@@ -30,7 +30,7 @@ const HTTP2: &[u8] = b"h2";
 
 /// The node at the other end of a connection, according to its certificate. It is an extension of every request that
 /// a node sends over TLS. Requests over the Unix socket and inside the process have none, and are trusted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Peer {
     /// The node.
     pub node: NodeId,

@@ -9,7 +9,6 @@ use api::control::{self, Accepted, ApplyStackReply, BlobChunk, VersionReply, Wat
 use api::convert;
 use api::membership::membership_client::MembershipClient;
 use api::node::node_client::NodeClient;
-use api::refusal::Details;
 use api::unix::ConnectError;
 use cluster::view::{Resources, StackView};
 use cluster::{
@@ -21,6 +20,7 @@ use tonic::{Status, Streaming};
 use crate::engine::dirs::Dirs;
 use crate::engine::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
+pub use crate::refusal::{incompatible_reply, refusal};
 use crate::report::Report;
 
 /// A connection to an engine. Cloning it is cheap and shares the connection.
@@ -29,40 +29,12 @@ pub struct Client {
     pub(crate) control: ControlClient<Channel>,
     pub(crate) node: NodeClient<Channel>,
     pub(crate) membership: MembershipClient<Channel>,
+    pub(crate) recovery: api::managers::recovery_client::RecoveryClient<Channel>,
+    /// The warning of a manager that answered the last query without a leader.
+    pub(crate) stale: Option<String>,
     /// The node that requests about containers and images are for; `None` means the engine's own.
     pub(crate) target: Option<NodeId>,
     pub(crate) dirs: Dirs,
-}
-
-/// Converts an error from the engine, with its hint. `doing` is the failed operation, like `cannot list stacks`.
-pub fn refusal(doing: &str, status: &Status) -> Failure {
-    // Only errors of the connection have a source; errors that the engine reports do not.
-    let broke =
-        std::error::Error::source(status).is_some() || status.message().contains("transport");
-    let failure = match status.code() {
-        _ if broke => {
-            return Failure::new(doing)
-                .because(&std::io::Error::other("lost the connection to the engine"))
-                .hint("what it had accepted will continue; try again, or see `orc engine logs`");
-        }
-        tonic::Code::FailedPrecondition | tonic::Code::NotFound | tonic::Code::InvalidArgument => {
-            Failure::new(status.message())
-        }
-        _ => Failure::new(doing).because(&std::io::Error::other(status.message().to_owned())),
-    };
-    match Details::of(status).hint {
-        Some(hint) => failure.hint(hint),
-        None => failure,
-    }
-}
-
-/// Converts an error for a reply that this build cannot read.
-pub fn incompatible_reply(status: &Status) -> Failure {
-    refusal(
-        "`orc` and the running engine are different versions",
-        status,
-    )
-    .hint("run `orc engine stop`, then try again; containers keep running")
 }
 
 impl Client {
@@ -88,6 +60,8 @@ impl Client {
             Ok(channel) => Ok(Some(Self {
                 control: api::control_client(channel.clone()),
                 node: api::node_client(channel.clone()),
+                recovery: api::recovery_client(channel.clone()),
+                stale: None,
                 membership: api::membership_client(channel),
                 target: None,
                 dirs: dirs.clone(),
@@ -148,7 +122,7 @@ impl Client {
             dry_run,
         };
         let reply = self.control.apply_stack(request).await;
-        let doing = || format!("cannot update stack `{}`", put.spec.name);
+        let doing = || format!("cannot apply stack `{}`", put.spec.name);
         Ok(reply
             .map_err(|status| refusal(&doing(), &status))?
             .into_inner())
@@ -286,7 +260,7 @@ impl Client {
             .list(request)
             .await
             .map_err(|status| refusal("cannot list stacks", &status))?;
-        let stacks = reply.into_inner().stacks_json;
+        let stacks = self.unpack(reply).stacks_json;
         let views: Result<Vec<StackView>, Status> = stacks
             .iter()
             .map(|json| convert::from_json(json, "a stack"))
@@ -308,7 +282,7 @@ impl Client {
         let reply = self.control.resources(control::ResourcesRequest {}).await;
         let reply = reply.map_err(|status| refusal("cannot list networks and volumes", &status))?;
         let resources =
-            convert::from_json(&reply.into_inner().resources_json, "networks and volumes");
+            convert::from_json(&self.unpack(reply).resources_json, "networks and volumes");
         resources.map_err(|status| incompatible_reply(&status))
     }
 
@@ -330,9 +304,7 @@ impl Client {
             stack: stack.map(ToOwned::to_owned),
         };
         let reply = self.control.watch(request).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot follow the engine", &status))?
-            .into_inner())
+        Ok(self.unpack(reply.map_err(|status| refusal("cannot follow the engine", &status))?))
     }
 }
 

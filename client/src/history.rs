@@ -24,7 +24,7 @@ impl Client {
         let stack = stack.to_owned();
         let reply = self.control.get_history(GetHistoryRequest { stack }).await;
         let reply = reply.map_err(|status| refusal("cannot read the history", &status))?;
-        let json = reply.into_inner().history_json;
+        let json = self.unpack(reply).history_json;
         if json.is_empty() {
             return Ok(None);
         }

@@ -30,29 +30,38 @@ impl Client {
         let created = created
             .map_err(|status| refusal("cannot create a cluster", &status))?
             .into_inner();
-        self.wait_restarted(&created.cluster).await?;
+        self.wait_restarted(&created.cluster, None).await?;
         Ok(created)
     }
 
     /// Makes the engine a node of an existing cluster.
     pub async fn join_cluster(&mut self, request: JoinRequest) -> Outcome<MembershipReply> {
         let doing = format!("cannot join {}", request.addresses.join(", "));
+        let token = request.token.trim().parse::<JoinToken>();
+        let role = token.ok().map(|token| token.role);
         let joined = self.membership.join(request).await;
         let mut joined = joined
             .map_err(|status| refusal(&doing, &status))?
             .into_inner();
-        self.wait_restarted(&joined.cluster).await?;
+        self.wait_restarted(&joined.cluster, role).await?;
         joined.warnings.extend(self.blocked_links().await?);
         Ok(joined)
     }
 
     /// Removes the engine from its cluster. With `force`, it does not wait for the manager.
     pub async fn leave_cluster(&mut self, force: bool) -> Outcome<LeaveReply> {
+        if let (false, Ok(cluster)) = (force, self.cluster().await)
+            && cluster.group.members.len() > 1
+        {
+            let own = find_node(&cluster, &self.describe().await?.name)?.node.id;
+            let doing = format!("cannot leave cluster {}", cluster.id);
+            self.set_role(own, Role::Worker, &doing).await?;
+        }
         let left = self.membership.leave(LeaveRequest { force }).await;
         let left = left
             .map_err(|status| refusal("cannot leave the cluster", &status))?
             .into_inner();
-        self.wait_restarted("").await?;
+        self.wait_restarted("", None).await?;
         Ok(left)
     }
 
@@ -96,7 +105,11 @@ impl Client {
 
     /// Connects again after the engine has restarted its services as a node of `cluster`. Until then, the old services
     /// may still accept connections, and close them.
-    async fn wait_restarted(&mut self, cluster: &str) -> Outcome<MembershipReply> {
+    pub(crate) async fn wait_restarted(
+        &mut self,
+        cluster: &str,
+        role: Option<Role>,
+    ) -> Outcome<MembershipReply> {
         let start = Instant::now();
         loop {
             let connected = Self::connect(&self.dirs.clone()).await;
@@ -108,7 +121,12 @@ impl Client {
                 Err(failure) => Err(failure),
             };
             match described {
-                Ok(described) if described.cluster == cluster => return Ok(described),
+                Ok(described)
+                    if described.cluster == cluster
+                        && role.is_none_or(|role| role.to_string() == described.role) =>
+                {
+                    return Ok(described);
+                }
                 Err(failure) if start.elapsed() > limits::ENGINE_START => return Err(failure),
                 Ok(_) if start.elapsed() > limits::ENGINE_START => {
                     return Err(Failure::new("the engine did not restart its services")
@@ -124,7 +142,7 @@ impl Client {
     pub async fn cluster(&mut self) -> Outcome<ClusterView> {
         let reply = self.control.get_cluster(GetClusterRequest {}).await;
         let reply = reply.map_err(|status| refusal("cannot show the cluster", &status))?;
-        let json = reply.into_inner().cluster_json;
+        let json = self.unpack(reply).cluster_json;
         if json.is_empty() {
             return Err(
                 Failure::new("this machine does not belong to a cluster").hint(
@@ -141,16 +159,7 @@ impl Client {
             action_json: convert::to_json(action),
         };
         let reply = self.control.set_membership(request).await;
-        let refused = |status: tonic::Status| match status.code() {
-            tonic::Code::FailedPrecondition | tonic::Code::NotFound => {
-                let failure = Failure::new(format!("{doing}: {}", status.message()));
-                match api::refusal::Details::of(&status).hint {
-                    Some(hint) => failure.hint(hint),
-                    None => failure,
-                }
-            }
-            _ => refusal(doing, &status),
-        };
+        let refused = |status| crate::refusal::refusal_in_one_line(doing, &status);
         Ok(reply.map_err(refused)?.into_inner().version)
     }
 
@@ -296,6 +305,7 @@ mod tests {
             authority: String::new(),
             created_at: Timestamp(0),
             tokens: Default::default(),
+            group: Default::default(),
             nodes,
         }
     }

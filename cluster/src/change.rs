@@ -80,6 +80,10 @@ pub enum ChangeKind {
 
     /// `orc cluster`, `orc join` and `orc node`.
     Membership(MembershipAction),
+    /// Changes the managers of the cluster.
+    Managers(crate::ManagersAction),
+    /// A request with a random id. A manager may repeat it after a change of leader, and it has its effect only once.
+    Once(u64, Box<ChangeKind>),
 
     /// An agent opened a session, or its node's description changed.
     PutNode {

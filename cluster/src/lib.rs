@@ -25,6 +25,7 @@ mod id;
 mod import;
 mod index;
 pub mod limits;
+mod managers;
 mod membership;
 mod needs;
 mod node;
@@ -59,6 +60,7 @@ pub use history::{
 };
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
 pub use import::Import;
+pub use managers::{Managers, ManagersAction};
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
 };

@@ -14,6 +14,14 @@ pub const PORTS: usize = 10_000;
 pub const LINK_LOCAL: usize = 4;
 /// Sources that an engine follows.
 pub const SOURCES: usize = 1_000;
+/// Milliseconds without a leader after which an election starts at the latest, unless the user sets another time.
+pub const ELECTION_MS: u64 = 1_000;
+/// The values that users can set for [`ELECTION_MS`].
+pub const ELECTION_RANGE_MS: std::ops::RangeInclusive<u64> = 200..=60_000;
+/// Voters among the managers. More would slow down every decision, and five survive two failures.
+pub const VOTERS: usize = 5;
+/// Requests whose ids the state keeps, to recognize them if they are repeated after a change of leader.
+pub const REMEMBERED_REQUESTS: usize = 4_096;
 /// Revisions in the history of a stack.
 pub const REVISIONS: usize = 20;
 /// Milliseconds for which the history of a removed stack is kept: 30 days.

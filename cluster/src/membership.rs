@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::{Import, Lease, NodeDescription, NodeId, NodeState, TaskId, Timestamp};
+use crate::{Import, Lease, Managers, NodeDescription, NodeId, NodeState, TaskId, Timestamp};
 
 /// A cluster of several nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ pub struct Cluster {
     /// The names of nodes that left with the data of volumes.
     #[serde(default)]
     pub former_nodes: BTreeMap<NodeId, String>,
+    /// The managers.
+    pub managers: Managers,
     /// When the cluster was created.
     pub created_at: Timestamp,
 }

@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
+    /// Returns hour and minute for users: `14:02 UTC`.
+    #[must_use]
+    pub fn time_of_day(self) -> String {
+        let minutes = self.0 / 60_000;
+        format!("{:02}:{:02} UTC", minutes / 60 % 24, minutes % 60)
+    }
+
     /// Returns the time `ms` milliseconds later, or the maximum instead of an overflow.
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))

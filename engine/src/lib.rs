@@ -15,4 +15,5 @@ mod membership;
 mod node_file;
 pub mod serve;
 mod services;
+mod uplink;
 mod worker;

@@ -71,3 +71,18 @@ pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const WEBHOOK_CLOCK_SECONDS: u64 = 300;
 /// The delay after a listener failed, for example because its port or a file descriptor was not free.
 pub(crate) const LISTEN_RETRY: Duration = Duration::from_secs(1);
+/// How long a node waits for the leader at its start, before it answers its own users.
+pub(crate) const MANAGER_WAIT: Duration = Duration::from_secs(2);
+/// How long a call waits for a route to the leader.
+pub(crate) const ROUTE_WAIT: Duration = Duration::from_secs(5);
+/// The longest delay before the first attempt to find a new route. It doubles up to [`ROUTE_RETRY_LONGEST`].
+pub(crate) const ROUTE_RETRY: Duration = Duration::from_millis(50);
+pub(crate) const ROUTE_RETRY_LONGEST: Duration = Duration::from_secs(1);
+/// A node tries another manager if its own is silent for twice this time.
+pub(crate) const MANAGER_KEEP_ALIVE: Duration = Duration::from_millis(750);
+/// The delay between two attempts to change the role of a node.
+pub(crate) const ROLE_RETRY: Duration = Duration::from_secs(5);
+/// How long the former address of a node may take to answer. If it does, this machine may be a copy.
+pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(100);
+/// How long `orc cluster recover` waits to see whether the managers have a leader.
+pub(crate) const ELECTION_WAIT: Duration = Duration::from_secs(2);

@@ -1,12 +1,14 @@
 //! The file that makes an engine a node of a cluster. An engine without it runs a single machine.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use api::Identity;
+use api::managers::RosterReply;
 use client::engine::dirs::NODE_FILE;
 use client::failure::{Context, Failure, Outcome};
 use cluster::NodeId;
@@ -25,11 +27,61 @@ pub(crate) struct NodeFile {
     pub(crate) data: SocketAddr,
     /// The address that the engine listens on.
     pub(crate) listen: SocketAddr,
-    /// The managers' addresses; empty on a manager.
+    /// Whether the user chose the address `control`. Otherwise the node follows the host to a new address.
+    pub(crate) is_address_fixed: bool,
+    /// The addresses of managers that the user gave to `orc join`.
     pub(crate) managers: Vec<SocketAddr>,
+    /// The managers as the node knows them.
+    pub(crate) roster: Roster,
+}
+
+/// The managers of the cluster, according to a leader.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Roster {
+    pub(crate) epoch: u64,
+    /// The version of the leader's state.
+    pub(crate) version: u64,
+    /// The addresses of the managers, by name.
+    pub(crate) managers: BTreeMap<String, SocketAddr>,
+    /// The member number of this node; `None` on a worker.
+    pub(crate) number: Option<u64>,
+}
+
+impl Roster {
+    pub(crate) fn of_only_manager(number: u64, epoch: u64) -> Self {
+        Self {
+            epoch,
+            number: Some(number),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<RosterReply> for Roster {
+    fn from(reply: RosterReply) -> Self {
+        let managers = reply.managers.into_iter();
+        Self {
+            epoch: reply.epoch,
+            version: reply.version,
+            managers: managers
+                .filter_map(|one| Some((one.name, one.address.parse().ok()?)))
+                .collect(),
+            number: reply.number,
+        }
+    }
 }
 
 impl NodeFile {
+    /// Replaces the address of the node wherever it is used.
+    pub(crate) fn move_to(&mut self, new: IpAddr) {
+        let old = self.control.ip();
+        for address in [&mut self.control, &mut self.data, &mut self.listen] {
+            if address.ip() == old {
+                address.set_ip(new);
+            }
+        }
+    }
+
     /// Reads the file of the engine with this data directory and id; `None` if it does not belong to a cluster.
     pub(crate) fn read(data: &Path, node: NodeId) -> Outcome<Option<Self>> {
         let path = path(data);

@@ -40,13 +40,37 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     privileges::raise_open_files();
     privileges::set_umask();
     privileges::lower_oom_score();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKERS)
-        .enable_all()
-        .build();
-    let runtime = runtime.doing(|| "cannot start the engine's threads".to_owned())?;
-    let result = runtime.block_on(serve(dirs, idle, ready));
-    runtime.shutdown_timeout(LAST_ANSWERS);
+    let id = identity::engine_id(&dirs.data)?;
+    let _name = IdLock::take(&id, &dirs.data)?;
+    let mut engine = Engine {
+        dirs,
+        id,
+        idle,
+        signals: None,
+        listener: None,
+        stopped_at: None,
+    };
+    let mut ready = Some(ready);
+    let result = loop {
+        // The end of a runtime ends all its tasks. So no old request keeps a store open when the services start again.
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(WORKERS)
+            .enable_all()
+            .build();
+        let runtime = runtime.doing(|| "cannot start the engine's threads".to_owned())?;
+        let result = runtime.block_on(engine.serve(|| ready.take().map_or((), |ready| ready())));
+        runtime.shutdown_timeout(LAST_ANSWERS);
+        match result {
+            Ok(true) => tracing::info!("engine {} starts its services again", engine.id),
+            result => break result.map(drop),
+        }
+    };
+    if engine.listener.is_some() {
+        tracing::info!("engine {} stops; containers keep running", engine.id);
+        // The lock is still held, so the socket belongs to this engine. If removing it fails, the next engine replaces
+        // it.
+        let _ = fs::remove_file(dirs.socket());
+    }
     result
 }
 
@@ -68,66 +92,53 @@ fn only_engine(dirs: &Dirs) -> Outcome<Lock> {
     Ok(lock)
 }
 
-/// Runs the services until the engine must stop. They restart when the engine joins or leaves a cluster. Clients wait in
-/// the queue of the socket then.
-async fn serve(dirs: &Dirs, idle_limit: Option<Duration>, ready: impl FnOnce()) -> Outcome {
-    let mut signals = Signals::listen()?;
-    let engine_id = identity::engine_id(&dirs.data)?;
-    let _name = IdLock::take(&engine_id, &dirs.data)?;
-    let mut services = tokio::select! {
-        started = Services::start(dirs, &engine_id) => started?,
-        () = signals.end() => return Ok(()),
-    };
-    let socket = dirs.socket();
-    let listener = listen(&socket)?;
-    let mut ready = Some(ready);
-    let result = loop {
-        // Clients must not see outdated statuses from the previous engine.
-        let known = tokio::select! {
-            known = services.wait_for_statuses() => known,
-            () = signals.end() => break Ok(()),
-        };
-        if let Err(failure) = known {
-            break Err(failure);
-        }
-        let ready = || {
-            if let Some(ready) = ready.take() {
-                ready();
-            }
-        };
-        match services
-            .serve(&listener, idle_limit, signals.end(), ready)
-            .await
-        {
-            Ok(true) => tracing::info!("engine {engine_id} starts its services again"),
-            Ok(false) => break Ok(()),
-            Err(failure) => break Err(failure),
-        }
-        let started = tokio::select! {
-            started = start_again(dirs, &engine_id) => started,
-            () = signals.end() => break Ok(()),
-        };
-        services = match started {
-            Ok(services) => services,
-            Err(failure) => break Err(failure),
-        };
-    };
-    tracing::info!("engine {engine_id} stops; containers keep running");
-    // The lock is still held, so the socket belongs to this engine. If removing it fails, the next engine replaces
-    // it.
-    let _ = fs::remove_file(&socket);
-    result
+/// The parts of the engine that outlive its services. These restart when the engine's place in a cluster changes.
+struct Engine<'a> {
+    dirs: &'a Dirs,
+    id: String,
+    idle: Option<Duration>,
+    signals: Option<Signals>,
+    /// Exists once the first services have started. Clients wait in its queue during a restart.
+    listener: Option<UnixListener>,
+    /// When the former services stopped.
+    stopped_at: Option<Instant>,
 }
 
-/// Starts the services after others have stopped. The last work of those may still use the data directory.
-async fn start_again(dirs: &Dirs, engine_id: &str) -> Outcome<Services> {
-    let end = Instant::now() + RESTART_WAIT;
-    loop {
-        match Services::start(dirs, engine_id).await {
-            // The former services may still hold their files for a moment.
-            Err(_) if Instant::now() < end => tokio::time::sleep(RESTART_RETRY).await,
-            started => return started,
+impl Engine<'_> {
+    /// Runs the services once. Returns whether they must start again.
+    async fn serve(&mut self, ready: impl FnOnce()) -> Outcome<bool> {
+        let signals = match &mut self.signals {
+            Some(signals) => signals,
+            none => none.insert(Signals::listen()?),
+        };
+        let started = tokio::select! {
+            started = Services::start(self.dirs, &self.id) => started,
+            () = signals.end() => return Ok(false),
+        };
+        if started.is_err()
+            && self
+                .stopped_at
+                .is_some_and(|at| at.elapsed() < RESTART_WAIT)
+        {
+            // Threads of the former services may hold their files for another moment.
+            tokio::time::sleep(RESTART_RETRY).await;
+            return Ok(true);
         }
+        let services = started?;
+        let listener = match &mut self.listener {
+            Some(listener) => listener,
+            none => none.insert(listen(&self.dirs.socket())?),
+        };
+        // Clients must not see outdated statuses from the previous engine.
+        tokio::select! {
+            known = services.wait_for_statuses() => known?,
+            () = signals.end() => return Ok(false),
+        }
+        let result = services
+            .serve(listener, self.idle, signals.end(), ready)
+            .await;
+        self.stopped_at = Some(Instant::now());
+        result
     }
 }
 
@@ -167,15 +178,11 @@ pub(crate) fn manager_failure(data_dir: &Path, error: &ManagerError) -> Failure 
                 "write this id to `{data_dir}/engine.id`; or remove `{data_dir}/manager` if this machine is a copy"
             ));
     }
-    if !matches!(error, ManagerError::Disk(DiskError::OtherFormat { .. })) {
+    let ManagerError::Disk(error @ DiskError::OtherFormat { .. }) = error else {
         return Failure::new("cannot start the manager").because(error);
-    }
-    Failure::new(format!(
-        "this version of orc cannot read the data directory `{data_dir}`"
-    ))
-    .because(error)
-    .hint(format!(
-        "run `orc down` with the version of orc that created it, or remove `{data_dir}`"
+    };
+    Failure::new(format!("cannot open the data directory: {error}")).hint(format!(
+        "run `orc down` with the old version, then start with an empty directory: remove `{data_dir}`"
     ))
 }
 
@@ -236,16 +243,13 @@ mod tests {
 
     #[test]
     fn data_of_another_version_is_refused_with_advice() {
-        let error = ManagerError::Disk(DiskError::OtherFormat {
-            path: "/data/manager/log.redb".into(),
-            found: 1,
-        });
+        let error = ManagerError::Disk(DiskError::OtherFormat { found: 1 });
         let Failure::Problem(problem) = manager_failure(Path::new("/data"), &error) else {
             panic!("the failure has no message");
         };
         assert_eq!(
             problem.message,
-            "this version of orc cannot read the data directory `/data`"
+            "cannot open the data directory: it has format 1, and this version needs format 3"
         );
         let hint = problem.hint.unwrap_or_default();
         assert!(

@@ -112,6 +112,10 @@ impl Control for WorkerControl {
         self.refuse()
     }
 
+    async fn set_managers(&self, _: Request<SetMembershipRequest>) -> Answer<Accepted> {
+        self.refuse()
+    }
+
     async fn watch(&self, _: Request<WatchRequest>) -> Answer<Self::WatchStream> {
         self.refuse()
     }

@@ -27,13 +27,6 @@ pub struct AdmissionService {
     attempts: Mutex<Attempts>,
 }
 
-/// Everything that the certificate of an admitted node depends on.
-struct Admitted {
-    authority: cluster::Authority,
-    cluster: String,
-    role: Role,
-}
-
 impl AdmissionService {
     pub(crate) fn new(events: mpsc::Sender<Event>, node: NodeId, program: String) -> Self {
         Self {
@@ -57,30 +50,22 @@ impl AdmissionService {
             Some("try again"),
         ))
     }
+}
 
-    /// Creates the certificate of a node that is part of the state.
-    async fn certify(
-        &self,
-        node: NodeId,
-        public_key: &[u8],
-    ) -> Result<(Vec<u8>, Admitted), Status> {
-        let admitted = read(&self.events, move |state| {
-            let cluster = state.cluster.as_ref()?;
-            Some(Admitted {
-                authority: cluster.authority.clone(),
-                cluster: cluster.id.clone(),
-                role: state.nodes.get(&node)?.member.role,
-            })
-        });
-        let admitted = admitted
-            .await?
-            .ok_or_else(|| Status::aborted("the node was removed while it joined"))?;
-        let authority = pki::Authority::try_from(&admitted.authority);
-        let certificate =
-            authority.and_then(|authority| authority.issue(public_key, node, admitted.role));
-        let certificate = certificate.map_err(|error| Status::internal(error.to_string()))?;
-        Ok((certificate, admitted))
-    }
+/// Creates the certificate of a node.
+pub(crate) async fn issue_certificate(
+    events: &mpsc::Sender<Event>,
+    public_key: &[u8],
+    node: NodeId,
+    role: Role,
+) -> Result<Vec<u8>, Status> {
+    let authority = read(events, |state| {
+        Some(state.cluster.as_ref()?.authority.clone())
+    });
+    let authority = authority.await?.ok_or_else(refusal::not_a_member)?;
+    pki::Authority::try_from(&authority)
+        .and_then(|authority| authority.issue(public_key, node, role))
+        .map_err(|error| Status::internal(error.to_string()))
 }
 
 #[tonic::async_trait]
@@ -117,11 +102,20 @@ impl Admission for AdmissionService {
         ask(&self.events, |answer| Event::Request { kind, answer })
             .await?
             .map_err(|failure| failure_status(&failure))?;
-        let (certificate, admitted) = self.certify(node, &request.public_key).await?;
+        let admitted = read(&self.events, move |state| {
+            Some((
+                state.cluster.as_ref()?.id.clone(),
+                state.nodes.get(&node)?.member.role,
+            ))
+        });
+        let removed = || Status::aborted("the node was removed while it joined");
+        let (cluster, role) = admitted.await?.ok_or_else(removed)?;
         Ok(Response::new(AdmitReply {
-            certificate,
-            role: admitted.role.to_string(),
-            cluster: admitted.cluster,
+            // A new manager starts as a worker, and changes its role like a node that was promoted.
+            certificate: issue_certificate(&self.events, &request.public_key, node, Role::Worker)
+                .await?,
+            role: role.to_string(),
+            cluster,
             manager,
             warning: warning.unwrap_or_default(),
             data_port: data_port.into(),

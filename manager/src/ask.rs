@@ -25,7 +25,7 @@ pub(crate) async fn read<T: Send + 'static>(
 ) -> Result<T, Status> {
     ask(events, |answer| {
         // Sending fails only if the client has stopped waiting.
-        Event::Read(Box::new(move |state| drop(answer.send(read(state)))))
+        Event::Read(Box::new(move |core| drop(answer.send(read(core.state())))))
     })
     .await
 }

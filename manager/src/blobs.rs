@@ -1,25 +1,27 @@
-//! Stores the contents of secrets and configs as files named by their digest. They are kept outside the log to keep
+//! Stores the contents of secrets and configs as encrypted files named by their digest. They are kept outside the log to keep
 //! it small.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::hex;
-use api::limits::MAX_BLOB_BYTES;
 use cluster::State;
 use sha2::{Digest, Sha256};
+use tonic::Status;
 
+use crate::cipher::{Cipher, write_durably};
 use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
 
 /// A directory of blobs.
 #[derive(Clone, Debug)]
 pub(crate) struct Blobs {
     directory: PathBuf,
+    cipher: Arc<Cipher>,
     /// Recently stored blobs, by digest. Their service may not be part of the state yet.
     recent: Arc<Mutex<BTreeMap<String, RecentBlob>>>,
 }
@@ -29,23 +31,91 @@ struct RecentBlob {
     stored_at: Instant,
     /// When the blob's service became part of the state.
     used_at: Option<Instant>,
+    spread: Spread,
+}
+
+/// Where else a blob is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Spread {
+    /// A client stored it here, and the other managers may lack it.
+    OnlyHere,
+    /// A client stored it here, and most voters have it.
+    Shared,
+    /// It comes from another manager or from a backup.
+    Copied,
 }
 
 impl Blobs {
     /// Opens a directory of blobs, and creates it if necessary.
-    pub(crate) fn open(directory: PathBuf) -> io::Result<Self> {
+    pub(crate) fn open(directory: PathBuf, cipher: Cipher) -> io::Result<Self> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&directory)?;
         Ok(Self {
             directory,
+            cipher: Arc::new(cipher),
             recent: Arc::default(),
         })
     }
 
     /// Stores a blob durably and returns its digest.
     pub(crate) fn put(&self, content: &[u8]) -> io::Result<String> {
+        self.write(content, Spread::OnlyHere)
+    }
+
+    /// Stores a blob from another manager or from a backup.
+    pub(crate) async fn store_copy(&self, content: Vec<u8>) -> Result<(), Status> {
+        let stored = self
+            .in_thread(move |blobs| blobs.write(&content, Spread::Copied))
+            .await;
+        let failed = |e| Status::internal(format!("cannot store a secret or config: {e}"));
+        stored.map(drop).map_err(failed)
+    }
+
+    /// Does the same as [`Blobs::get`] without blocking.
+    pub(crate) async fn load(&self, digest: &str) -> Result<Option<Vec<u8>>, Status> {
+        let name = digest.to_owned();
+        let content = self.in_thread(move |blobs| blobs.get(&name)).await;
+        content.map_err(|e| Status::data_loss(format!("cannot read blob {digest}: {e}")))
+    }
+
+    /// Returns the digests of the blobs that must be copied to the other managers.
+    pub(crate) fn unshared(&self) -> Vec<String> {
+        let recent = self.recent();
+        let unshared = recent
+            .iter()
+            .filter(|(_, blob)| blob.spread == Spread::OnlyHere);
+        unshared.map(|(digest, _)| digest.clone()).collect()
+    }
+
+    /// Records that most voters have a blob.
+    pub(crate) fn mark_shared(&self, digest: &str) {
+        if let Some(blob) = self.recent().get_mut(digest) {
+            blob.spread = Spread::Shared;
+        }
+    }
+
+    /// Records that the state refers to a blob. A copy is removed with its last user from now on.
+    pub(crate) fn mark_referenced(&self, digest: &str) {
+        if let Some(blob) = self
+            .recent()
+            .get_mut(digest)
+            .filter(|blob| blob.spread == Spread::Copied)
+        {
+            blob.used_at.get_or_insert_with(Instant::now);
+        }
+    }
+
+    async fn in_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let blobs = self.clone();
+        tokio::task::spawn_blocking(move || work(blobs)).await?
+    }
+
+    fn write(&self, content: &[u8], spread: Spread) -> io::Result<String> {
         let digest = hex::encode(&Sha256::digest(content));
         // Registers the blob before the file is checked, so that it cannot be removed from now on.
         self.recent().insert(
@@ -53,6 +123,7 @@ impl Blobs {
             RecentBlob {
                 stored_at: Instant::now(),
                 used_at: None,
+                spread,
             },
         );
         let path = self.directory.join(&digest);
@@ -63,18 +134,7 @@ impl Blobs {
             let what = format!("{MAX_BLOBS} contents of secrets and configs are stored already");
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, what));
         }
-        // Concurrent writers of the same blob write the same content, so they can share the temporary file.
-        let temporary = self.directory.join(format!("{digest}.new"));
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(&self.directory)?.sync_all()?;
+        write_durably(&path, &self.cipher.encrypt(&digest, content.to_vec()))?;
         Ok(digest)
     }
 
@@ -86,21 +146,15 @@ impl Blobs {
         let Some(path) = self.path(digest) else {
             return Ok(None);
         };
-        let file = match File::open(&path) {
-            Ok(file) => file,
+        let bytes = match fs::read(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(e),
+            result => result?,
         };
-        let mut content = Vec::new();
-        file.take(MAX_BLOB_BYTES as u64 + 1)
-            .read_to_end(&mut content)?;
-        if hex::encode(&Sha256::digest(&content)) != digest {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "the content does not match the digest",
-            ));
-        }
-        Ok(Some(content))
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the content is damaged");
+        self.cipher
+            .decrypt(digest, bytes)
+            .map(Some)
+            .ok_or_else(damaged)
     }
 
     /// Returns whether a blob is stored.
@@ -136,7 +190,7 @@ impl Blobs {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let digest = name.strip_suffix(".new").unwrap_or(&name);
+            let digest = name.split('.').next().unwrap_or_default();
             // The lock is held until the file is removed, because the same blob may be stored again at the same time.
             let recent = self.recent();
             if !used.contains(digest) && !recent.contains_key(digest) {
@@ -186,7 +240,11 @@ mod tests {
     #[test]
     fn blobs_are_found_by_digest() {
         let directory = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(directory.path().join("blobs")).unwrap();
+        let blobs = Blobs::open(
+            directory.path().join("blobs"),
+            Cipher::new(&[7; 32]).unwrap(),
+        )
+        .unwrap();
         let digest = blobs.put(b"secret").unwrap();
         assert_eq!(blobs.put(b"secret").unwrap(), digest);
         assert_eq!(blobs.get(&digest).unwrap().unwrap(), b"secret");
@@ -200,7 +258,8 @@ mod tests {
     #[test]
     fn changed_blobs_are_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(directory.path().to_owned()).unwrap();
+        let blobs =
+            Blobs::open(directory.path().to_owned(), Cipher::new(&[7; 32]).unwrap()).unwrap();
         let digest = blobs.put(b"secret").unwrap();
         fs::write(directory.path().join(&digest), b"other").unwrap();
         assert_eq!(
@@ -212,7 +271,8 @@ mod tests {
     #[test]
     fn blobs_are_removed_after_the_last_service_that_used_them() {
         let directory = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(directory.path().to_owned()).unwrap();
+        let blobs =
+            Blobs::open(directory.path().to_owned(), Cipher::new(&[7; 32]).unwrap()).unwrap();
         let digest = blobs.put(b"secret").unwrap();
         let used = BTreeSet::from([digest.clone()]);
         let service: cluster::ServiceSpec = serde_json::from_value(serde_json::json!({

@@ -327,6 +327,11 @@ impl Control for ControlService {
         accepted(self.submit(ChangeKind::Membership(action)).await?)
     }
 
+    async fn set_managers(&self, request: Request<SetMembershipRequest>) -> Answer<Accepted> {
+        let action = from_json(&request.into_inner().action_json, "the action")?;
+        accepted(self.submit(ChangeKind::Managers(action)).await?)
+    }
+
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
         let stack = request.into_inner().stack.map(StackName);
         let events = self.ask(|answer| Event::Watch { stack, answer }).await?;
@@ -343,7 +348,8 @@ fn accepted(applied: Applied) -> Answer<Accepted> {
 pub(crate) fn failure_status(failure: &Failure) -> Status {
     match failure {
         Failure::Refused(refused) => refusal::to_status(refused),
-        Failure::NotLeader(_) => refusal::status(
+        Failure::NoQuorum(reason) => refusal::unavailable(reason),
+        Failure::NotLeader => refusal::status(
             Code::Unavailable,
             "there is no leading manager at the moment",
             Some("try again"),

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::ask::read;
 use crate::blobs::Blobs;
 use crate::core::{Report, SessionId};
+use crate::group::Group;
 use crate::limits::MAX_ASSIGNMENT_BACKLOG;
 use crate::origins::Origins;
 use crate::run::{AssignmentResult, Event};
@@ -29,11 +30,13 @@ pub struct DispatchService {
     blobs: Blobs,
     sessions: Arc<AtomicU64>,
     origins: Origins,
+    group: Option<Group>,
 }
 
 impl DispatchService {
-    pub(crate) fn new(events: mpsc::Sender<Event>, blobs: Blobs) -> Self {
+    pub(crate) fn new(events: mpsc::Sender<Event>, blobs: Blobs, group: Option<Group>) -> Self {
         Self {
+            group,
             events,
             blobs,
             sessions: Arc::default(),
@@ -80,6 +83,13 @@ impl Dispatch for DispatchService {
         let session = SessionId(self.sessions.fetch_add(1, Ordering::Relaxed));
         let address = request.remote_addr().map(|address| address.ip());
         let origin = caller.zip(address);
+        if let Some((node, address)) = origin {
+            let control = read(&self.events, move |state| {
+                state.nodes.get(&node)?.description.control
+            });
+            let port = control.await?.map(|control| control.port());
+            self.origins.forget_if_moved(node, address, port).await;
+        }
         let place = origin.map(|(node, address)| self.origins.add(node, address, session));
         let place = place.transpose()?;
         let reports = request.into_inner();
@@ -98,15 +108,14 @@ impl Dispatch for DispatchService {
         request: Request<BlobRequest>,
     ) -> Result<Response<Self::GetBlobStream>, Status> {
         let caller = self.caller(&request).await?;
-        let (digest, blobs) = (request.into_inner().digest, self.blobs.clone());
+        let digest = request.into_inner().digest;
         if let Some(node) = caller {
             self.check_use(node, &digest).await?;
         }
-        let name = digest.clone();
-        let read = tokio::task::spawn_blocking(move || blobs.get(&name)).await;
-        let read = read.map_err(|e| Status::internal(e.to_string()))?;
-        let content =
-            read.map_err(|e| Status::data_loss(format!("cannot read blob {digest}: {e}")))?;
+        if let Some(group) = &self.group {
+            group.fetch_blob(&digest).await;
+        }
+        let content = self.blobs.load(&digest).await?;
         let content =
             content.ok_or_else(|| Status::not_found(format!("blob {digest} does not exist")))?;
         let chunks: Vec<_> = content

@@ -1,5 +1,7 @@
 //! Limits of the manager: sizes, queue lengths and times.
 
+use std::time::Duration;
+
 /// Changes in one log entry. Further changes go into the next entry.
 pub(crate) const MAX_BATCH_CHANGES: usize = 2_048;
 /// Queued requests and reports. Further requests are refused.
@@ -34,6 +36,34 @@ pub(crate) const DECIDE_AGAIN_AFTER_MS: u64 = 1_000;
 /// Ticks without a message from the leader before a manager starts an election. The actual timeout is up to twice as
 /// long.
 pub(crate) const ELECTION_TICKS: usize = 10;
+/// Ticks without a message after which the leader does not rely on a member.
+pub(crate) const SILENT_AFTER_TICKS: u64 = 20;
+/// Milliseconds without a message after which a standby replaces a voter.
+pub(crate) const LOST_AFTER_MS: u64 = 10 * 60 * 1_000;
+/// Ticks for which a write may be pending before the leader hands over.
+pub(crate) const STALLED_AFTER_TICKS: u64 = 20;
+/// The time between two checks that another manager answers, and between two attempts to reach it.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(100);
+/// The time for the answer of another manager, without the time for the data.
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_millis(800);
+/// Bytes per millisecond of the slowest link between managers.
+pub(crate) const SLOWEST_LINK: usize = 50;
+/// How long a request waits for an election while most voters answer.
+pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(20);
+/// How long a query waits for a leader, before the manager answers from its own state.
+pub(crate) const QUERY_WAIT: Duration = Duration::from_secs(3);
+/// How long a leader that stops waits for its successor.
+pub(crate) const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
+/// The time between two attempts to write to a full disk, or to fetch missing blobs.
+pub(crate) const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the old address of a node may take to answer. If it does, the node at the new address is a copy.
+pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(300);
+/// Milliseconds that nodes get to join again after the managers have moved. Then their tasks are replaced.
+pub(crate) const REJOIN_MS: u64 = 10 * 60 * 1_000;
+/// Bytes in one part of a snapshot.
+pub(crate) const SNAPSHOT_PART_BYTES: usize = 1024 * 1024;
+/// Bytes in a snapshot or a backup.
+pub const MAX_STATE_BYTES: usize = 2 * 1024 * 1024 * 1024 - 1;
 /// Entries that a standby may lack when it gets a vote.
 pub(crate) const CAUGHT_UP_ENTRIES: u64 = 64;
 /// Ticks between heartbeats of the leader.

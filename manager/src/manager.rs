@@ -2,23 +2,24 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
 
 use api::tls::Members;
 use cluster::NodeId;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::admission::AdmissionService;
-use crate::ask::read;
 use crate::blobs::Blobs;
+use crate::cipher::Cipher;
 use crate::control::ControlService;
-use crate::core::{ManagerCore, Persist, StartError, Stored};
+use crate::core::{Input, ManagerCore, StartError, Stored};
 use crate::disk::{Disk, DiskError};
 use crate::dispatch::DispatchService;
-use crate::limits::{MAX_ADMISSION_BYTES, MAX_EVENTS};
-use crate::run::{Event, Loop, ManagerStatus};
+use crate::group::{Group, GroupConfig};
+use crate::limits::{HAND_OVER_WAIT, MAX_ADMISSION_BYTES, MAX_EVENTS};
+use crate::run::{Clock, Event, Loop, ManagerStatus, write_all};
 use crate::sources::Sources;
+use crate::whole_state::WholeState;
 
 /// The configuration of a manager.
 #[derive(Clone, Debug)]
@@ -27,12 +28,14 @@ pub struct ManagerConfig {
     pub data_dir: PathBuf,
     /// The engine's id, reported with its version.
     pub engine_id: String,
-    /// The node that the manager runs on. The number is also the manager's id in its group, so it must not be 0.
+    /// The node that the manager runs on. Its id is also the first member number, so it must not be 0.
     pub node: NodeId,
     /// The version of the program.
     pub program: String,
     /// Distinguishes builds of the same version.
     pub build_id: String,
+    /// `None` on a single machine.
+    pub group: Option<GroupConfig>,
 }
 
 /// The reason why a manager cannot start or has failed.
@@ -70,7 +73,10 @@ pub struct Manager {
     dispatch: DispatchService,
     status: watch::Receiver<ManagerStatus>,
     members: Members,
+    whole_state: WholeState,
     disk: std::thread::JoinHandle<()>,
+    /// Stops the main loop when it is dropped.
+    _running: oneshot::Sender<()>,
 }
 
 /// Starts a manager and waits until it accepts requests. Must be called within a tokio runtime.
@@ -78,24 +84,18 @@ pub struct Manager {
 /// # Errors
 /// Another manager uses the directory, or its content is damaged or cannot be written.
 pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
-    let directory_error = |path: PathBuf| move |source| ManagerError::Directory { path, source };
-    let directory = config.data_dir.clone();
-    let made = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&directory);
-    made.map_err(directory_error(directory.clone()))?;
-    let blobs =
-        Blobs::open(directory.join("blobs")).map_err(directory_error(directory.join("blobs")))?;
-
-    let id = config.node.0.max(1);
-    let (disk, stored) = Disk::open(&directory, || Stored::first(&[id]))?;
-    if let [owner] = stored.snapshot.voters[..]
-        && owner != id
-    {
-        return Err(ManagerError::OtherEngine(owner));
+    let directory = &config.data_dir;
+    if config.group.is_some() {
+        // An empty log would start a second cluster, or let a member vote twice.
+        Disk::check_exists(directory)?;
     }
-    let core = ManagerCore::new(id, id, &stored)?;
+    let (disk, stored) = open_disk(directory, || Stored::first(&[config.node.0]))?;
+    let blobs = open_blobs(directory).map_err(directory_error(directory))?;
+    let number = stored.member;
+    if NodeId::of_member(number) != config.node {
+        return Err(ManagerError::OtherEngine(NodeId::of_member(number).0));
+    }
+    let core = ManagerCore::new(number, number, &stored)?;
     drop(stored);
 
     let (events, received) = mpsc::channel(MAX_EVENTS);
@@ -106,12 +106,23 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
         .name("log".to_owned())
         .spawn(move || write_all(disk, persists, &from_disk))
         .map_err(directory_error(directory))?;
-    let main_loop = Loop::new(core, to_disk, blobs.clone(), status_sender);
+    let clock = Clock::start();
+    let group = config.group.clone();
+    let group = group.map(|group| Group::new(group, events.clone(), blobs.clone(), clock));
+    let main_loop = Loop::new(
+        core,
+        to_disk,
+        blobs.clone(),
+        status_sender,
+        clock,
+        group.clone(),
+    );
+    let (_running, dropped) = oneshot::channel();
     let members = main_loop.members.subscribe();
-    tokio::spawn(main_loop.run(received, written));
+    tokio::spawn(main_loop.run(received, written, dropped));
 
     let ready = status
-        .wait_for(|status| status.is_leader || status.ended.is_some())
+        .wait_for(|status| status.is_ready || status.ended.is_some())
         .await;
     let ended = ready.map_or(Some(None), |status| status.ended.clone());
     if let Some(reason) = ended {
@@ -119,14 +130,18 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
             reason.unwrap_or_else(|| "it was stopped during its start".to_owned()),
         ));
     }
-    let since = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    let started_at_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     Ok(Manager {
         config,
-        started_at_ms,
-        dispatch: DispatchService::new(events.clone(), blobs.clone()),
+        started_at_ms: clock.now().0,
+        dispatch: DispatchService::new(events.clone(), blobs.clone(), group.clone()),
+        whole_state: WholeState {
+            events: events.clone(),
+            blobs: blobs.clone(),
+            group,
+            clock,
+            number,
+        },
+        _running,
         blobs,
         events,
         status,
@@ -135,7 +150,67 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
     })
 }
 
+/// Creates the directory of a manager that joins a group with this member number.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn create_member(directory: &Path, number: u64) -> Result<(), ManagerError> {
+    open_disk(directory, || Stored::joining(number)).map(drop)
+}
+
+/// Reads a blob in the directory of a manager that does not run.
+///
+/// # Errors
+/// The blob is missing or damaged.
+pub fn read_blob(directory: &Path, digest: &str) -> std::io::Result<Vec<u8>> {
+    let content = open_blobs(directory)?.get(digest)?;
+    content.ok_or_else(|| std::io::ErrorKind::NotFound.into())
+}
+
+fn open_disk(
+    directory: &Path,
+    first: impl FnOnce() -> Stored,
+) -> Result<(Disk, Stored), ManagerError> {
+    let created = DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory);
+    created.map_err(directory_error(directory))?;
+    Ok(Disk::open(directory, first)?)
+}
+
+fn open_blobs(directory: &Path) -> std::io::Result<Blobs> {
+    Blobs::open(directory.join("blobs"), Cipher::open(directory)?)
+}
+
+fn directory_error(path: &Path) -> impl FnOnce(std::io::Error) -> ManagerError {
+    |source| ManagerError::Directory {
+        path: path.into(),
+        source,
+    }
+}
+
 impl Manager {
+    /// Returns the group of managers; `None` on a single machine.
+    #[must_use]
+    pub fn group(&self) -> Option<&Group> {
+        self.whole_state.group.as_ref()
+    }
+
+    /// Lets another voter take over if this manager leads, and waits for that. Other managers must still reach it.
+    pub async fn hand_over(&self) {
+        let Some(group) = self.group().filter(|group| group.is_leader()) else {
+            return;
+        };
+        if group.view().voters().count() > 1 {
+            group.input(Input::HandOver).await;
+            let has_successor =
+                group.wait_for(|view| view.leader.is_some_and(|node| node != group.node()));
+            // Otherwise the voters elect a leader when this one is silent.
+            let _ = tokio::time::timeout(HAND_OVER_WAIT, has_successor).await;
+        }
+    }
+
     /// Returns the service for clients such as `orc`.
     pub fn control_service(&self) -> api::control::control_server::ControlServer<ControlService> {
         let version = api::control::VersionReply {
@@ -176,10 +251,10 @@ impl Manager {
         api::admission_server(service).max_decoding_message_size(MAX_ADMISSION_BYTES)
     }
 
-    /// Returns a reader for the stacks of this machine, which it brings along when it joins a cluster.
+    /// Returns access to the whole state.
     #[must_use]
-    pub fn exporter(&self) -> Exporter {
-        Exporter(self.events.clone())
+    pub fn whole_state(&self) -> WholeState {
+        self.whole_state.clone()
     }
 
     /// Returns access to the sources that the engine follows.
@@ -211,22 +286,10 @@ impl Manager {
         let _ = self.events.send(Event::Stop).await;
         let _ = self.ended().await;
         let disk = self.disk;
+        // The thread may wait for space on the disk.
+        disk.thread().unpark();
         // The thread exits once the main loop has dropped its sender, which happens at the latest now.
         let _ = tokio::task::spawn_blocking(move || disk.join()).await;
-    }
-}
-
-/// Reads the stacks of a single machine.
-#[derive(Clone)]
-pub struct Exporter(mpsc::Sender<Event>);
-
-impl Exporter {
-    /// Returns all stacks with everything that belongs to them.
-    ///
-    /// # Errors
-    /// The manager has stopped.
-    pub async fn export(&self) -> Result<cluster::Import, tonic::Status> {
-        read(&self.0, cluster::State::export).await
     }
 }
 
@@ -245,24 +308,6 @@ impl Idle {
     pub async fn becomes(&mut self, idle: bool) {
         if self.0.wait_for(|status| status.idle == idle).await.is_err() {
             std::future::pending::<()>().await;
-        }
-    }
-}
-
-/// Writes to disk in a thread of its own, so that the main loop does not wait for fsync.
-fn write_all(
-    mut disk: Disk,
-    mut persists: mpsc::UnboundedReceiver<Persist>,
-    written: &mpsc::UnboundedSender<Event>,
-) {
-    while let Some(persist) = persists.blocking_recv() {
-        let event = match disk.write(&persist) {
-            Ok(()) => Event::Persisted(persist.sequence),
-            Err(error) => Event::DiskFailed(error),
-        };
-        let failed = matches!(event, Event::DiskFailed(_));
-        if written.send(event).is_err() || failed {
-            return;
         }
     }
 }

@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use api::refusal;
 use cluster::NodeId;
+use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
 use crate::core::SessionId;
+use crate::limits::OLD_ADDRESS_WAIT;
 
 type Sessions = Arc<Mutex<BTreeMap<NodeId, (SessionId, IpAddr)>>>;
 
@@ -24,7 +26,19 @@ pub(crate) struct Place {
 }
 
 impl Origins {
-    /// Adds a session. A node that got a new address is accepted as soon as its old connection is closed.
+    /// Forgets the open session of a node that comes from a new address, if nothing answers at the old one.
+    pub(crate) async fn forget_if_moved(&self, node: NodeId, address: IpAddr, port: Option<u16>) {
+        let sessions = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let old = sessions().get(&node).map(|(_, old)| *old);
+        if let Some(old) = old.filter(|old| *old != address).zip(port) {
+            let answer = tokio::time::timeout(OLD_ADDRESS_WAIT, TcpStream::connect(old)).await;
+            if !matches!(answer, Ok(Ok(_))) {
+                sessions().remove(&node);
+            }
+        }
+    }
+
+    /// Adds a session. Refuses it if the node has an open one from another address.
     pub(crate) fn add(
         &self,
         node: NodeId,

@@ -108,6 +108,7 @@ impl Node {
             node: NodeId(7),
             program: "0.1.0".into(),
             build_id: "test".into(),
+            group: None,
         };
         let manager = manager::start(config).await.unwrap();
         let (channel, server) = api::in_process::pair();
@@ -167,6 +168,7 @@ impl Node {
             pool: None,
             tokens: Default::default(),
             former_nodes: Default::default(),
+            managers: Default::default(),
             created_at: Timestamp(0),
         };
         self.change(MembershipAction::Create {

@@ -38,6 +38,7 @@ fn config(directory: &Path) -> ManagerConfig {
         node: NodeId(7),
         program: "0.1.0".into(),
         build_id: "test".into(),
+        group: None,
     }
 }
 

@@ -5,10 +5,11 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-const PROTOS: [&str; 6] = [
+const PROTOS: [&str; 7] = [
     "control.proto",
     "dispatch.proto",
     "health.proto",
+    "managers.proto",
     "membership.proto",
     "node.proto",
     "sources.proto",

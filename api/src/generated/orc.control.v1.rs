@@ -710,6 +710,28 @@ pub mod control_client {
                 .insert(GrpcMethod::new("orc.control.v1.Control", "PlanMoves"));
             self.inner.unary(req, path, codec).await
         }
+        /// Promotes or demotes nodes, or changes the settings of the managers (cluster::ManagersAction).
+        pub async fn set_managers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetMembershipRequest>,
+        ) -> std::result::Result<tonic::Response<super::Accepted>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Control/SetManagers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Control", "SetManagers"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends the current state, then every change. `synced` follows the last event of each version, even if the version
         /// changed nothing that the client watches. Clients that wait for a version therefore see it completely.
         pub async fn watch(
@@ -828,6 +850,11 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::PlanMovesRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status>;
+        /// Promotes or demotes nodes, or changes the settings of the managers (cluster::ManagersAction).
+        async fn set_managers(
+            &self,
+            request: tonic::Request<super::SetMembershipRequest>,
+        ) -> std::result::Result<tonic::Response<super::Accepted>, tonic::Status>;
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchEvent, tonic::Status>,
@@ -1566,6 +1593,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PlanMovesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Control/SetManagers" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetManagersSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::SetMembershipRequest>
+                    for SetManagersSvc<T> {
+                        type Response = super::Accepted;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetMembershipRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::set_managers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetManagersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

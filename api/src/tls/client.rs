@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use cluster::{NodeId, Role};
+use futures_util::future::select_ok;
 use hyper_util::rt::TokioIo;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -19,7 +21,7 @@ use tonic::transport::{Channel, Uri};
 use tower::Service;
 
 use super::{HTTP2, KEEP_ALIVE, credentials, provider};
-use crate::limits::CONNECT_TIMEOUT;
+use crate::limits::{CONNECT_STAGGER, CONNECT_TIMEOUT};
 use crate::pki::{node_name, role_name};
 use crate::{Identity, unix};
 
@@ -32,30 +34,44 @@ pub enum Expected {
     Node(NodeId),
 }
 
-/// Creates a channel to a node. It connects on first use, and reconnects if the connection is lost. Each time it tries
-/// the addresses in turn.
+/// Creates a channel to a node. It connects on first use, and reconnects if the connection is lost. Each time it uses
+/// the first address that answers.
 pub fn connect(
     identity: &Arc<Identity>,
     addresses: Vec<SocketAddr>,
     expected: Expected,
+) -> Channel {
+    connect_with_keep_alive(identity, addresses, expected, KEEP_ALIVE)
+}
+
+/// Does the same as [`connect`]. The connection counts as lost if the node is silent for twice the time `keep_alive`.
+pub fn connect_with_keep_alive(
+    identity: &Arc<Identity>,
+    addresses: Vec<SocketAddr>,
+    expected: Expected,
+    keep_alive: Duration,
 ) -> Channel {
     let name = match expected {
         Expected::Manager => role_name(Role::Manager, &identity.cluster),
         Expected::Node(node) => node_name(node, &identity.cluster),
     };
     let target = config(identity).and_then(|config| Target::new(addresses, config, name));
-    channel(target, None)
+    channel(target, None, keep_alive)
 }
 
 /// Creates a channel. The first connection may exist already.
-pub(super) fn channel(target: io::Result<Target>, first: Option<TlsStream<TcpStream>>) -> Channel {
+pub(super) fn channel(
+    target: io::Result<Target>,
+    first: Option<TlsStream<TcpStream>>,
+    keep_alive: Duration,
+) -> Channel {
     let connector = Connector {
         target: Arc::new(target),
         first: Arc::new(Mutex::new(first)),
     };
     unix::endpoint()
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .http2_keep_alive_interval(keep_alive)
+        .keep_alive_timeout(keep_alive)
         .keep_alive_while_idle(true)
         .connect_with_connector_lazy(connector)
 }
@@ -99,15 +115,22 @@ impl Target {
 
     /// Opens a connection to the first address that answers.
     async fn open(&self) -> io::Result<TlsStream<TcpStream>> {
-        let mut last = io::Error::other("the node has no address");
-        for address in &self.addresses {
-            let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open_at(*address)).await;
-            match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = io::Error::new(error.kind(), format!("{address}: {error}")),
-            }
+        if self.addresses.is_empty() {
+            return Err(io::Error::other("the node has no address"));
         }
-        Err(last)
+        let mut attempts = Vec::new();
+        for (address, position) in self.addresses.iter().copied().zip(0..) {
+            attempts.push(Box::pin(async move {
+                if position > 0 {
+                    // Earlier addresses start first, but a silent one does not hold up the others (RFC 8305).
+                    tokio::time::sleep(CONNECT_STAGGER * position).await;
+                }
+                let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open_at(address)).await;
+                let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                opened.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))
+            }));
+        }
+        Ok(select_ok(attempts).await?.0)
     }
 
     pub(super) async fn open_at(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {

@@ -108,7 +108,7 @@ pub async fn first_contact_within(
         authority: authority.ok_or(FirstContactError::NotOrc {
             port: address.port(),
         })?,
-        channel: channel(Ok(target), Some(stream)),
+        channel: channel(Ok(target), Some(stream), super::KEEP_ALIVE),
         cluster,
     })
 }

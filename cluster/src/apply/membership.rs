@@ -79,6 +79,7 @@ impl Step<'_> {
         key: String,
     ) -> Result<(), Refusal> {
         cluster.created_at = self.at;
+        cluster.managers.numbers.entry(id).or_insert(id.0);
         let member = Member {
             name,
             key,
@@ -118,22 +119,17 @@ impl Step<'_> {
         };
         let (id, token) = (id.clone(), token.clone());
         let known = self.state.nodes.get(&candidate.node);
+        let is_replaceable = |node: &Node| is_replaceable(node, &candidate, &token);
         let is_repeated = known.is_some_and(|node| is_repeated(node, &candidate, &token));
         check_token(&token, is_repeated, now)?;
-        if let Some(node) = known.filter(|node| !is_repeated && !is_replaceable(node, &candidate)) {
+        if let Some(node) = known.filter(|node| !is_repeated && !is_replaceable(node)) {
             return Err(conflict_with_hint(
                 format!("{} has the same key", address_of(node)),
                 "if this machine is a copy, run `orc down` and `orc engine stop`, and remove `engine.id` and `manager` from its data directory",
             ));
         }
-        let former = self.former_node(&candidate)?;
-        let overlay = match former {
-            Some(former) => self.state.nodes.get(&former).and_then(|n| n.member.overlay),
-            None => self.free_overlay_address(),
-        };
-        let Some(overlay) = overlay else {
-            return Err(conflict("the subnet of the nodes is full".to_owned()));
-        };
+        let former = self.former_node(&candidate, is_replaceable)?;
+        let overlay = self.overlay_address(former)?;
         check_import(self.state, candidate.node, &candidate.import)?;
         // A refused request must not use up the token, so everything was checked before.
         if let Some(token) = self.cluster()?.tokens.get_mut(&id) {
@@ -145,18 +141,25 @@ impl Step<'_> {
         let node = new_node(candidate, token.role, overlay, (now, self.version));
         let id = node.id;
         self.state.nodes.insert(id, node);
+        if token.role == Role::Manager {
+            self.cluster()?.managers.issue(id);
+        }
         self.touch_member(id);
         Ok(())
     }
 
     /// Returns the node that a candidate replaces: it has the same id, or the same name and is down.
-    fn former_node(&self, candidate: &Candidate) -> Result<Option<NodeId>, Refusal> {
+    pub(super) fn former_node(
+        &self,
+        candidate: &Candidate,
+        is_replaceable: impl Fn(&Node) -> bool,
+    ) -> Result<Option<NodeId>, Refusal> {
         let has_same_name =
             |node: &&Node| node.name() == candidate.name && node.id != candidate.node;
         let Some(other) = self.state.nodes.values().find(has_same_name) else {
             return Ok(Some(candidate.node).filter(|id| self.state.nodes.contains_key(id)));
         };
-        if !is_replaceable(other, candidate) {
+        if !is_replaceable(other) {
             return Err(conflict_with_hint(
                 format!(
                     "the name {} is taken by {}, which joined {}",
@@ -200,6 +203,15 @@ impl Step<'_> {
             .map(|(name, _)| format!("volume `{name}`{}", users(name)))
             .collect();
         (!list.is_empty()).then(|| list.join(", "))
+    }
+
+    /// Returns the overlay address for a new node: that of the node that it replaces, or a free one.
+    pub(super) fn overlay_address(&self, former: Option<NodeId>) -> Result<Ipv4Addr, Refusal> {
+        let overlay = match former {
+            Some(former) => self.state.nodes.get(&former).and_then(|n| n.member.overlay),
+            None => self.free_overlay_address(),
+        };
+        overlay.ok_or_else(|| conflict("the subnet of the nodes is full".to_owned()))
     }
 
     fn free_overlay_address(&self) -> Option<Ipv4Addr> {
@@ -251,7 +263,7 @@ impl Step<'_> {
     }
 
     /// Removes a node and its part in networks. Its tasks count as lost.
-    fn forget_node(&mut self, id: NodeId) {
+    pub(super) fn forget_node(&mut self, id: NodeId) {
         self.touch_tasks_on(id);
         if let Some(node) = self.state.nodes.remove(&id) {
             self.remember_name(&node);
@@ -303,7 +315,7 @@ impl Step<'_> {
         self.events.insert(Event::Membership);
     }
 
-    fn cluster(&mut self) -> Result<&mut Cluster, Refusal> {
+    pub(super) fn cluster(&mut self) -> Result<&mut Cluster, Refusal> {
         let missing = || {
             conflict_with_hint(
                 "this machine does not belong to a cluster".to_owned(),
@@ -321,7 +333,7 @@ impl Step<'_> {
     }
 }
 
-fn new_node(
+pub(super) fn new_node(
     candidate: Candidate,
     role: Role,
     overlay: Ipv4Addr,
@@ -358,12 +370,12 @@ fn is_repeated(node: &Node, candidate: &Candidate, token: &Token) -> bool {
         && node.state == NodeState::Down { since: joined_at }
 }
 
-/// Returns whether a new node may take the place of this one. Managers must be removed by hand.
-fn is_replaceable(node: &Node, candidate: &Candidate) -> bool {
+/// Returns whether a new node may take the place of this one. Only a manager can replace a manager.
+fn is_replaceable(node: &Node, candidate: &Candidate, token: &Token) -> bool {
     // The port of a suspect node may answer only because the candidate has its address now.
     let has_its_address = node.description.control == candidate.description.control;
     let is_gone = node.state.is_down() || node.state != NodeState::Ready && has_its_address;
-    is_gone && node.member.role == Role::Worker
+    is_gone && (node.member.role == Role::Worker || token.role == Role::Manager)
 }
 
 /// Returns the address of a node for users, or else its name.

@@ -12,6 +12,7 @@ mod followed;
 mod forget;
 mod history;
 mod import;
+mod managers;
 mod membership;
 mod node;
 mod one_off;
@@ -114,6 +115,8 @@ impl Step<'_> {
             ChangeKind::Scale { replicas } => self.scale(&replicas),
             ChangeKind::SetResource(action) => self.set_resource(action),
             ChangeKind::Membership(action) => self.change_membership(action),
+            ChangeKind::Managers(action) => self.change_managers(action),
+            ChangeKind::Once(id, kind) => self.apply_once(id, *kind),
             ChangeKind::PutNode { node, description } => self.put_node(node, description),
             ChangeKind::NodeDown { node, version } => self.node_down(node, version),
             ChangeKind::Report {

@@ -36,9 +36,14 @@ impl Step<'_> {
         {
             return Ok(());
         }
+        let former = old.and_then(|old| old.description.control);
+        let has_moved = former.is_some() && former != new.description.control;
         let addresses = |node: &Node| (node.description.control, node.description.data);
         if old.is_some_and(|old| addresses(old) != addresses(&new)) {
             self.state.touched.nodes.extend(self.state.nodes.keys());
+        }
+        if has_moved {
+            self.record_move(id);
         }
         self.state.nodes.insert(id, new);
         self.touch_node(id);

@@ -23,9 +23,8 @@ pub(super) fn refused_token(reason: &str) -> Refusal {
 
 /// Returns a time in the past for users: `at 14:02 UTC`, or `3 days ago`.
 pub(super) fn time_of(then: Timestamp, now: Timestamp) -> String {
-    let minutes = then.0 / 60_000;
     match now.ms_since(then) {
-        0..86_400_000 => format!("at {:02}:{:02} UTC", minutes / 60 % 24, minutes % 60),
+        0..86_400_000 => format!("at {}", then.time_of_day()),
         _ => ago(now, then),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::view::Waits;
+use crate::view::{GroupView, Waits};
 use crate::{Node, NodeId, State, Task, Timestamp, Token, VolumeName};
 
 /// The cluster without its secrets.
@@ -20,6 +20,8 @@ pub struct ClusterView {
     pub tokens: BTreeMap<String, Token>,
     /// The nodes, by name.
     pub nodes: Vec<NodeView>,
+    /// The group of managers. The state does not contain it: the manager that answers fills it in.
+    pub group: GroupView,
 }
 
 /// A node as users see it.
@@ -136,6 +138,7 @@ impl State {
             created_at: cluster.created_at,
             tokens: cluster.tokens.clone(),
             nodes,
+            group: GroupView::default(),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Views of the state: the assignments of a node, and a stack as users see it.
 
 mod assignments;
+mod group;
 mod membership;
 mod ports;
 mod resources;
@@ -17,6 +18,7 @@ use crate::{
 };
 
 pub use assignments::{WrongVersion, host_names};
+pub use group::{GroupView, MemberView};
 pub use membership::{ClusterView, Move, NodeView};
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
 pub use resources::{FileView, Member, NetworkView, Resources, VolumeView};

@@ -6,6 +6,7 @@ use api::membership::NodeOptions;
 use rustix::net::netdevice::name_to_index;
 
 use super::Refused;
+use crate::node_file::{NodeFile, Roster};
 
 /// The TCP port of the engine and the UDP port of the overlay network.
 pub(super) const PORT: u16 = 4790;
@@ -16,6 +17,8 @@ pub(super) struct Addresses {
     pub(super) control: SocketAddr,
     pub(super) data: SocketAddr,
     pub(super) listen: SocketAddr,
+    /// Whether the user chose the address `control`.
+    is_fixed: bool,
 }
 
 impl Addresses {
@@ -37,12 +40,27 @@ impl Addresses {
         };
         let listen = address("--listen", &options.listen)?.unwrap_or(any);
         let chosen = Self {
+            is_fixed: !options.advertise.is_empty(),
             control: SocketAddr::new(ip, port("--port", options.port)?),
             data: SocketAddr::new(data, port("--data-port", options.data_port)?),
             listen: SocketAddr::new(listen, port("--port", options.port)?),
         };
         chosen.check(device)?;
         Ok(chosen)
+    }
+
+    /// Returns the file of a new node with these addresses, which knows no managers yet.
+    pub(super) fn node_file(self, identity: api::Identity, name: String) -> NodeFile {
+        NodeFile {
+            identity,
+            name,
+            control: self.control,
+            data: self.data,
+            listen: self.listen,
+            is_address_fixed: self.is_fixed,
+            managers: Vec::new(),
+            roster: Roster::default(),
+        }
     }
 
     /// Checks that the addresses belong to this host and that the ports are free.
@@ -119,7 +137,7 @@ pub(super) fn only_address(all: &[IpAddr]) -> Result<IpAddr, String> {
     })
 }
 
-fn address(flag: &str, text: &str) -> Result<Option<IpAddr>, String> {
+pub(super) fn address(flag: &str, text: &str) -> Result<Option<IpAddr>, String> {
     if text.is_empty() {
         return Ok(None);
     }

@@ -1,18 +1,17 @@
 //! `orc cluster init`: this machine becomes the manager of a new cluster, and keeps its stacks.
 
-use api::Identity;
 use api::control::{ResourcesRequest, SetMembershipRequest};
 use api::convert::{from_json, to_json};
 use api::membership::{CreateRequest, MembershipReply};
-use api::pki::{Authority, NodeKey, key_hash};
+use api::pki::Authority;
 use cluster::view::Resources;
-use cluster::{Cluster, MembershipAction, NodeDescription, Role, Timestamp};
+use cluster::{Cluster, MembershipAction, NodeDescription, Timestamp};
 use ipnet::{IpNet, Ipv4Net};
 use tonic::Response;
 
 use super::address::{Addresses, only_address};
 use super::{MembershipService, Refused, name_of, reply, subnet};
-use crate::node_file::NodeFile;
+use crate::node_file::Roster;
 
 impl MembershipService {
     pub(super) async fn create_cluster(
@@ -33,42 +32,31 @@ impl MembershipService {
         let node_subnet = subnet::choose(pool, &authority.id(), &taken)
             .map_err(|reason| Refused::new(reason, "choose another range with `--pool`"))?;
 
-        let key = NodeKey::generate().map_err(|error| error.to_string())?;
-        let public_key = key.public_key();
-        let certificate = authority
-            .issue(&public_key, self.node, Role::Manager)
-            .map_err(|error| error.to_string())?;
-        let cluster = Cluster {
+        let number = self
+            .state
+            .as_ref()
+            .map_or(self.node.0, |state| state.number);
+        let mut cluster = Cluster {
             id: authority.id(),
             authority: (&authority).into(),
             node_subnet,
             pool,
             tokens: Default::default(),
             former_nodes: Default::default(),
+            managers: Default::default(),
             created_at: Timestamp::default(),
         };
-        let file = NodeFile {
-            identity: Identity {
-                node: self.node,
-                role: Role::Manager,
-                cluster: authority.id(),
-                certificate,
-                key: key.key,
-                authority: authority.certificate,
-            },
-            name: name.clone(),
-            control: addresses.control,
-            data: addresses.data,
-            listen: addresses.listen,
-            managers: Vec::new(),
-        };
+        cluster.managers.keep_only(number);
+        let (identity, key) = self.manager_identity(authority)?;
+        let mut file = addresses.node_file(identity, name.clone());
+        file.roster = Roster::of_only_manager(number, cluster.managers.epoch);
         // If the engine is killed before it writes the file, it is a single machine, and the state's cluster is replaced
         // by the next `init`.
         let action = MembershipAction::Create {
             cluster: Box::new(cluster),
             node: self.node,
             name,
-            key: key_hash(&public_key),
+            key,
         };
         self.change(action).await?;
         self.become_node(&file)?;

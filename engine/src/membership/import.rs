@@ -44,8 +44,8 @@ pub(crate) async fn send(data: &Path, manager: &Channel) -> Outcome {
     })?;
     let mut parts = Vec::new();
     for digest in import.digests().collect::<BTreeSet<_>>() {
-        let blob = former.join("blobs").join(digest);
-        let content = fs::read(&blob).doing(|| format!("cannot read `{}`", blob.display()))?;
+        let content = manager::read_blob(&former, digest);
+        let content = content.doing(|| format!("cannot read secret or config {digest}"))?;
         parts.push(Kind::Blob(content));
     }
     parts.push(Kind::ImportJson(json));
@@ -68,7 +68,7 @@ async fn send_once(parts: &[Kind], manager: &Channel) -> Result<(), tonic::Statu
     dispatch.import(tokio_stream::iter(parts)).await.map(drop)
 }
 
-fn remove_directory(path: &Path) -> Outcome {
+pub(super) fn remove_directory(path: &Path) -> Outcome {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(Failure::new(format!("cannot remove `{}`", path.display())).because(&error))

@@ -14,13 +14,15 @@ use tonic::{Code, Response};
 
 use super::address::{Addresses, PORT, towards};
 use super::{MembershipService, Refused, import, name_of, pending_key, reply};
-use crate::node_file::NodeFile;
 
 impl MembershipService {
     pub(super) async fn join_cluster(
         &self,
         request: JoinRequest,
     ) -> Result<Response<MembershipReply>, Refused> {
+        if request.token.is_empty() {
+            return self.rejoin(request).await;
+        }
         self.check_single()?;
         let token: JoinToken = request.token.trim().parse().map_err(|error| {
             Refused::new(
@@ -46,32 +48,25 @@ impl MembershipService {
         if let Ok(port @ 1..) = u16::try_from(admitted.data_port) {
             addresses.data.set_port(port);
         }
-        let role = match admitted.role.as_str() {
-            "manager" => Role::Manager,
-            _ => Role::Worker,
+        let identity = Identity {
+            node: self.node,
+            role: Role::Worker,
+            cluster: admitted.cluster,
+            certificate: admitted.certificate,
+            key: key.key,
+            authority: contact.authority,
         };
-        let file = NodeFile {
-            identity: Identity {
-                node: self.node,
-                role,
-                cluster: admitted.cluster,
-                certificate: admitted.certificate,
-                key: key.key,
-                authority: contact.authority,
-            },
-            name: candidate.name,
-            control: addresses.control,
-            data: addresses.data,
-            listen: addresses.listen,
-            managers: vec![address],
-        };
+        let mut file = addresses.node_file(identity, candidate.name);
+        file.managers = vec![address];
         // The stacks may have changed in the meantime.
         let stacks = self.stacks(&request.recreate).await?;
         import::save(&self.data, &stacks)?;
         self.become_node(&file)?;
         pending_key::forget(&self.data);
         let warnings = Some(admitted.warning).filter(|warning| !warning.is_empty());
-        Ok(reply(&file, warnings.into_iter().collect()))
+        let mut reply = reply(&file, warnings.into_iter().collect());
+        reply.get_mut().role = admitted.role;
+        Ok(reply)
     }
 
     /// Describes this machine for the manager.
@@ -124,10 +119,10 @@ impl MembershipService {
 
     /// Returns the stacks of this machine. Those in `recreate` get new containers in the cluster.
     async fn stacks(&self, recreate: &[String]) -> Result<Box<Import>, Refused> {
-        let Some(exporter) = &self.exporter else {
+        let Some(state) = &self.state else {
             return Ok(Box::default());
         };
-        let mut import = exporter.export().await?;
+        let mut import = state.export().await?;
         for name in recreate {
             let name = StackName(name.clone());
             if !import.stacks.contains_key(&name) {
@@ -140,7 +135,7 @@ impl MembershipService {
 }
 
 /// Resolves host names. The default port is 4790.
-async fn resolve(addresses: &[String]) -> Result<Vec<SocketAddr>, Refused> {
+pub(super) async fn resolve(addresses: &[String]) -> Result<Vec<SocketAddr>, Refused> {
     let mut found = Vec::new();
     for text in addresses.iter().flat_map(|text| text.split(',')) {
         let text = text.trim();

@@ -16,7 +16,17 @@ impl MembershipService {
         file: &NodeFile,
         force: bool,
     ) -> Result<Response<LeaveReply>, Refused> {
-        let volumes = match file.identity.role {
+        // Without `force`, the client has demoted one of several managers before.
+        let has_peers = self
+            .group
+            .as_ref()
+            .is_none_or(|group| group.view().members.len() != 1);
+        let role = if force && has_peers {
+            Role::Worker
+        } else {
+            file.identity.role
+        };
+        let volumes = match role {
             Role::Manager => self.dissolve(file).await?,
             Role::Worker if force => {
                 let mut dispatch = api::dispatch_client(self.manager.clone());
@@ -31,10 +41,11 @@ impl MembershipService {
                 left.into_inner().volumes
             }
         };
-        if file.identity.role == Role::Worker {
+        if role == Role::Worker {
+            self.remove_manager()?;
             // The new manager starts with an empty state, and its agent removes the containers that are left. The
             // directory tells the engine that this is intended.
-            std::fs::create_dir_all(self.data.join("manager")).map_err(|e| e.to_string())?;
+            std::fs::create_dir_all(self.manager_directory()).map_err(|e| e.to_string())?;
         }
         NodeFile::remove(&self.data)?;
         self.restart.send_replace(true);

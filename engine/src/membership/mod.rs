@@ -5,10 +5,13 @@
 
 mod address;
 mod create;
+mod follow;
 pub(crate) mod import;
 mod join;
 mod leave;
 mod pending_key;
+mod recovery;
+mod rejoin;
 mod subnet;
 
 use std::path::PathBuf;
@@ -28,22 +31,25 @@ use tonic::{Code, Request, Response, Status};
 use crate::node_file::NodeFile;
 
 /// See `api/proto/membership.proto`.
+#[derive(Clone)]
 pub(crate) struct MembershipService {
     pub(crate) data: PathBuf,
     pub(crate) engine_id: String,
     pub(crate) node: NodeId,
     /// The engine's membership in a cluster; `None` for a single machine.
     pub(crate) file: Option<Arc<NodeFile>>,
-    /// Leads to the manager: this engine's own, or one on another node.
+    /// Leads to the leader's services for nodes, and to the Control service of this engine's manager.
     pub(crate) manager: Channel,
-    /// Reads the stacks of this machine; `None` on a worker.
-    pub(crate) exporter: Option<manager::Exporter>,
+    /// The state of this engine's manager; `None` on a worker.
+    pub(crate) state: Option<manager::WholeState>,
+    /// The group of this engine's manager; `None` on a worker and on a single machine.
+    pub(crate) group: Option<manager::Group>,
     /// Checks the way to other nodes.
     pub(crate) agent: agent::NodeService,
     /// Set to restart the engine's services.
     pub(crate) restart: watch::Sender<bool>,
     /// Held by the request that changes the membership.
-    pub(crate) busy: Mutex<()>,
+    pub(crate) busy: Arc<Mutex<()>>,
 }
 
 /// The reason why a request failed, with a hint.
@@ -109,6 +115,15 @@ impl MembershipService {
         let port = file.data.port();
         let warning = |name| format!("{} cannot reach {name} on UDP port {port}", file.name);
         blocked.map(warning).collect()
+    }
+
+    fn manager_directory(&self) -> PathBuf {
+        self.data.join("manager")
+    }
+
+    /// Removes the log and the secrets of this engine's manager.
+    fn remove_manager(&self) -> Result<(), Refused> {
+        Ok(import::remove_directory(&self.manager_directory())?)
     }
 
     fn describe_machine(&self) -> NodeDescription {
@@ -195,6 +210,9 @@ impl Membership for MembershipService {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<MembershipReply>, Status> {
+        if *self.restart.borrow() {
+            return Err(Status::unavailable("the engine restarts its services"));
+        }
         Ok(match &self.file {
             Some(file) if request.get_ref().check_links => reply(file, self.warnings(file).await),
             Some(file) => {

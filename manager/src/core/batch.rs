@@ -17,8 +17,8 @@ pub(super) enum Origin {
     Report(SessionId, u64),
     /// The scheduler checks the result itself.
     Decision,
-    /// Nobody.
-    Nobody,
+    /// The manager itself made the change, and needs no answer.
+    Manager,
 }
 
 /// A proposed entry: its expected position, and the origins of its changes.

@@ -7,6 +7,7 @@ use cluster::{
     ChangeKind, Event, NodeDescription, NodeId, Refusal, RemovedResources, ServiceKey, TaskId,
     TaskStatus, Timestamp, Version,
 };
+use serde::{Deserialize, Serialize};
 
 use super::peer_message::PeerMessage;
 use super::stored::Persist;
@@ -22,8 +23,14 @@ pub struct SessionId(pub u64);
 /// An event that the core must handle.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// 100 ms have passed. Only groups with several managers need ticks ([`super::ManagerCore::wants_ticks`]).
+    /// The time [`super::ManagerCore::tick_ms`] has passed.
     Tick,
+    /// The manager is about to stop, so another voter should lead.
+    HandOver,
+    /// Another manager has a higher epoch. This one takes no further part in decisions.
+    Superseded,
+    /// The manager must leave its group, and continue alone with this recovered or restored state.
+    RestartAlone(Box<cluster::State>),
     /// Another manager sent a message.
     Peer(PeerMessage),
     /// A message could not be sent to this manager.
@@ -116,7 +123,7 @@ pub enum Output {
 }
 
 /// The result of a successful request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The version of the state after the change.
     pub version: Version,
@@ -125,12 +132,14 @@ pub struct Applied {
 }
 
 /// The reason why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// The state refused the change.
     Refused(Refusal),
-    /// This manager does not lead. Contains the id of the leader, if known.
-    NotLeader(Option<u64>),
+    /// This manager does not lead.
+    NotLeader,
+    /// The group cannot accept changes, for this reason.
+    NoQuorum(Refusal),
     /// The queue is full.
     Overloaded,
     /// The leader changed after the proposal. The change may or may not be applied.

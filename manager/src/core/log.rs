@@ -56,6 +56,7 @@ impl Log {
 
     /// Removes the entries up to `index`, which a snapshot has replaced.
     pub(super) fn compact(&mut self, index: u64) {
+        self.offered = None;
         while self
             .entries
             .front()
@@ -99,12 +100,21 @@ impl Log {
             voters: state.voters.clone(),
             standbys: state.learners.clone(),
         };
+        self.members.voters.sort_unstable();
+        self.members.standbys.sort_unstable();
         self.offered = None;
     }
 
     /// Returns the number and size of the entries.
     pub(super) fn size(&self) -> (u64, u64) {
         (self.entries.len() as u64, self.bytes)
+    }
+
+    pub(super) fn entries_after(&self, index: u64) -> impl Iterator<Item = LogEntry> {
+        let entries = self.entries.iter();
+        entries
+            .filter(move |entry| entry.index > index)
+            .map(from_raft)
     }
 
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
@@ -212,7 +222,7 @@ fn conf_state(members: &Members) -> ConfState {
     }
 }
 
-fn to_raft(entry: &LogEntry) -> Entry {
+pub(super) fn to_raft(entry: &LogEntry) -> Entry {
     Entry {
         entry_type: match is_member_change(&entry.data) {
             true => EntryType::EntryConfChange,
@@ -238,7 +248,7 @@ pub(super) fn from_raft(entry: &Entry) -> LogEntry {
     }
 }
 
-fn snapshot_to_raft(snapshot: &Snapshot) -> RaftSnapshot {
+pub(super) fn snapshot_to_raft(snapshot: &Snapshot) -> RaftSnapshot {
     let mut raft = RaftSnapshot {
         data: snapshot.state.clone().into(),
         ..RaftSnapshot::default()

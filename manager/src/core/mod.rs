@@ -6,6 +6,7 @@
 //! Invariant: a request succeeds only after its change is durable and part of the state.
 
 mod batch;
+mod group;
 mod io;
 mod liveness;
 mod log;
@@ -17,12 +18,13 @@ mod sessions;
 mod stored;
 
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, Event, Refusal, State, Timestamp, Touched};
+use cluster::{Change, ChangeKind, Event, Refusal, State, Timestamp};
 
 use self::batch::{InFlight, Origin, Queue};
 pub use self::io::{
     Applied, AssignmentsMessage, Failure, Input, Output, Report, RequestId, SessionId, StateChanges,
 };
+pub use self::members::Members;
 pub use self::peer_message::PeerMessage;
 use self::raft::{Group, RaftOutput};
 use self::sessions::Sessions;
@@ -60,6 +62,10 @@ pub struct ManagerCore {
     decide_after: Option<Timestamp>,
     /// The time of the last [`Output::WakeAt`].
     wake_at: Option<Timestamp>,
+    /// The time of the last change that was applied since the start.
+    changed_at: Timestamp,
+    /// See [`Input::Superseded`].
+    is_superseded: bool,
     stopped: bool,
 }
 
@@ -77,18 +83,22 @@ impl ManagerCore {
             queue: Queue::default(),
             in_flight: None,
             sessions: Sessions::default(),
-            liveness: liveness::Liveness::new(cluster::NodeId(id)),
+            liveness: liveness::Liveness::new(cluster::NodeId::of_member(id)),
             is_leading: false,
             next_check: None,
             decide_after: None,
             wake_at: None,
+            changed_at: Timestamp::default(),
+            is_superseded: false,
             stopped: false,
         })
     }
 
-    /// Starts the manager. It becomes leader immediately if it is alone in its group.
+    /// Starts the manager. It becomes leader immediately if it is the only voter.
     pub fn start(&mut self, now: Timestamp) -> Vec<Output> {
         let mut out = Vec::new();
+        let committed = self.group.drain();
+        self.handle_raft_outputs(committed, &mut out);
         match self.group.start() {
             Ok(()) => self.run_until_idle(now, &mut out),
             Err(e) => self.stop(format!("cannot become leader: {e}"), &mut out),
@@ -103,7 +113,14 @@ impl ManagerCore {
             return out;
         }
         match input {
+            Input::Tick | Input::Peer(_) if self.is_superseded => {}
             Input::Tick => self.group.tick(),
+            Input::HandOver => self.group.hand_over(),
+            Input::Superseded => {
+                self.is_superseded = true;
+                self.group.step_down();
+            }
+            Input::RestartAlone(state) => self.restart_alone(*state, now, &mut out),
             Input::Peer(message) => self.group.receive(message),
             Input::Unreachable(id) => self.group.report_unreachable(id),
             Input::SnapshotSent { to, arrived } => self.group.report_snapshot(to, arrived),
@@ -127,7 +144,7 @@ impl ManagerCore {
         &self.state
     }
 
-    /// Returns what is waiting, with the reasons. Only complete on the leader.
+    /// Returns what is waiting, with the reasons.
     #[must_use]
     pub fn waits(&self) -> &Waits {
         &self.waits
@@ -137,12 +154,6 @@ impl ManagerCore {
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.is_leading
-    }
-
-    /// Returns whether [`Input::Tick`] is needed. A manager that is alone in its group needs none, so it can sleep.
-    #[must_use]
-    pub fn wants_ticks(&self) -> bool {
-        !self.group.is_alone()
     }
 
     /// Simulates a change and returns its plan.
@@ -155,7 +166,7 @@ impl ManagerCore {
 
     fn queue_request(&mut self, id: RequestId, kind: ChangeKind, out: &mut Vec<Output>) {
         let failure = match (self.group.is_leader(), self.queue.has_room()) {
-            (false, _) => Some(Failure::NotLeader(self.group.leader())),
+            (false, _) => Some(Failure::NotLeader),
             (true, false) => Some(Failure::Overloaded),
             (true, true) => None,
         };
@@ -212,7 +223,7 @@ impl ManagerCore {
             return;
         };
         for kind in kinds {
-            self.queue.push(kind, Origin::Nobody);
+            self.queue.push(kind, Origin::Manager);
         }
         self.queue
             .push(last, Origin::Report(session, report.sequence));
@@ -225,11 +236,15 @@ impl ManagerCore {
                 self.maintain_members();
             }
             let outputs = self.group.drain();
-            if outputs.is_empty() && !self.propose_next(now, out) {
-                break;
-            }
+            let is_idle = outputs.is_empty();
             self.handle_raft_outputs(outputs, out);
             self.update_leadership(now, out);
+            if self.stopped || is_idle && !self.propose_next(now, out) {
+                break;
+            }
+        }
+        if !self.group.is_leader() {
+            self.explain_waits(now, out);
         }
         if self.is_leading {
             let touched = std::mem::take(&mut self.state.touched.nodes);
@@ -240,17 +255,6 @@ impl ManagerCore {
         self.schedule_wake(out);
     }
 
-    /// Lets the managers of the cluster take part in decisions.
-    fn maintain_members(&mut self) {
-        if self.state.cluster.is_none() {
-            return;
-        }
-        let managers = self.state.nodes.values();
-        let managers = managers.filter(|node| node.member.role == cluster::Role::Manager);
-        self.group
-            .propose_members(&managers.map(|node| node.id.0).collect());
-    }
-
     fn handle_raft_outputs(&mut self, outputs: Vec<RaftOutput>, out: &mut Vec<Output>) {
         for output in outputs {
             match output {
@@ -258,7 +262,7 @@ impl ManagerCore {
                 RaftOutput::Send(message) => out.push(Output::Send(message)),
                 RaftOutput::Committed(entries) => self.apply(&entries, out),
                 RaftOutput::Restored(snapshot) => match state_of(&snapshot) {
-                    Ok(state) => self.state = state,
+                    Ok(state) => self.replace_state(state, out),
                     Err(e) => self.stop(format!("cannot read another manager's state: {e}"), out),
                 },
             }
@@ -271,10 +275,12 @@ impl ManagerCore {
             let origins = self.match_proposal(entry, out);
             match changes_of(entry) {
                 Ok(entry_changes) => self.apply_changes(entry_changes, &origins, &mut changes, out),
-                Err(e) => self.stop(
-                    format!("cannot read entry {} of the log: {e}", entry.index),
-                    out,
-                ),
+                Err(e) => {
+                    return self.stop(
+                        format!("cannot read entry {} of the log: {e}", entry.index),
+                        out,
+                    );
+                }
             }
         }
         if changes.events.contains(&Event::Membership) {
@@ -297,12 +303,18 @@ impl ManagerCore {
         let mut origins = origins.iter();
         let (mut decisions, mut refused) = (0, 0);
         for change in changes {
-            let origin = origins.next().unwrap_or(&Origin::Nobody);
+            let origin = origins.next().unwrap_or(&Origin::Manager);
+            self.changed_at = change.at;
+            let request = match change.kind {
+                ChangeKind::Once(id, _) => Some(id),
+                _ => None,
+            };
             let result = self.state.apply(change);
             let changed = result.as_ref().is_ok_and(|events| !events.is_empty());
             match origin {
                 Origin::Request(id) => {
                     let version = self.state.index;
+                    let changed = changed || request.is_some_and(|id| self.state.has_applied(id));
                     let result = result.as_ref().map(|_| Applied { version, changed });
                     let result = result.map_err(|refusal| Failure::Refused(refusal.clone()));
                     out.push(Output::Reply { id: *id, result });
@@ -312,7 +324,7 @@ impl ManagerCore {
                     decisions += 1;
                     refused += u32::from(!changed);
                 }
-                Origin::Nobody => {}
+                Origin::Manager => {}
             }
             effects.events.extend(result.into_iter().flatten());
         }
@@ -338,28 +350,6 @@ impl ManagerCore {
         }
         fail_requests(proposal.origins, &Failure::Unconfirmed, out);
         Vec::new()
-    }
-
-    fn update_leadership(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let is_leading = self.group.is_ready_to_lead();
-        if is_leading && !self.is_leading {
-            self.state.touched = Touched::everything(&self.state);
-            self.waits = Waits::default();
-            self.next_check = None;
-            self.liveness.start_grace_period(&self.state, now);
-        }
-        if !self.group.is_leader() {
-            // Only leaders run the scheduler.
-            self.state.take_touched();
-            fail_requests(
-                self.queue.take_origins(),
-                &Failure::NotLeader(self.group.leader()),
-                out,
-            );
-            self.liveness.clear();
-            out.extend(self.sessions.close_all().map(Output::EndSession));
-        }
-        self.is_leading = is_leading;
     }
 
     /// Replaces a long log with a snapshot, and provides a snapshot to followers that need one.

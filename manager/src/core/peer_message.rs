@@ -1,27 +1,81 @@
-//! The messages by which managers agree.
+//! The messages by which managers agree, and their translation to our own protocol. The parser of the raft crate never
+//! reads bytes from outside.
 
+use api::managers::{RaftEntry, RaftMessage, RaftSnapshot};
 use raft::eraftpb::{Message, MessageType};
 
-/// A message between managers. Only [`super::raft`] uses its content.
-#[derive(Clone, Debug, PartialEq)]
-pub struct PeerMessage(pub(super) Message);
+use super::log::{from_raft, snapshot_from_raft, snapshot_to_raft, to_raft};
+use super::stored::{LogEntry, Snapshot};
 
-impl PeerMessage {
-    /// Returns the id of the receiving manager.
-    #[must_use]
-    pub fn to(&self) -> u64 {
-        self.0.to
-    }
+/// The kinds of messages that managers send to each other.
+const KINDS: [MessageType; 10] = [
+    MessageType::MsgAppend,
+    MessageType::MsgAppendResponse,
+    MessageType::MsgHeartbeat,
+    MessageType::MsgHeartbeatResponse,
+    MessageType::MsgRequestPreVote,
+    MessageType::MsgRequestPreVoteResponse,
+    MessageType::MsgRequestVote,
+    MessageType::MsgRequestVoteResponse,
+    MessageType::MsgSnapshot,
+    MessageType::MsgTimeoutNow,
+];
 
-    /// Returns whether the message contains a snapshot, so that [`super::Input::SnapshotSent`] must follow.
-    #[must_use]
-    pub fn has_snapshot(&self) -> bool {
-        self.0.msg_type == MessageType::MsgSnapshot
-    }
+/// A message between managers. One with a snapshot must be followed by [`super::Input::SnapshotSent`].
+pub type PeerMessage = RaftMessage;
 
-    /// Returns the id of the sending manager.
-    #[must_use]
-    pub fn from(&self) -> u64 {
-        self.0.from
+pub(super) fn encode(message: &Message) -> PeerMessage {
+    let entry = |LogEntry { index, term, data }| RaftEntry { index, term, data };
+    let snapshot = message.snapshot.as_ref().map(snapshot_from_raft);
+    RaftMessage {
+        kind: message.msg_type as i32,
+        from: message.from,
+        to: message.to,
+        term: message.term,
+        log_term: message.log_term,
+        index: message.index,
+        commit: message.commit,
+        commit_term: message.commit_term,
+        reject: message.reject,
+        reject_hint: message.reject_hint,
+        context: message.context.to_vec(),
+        entries: message.entries.iter().map(from_raft).map(entry).collect(),
+        snapshot: snapshot.map(|snapshot| RaftSnapshot {
+            index: snapshot.index,
+            term: snapshot.term,
+            voters: snapshot.voters,
+            standbys: snapshot.standbys,
+            state: snapshot.state,
+        }),
     }
+}
+
+/// Returns `None` for a kind of message that managers do not send.
+pub(super) fn decode(message: PeerMessage) -> Option<Message> {
+    let entry = |RaftEntry { index, term, data }| to_raft(&LogEntry { index, term, data });
+    let snapshot = message.snapshot.map(|snapshot| Snapshot {
+        index: snapshot.index,
+        term: snapshot.term,
+        voters: snapshot.voters,
+        standbys: snapshot.standbys,
+        state: snapshot.state,
+    });
+    Some(Message {
+        msg_type: KINDS
+            .into_iter()
+            .find(|kind| *kind as i32 == message.kind)?,
+        from: message.from,
+        to: message.to,
+        term: message.term,
+        log_term: message.log_term,
+        index: message.index,
+        commit: message.commit,
+        commit_term: message.commit_term,
+        reject: message.reject,
+        reject_hint: message.reject_hint,
+        context: message.context.into(),
+        entries: message.entries.into_iter().map(entry).collect(),
+        snapshot: snapshot.as_ref().map(snapshot_to_raft).into(),
+        ..Message::default()
+    })
 }

@@ -1,6 +1,6 @@
 //! Runs the scheduler, and proposes its decisions and queued changes as log entries.
 
-use cluster::{Change, Timestamp, Touched};
+use cluster::{Change, ChangeKind, Timestamp, Touched};
 
 use super::batch::InFlight;
 use super::io::{Failure, Output, StateChanges};
@@ -12,7 +12,7 @@ impl ManagerCore {
     /// Proposes an entry with all decisions and queued changes, unless another entry is pending. Returns whether it
     /// did.
     pub(super) fn propose_next(&mut self, now: Timestamp, out: &mut Vec<Output>) -> bool {
-        if !self.is_leading || self.in_flight.is_some() {
+        if !self.is_leading || self.in_flight.is_some() || self.group.is_handing_over() {
             return false;
         }
         if !self.queue.has_decisions() {
@@ -33,7 +33,7 @@ impl ManagerCore {
                     origins,
                 })
             }
-            None => fail_requests(origins, &Failure::NotLeader(self.group.leader()), out),
+            None => fail_requests(origins, &Failure::NotLeader, out),
         }
         true
     }
@@ -48,11 +48,23 @@ impl ManagerCore {
             return;
         }
         self.decide_after = None;
+        let decisions = self.run_scheduler(now, out);
+        self.queue.decide(decisions);
+    }
+
+    /// Finds out why tasks wait, so that a follower can answer queries from its own state. Only leaders decide.
+    pub(super) fn explain_waits(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        self.run_scheduler(now, out);
+        self.state.take_touched();
+    }
+
+    /// Updates the reasons for waiting, and returns the scheduler's decisions.
+    fn run_scheduler(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Vec<ChangeKind> {
         let due = self.next_check.is_some_and(|at| at <= now);
         let nodes = std::mem::take(&mut self.state.touched.nodes);
         if self.state.touched.is_empty() && !due {
             self.state.touched.nodes = nodes;
-            return;
+            return Vec::new();
         }
         let touched = Touched {
             nodes: nodes.clone(),
@@ -70,7 +82,7 @@ impl ManagerCore {
                 ..StateChanges::default()
             }));
         }
-        self.queue.decide(decision.changes);
+        decision.changes
     }
 
     pub(super) fn schedule_wake(&mut self, out: &mut Vec<Output>) {

@@ -3,9 +3,13 @@
 
 use cluster::{Change, State};
 
+use super::members::MemberChange;
+
 /// The data that a manager starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
+    /// The member number of the manager that owns the data.
+    pub member: u64,
     /// The promises made to other managers.
     pub vote: Vote,
     /// The state after a certain entry.
@@ -83,6 +87,7 @@ impl Stored {
             state: encode(&State::with_salt(salt)),
         };
         Self {
+            member: salt,
             vote: Vote {
                 term: 1,
                 voted_for: 0,
@@ -91,6 +96,15 @@ impl Stored {
             snapshot,
             entries: Vec::new(),
         }
+    }
+
+    /// Returns the initial data of a manager that joins a group. The leader replaces it with a snapshot.
+    #[must_use]
+    pub fn joining(member: u64) -> Self {
+        let mut stored = Self::first(&[]);
+        (stored.snapshot.index, stored.snapshot.term) = (0, 0);
+        (stored.member, stored.vote) = (member, Vote::default());
+        stored
     }
 
     /// Applies a write in memory, as the disk does.
@@ -115,11 +129,18 @@ pub(super) fn state_of(snapshot: &Snapshot) -> Result<State, serde_json::Error> 
 
 /// Parses the changes in an entry.
 pub(super) fn changes_of(entry: &LogEntry) -> Result<Vec<Change>, serde_json::Error> {
-    if entry.data.is_empty() || is_member_change(&entry.data) {
-        Ok(Vec::new())
-    } else {
-        serde_json::from_slice(&entry.data)
+    match member_change_of(entry) {
+        Some(change) => change.map(|_| Vec::new()),
+        None if entry.data.is_empty() => Ok(Vec::new()),
+        None => serde_json::from_slice(&entry.data),
     }
+}
+
+/// Parses the change of members in an entry; `None` for other kinds of entries.
+pub(super) fn member_change_of(
+    entry: &LogEntry,
+) -> Option<Result<MemberChange, serde_json::Error>> {
+    is_member_change(&entry.data).then(|| serde_json::from_slice(&entry.data))
 }
 
 /// Returns whether an entry changes the members of the group.

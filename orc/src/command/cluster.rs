@@ -1,10 +1,13 @@
 //! `orc cluster`: creates a cluster, admits nodes with tokens, and shows the state of all nodes.
 
+mod recovery;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
 use client::api::membership::{CreateRequest, NodeOptions};
 use client::cluster::view::ClusterView;
-use client::cluster::{MembershipAction, Role, Timestamp, Token};
+use client::cluster::{ManagersAction, MembershipAction, Role, Timestamp, Token};
 use serde_json::{Value, json};
 
 use super::join::{self, NodeFlags};
@@ -30,11 +33,30 @@ pub(crate) enum Command {
     /// Create, list or revoke the tokens that admit nodes
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Show all nodes and all known problems
+    /// Show the leader, the quorum, all nodes and all known problems
     Status {
         /// Output format: table, json, or a Go template like `{{.ID}}`
         #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = Form::parse)]
         format: Form,
+    },
+    /// Change the settings of the cluster
+    Set {
+        /// Longest time without a leader before an election starts; 1s in a new cluster
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        election: Duration,
+    },
+    /// Save the state, secrets and certificate authority in an encrypted file
+    Backup {
+        /// File to create
+        file: PathBuf,
+    },
+    /// Make this empty machine the only manager of the cluster in a backup
+    Restore(Box<recovery::RestoreArgs>),
+    /// Make this manager the only one, after most managers were lost
+    Recover {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -71,17 +93,9 @@ pub(crate) struct InitArgs {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum TokenCommand {
     /// Print the command that adds a worker
-    Worker {
-        /// Only print the token
-        #[arg(short, long)]
-        quiet: bool,
-        /// Time until the token expires
-        #[arg(long, value_name = "DURATION", default_value = TOKEN_TTL, value_parser = parse_ttl)]
-        ttl: Duration,
-        /// Number of nodes that the token admits
-        #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-        uses: u32,
-    },
+    Worker(TokenArgs),
+    /// Print the command that adds a manager
+    Manager(TokenArgs),
     /// List tokens
     #[command(alias = "list")]
     Ls {
@@ -99,6 +113,20 @@ pub(crate) enum TokenCommand {
     },
 }
 
+/// Flags of `orc cluster token worker` and `manager`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TokenArgs {
+    /// Only print the token
+    #[arg(short, long)]
+    quiet: bool,
+    /// Time until the token expires
+    #[arg(long, value_name = "DURATION", default_value = TOKEN_TTL, value_parser = parse_duration)]
+    ttl: Duration,
+    /// Number of nodes that the token admits
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+}
+
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let mut client = Client::connect(&global.dirs()?).await?;
@@ -106,6 +134,21 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Init(args) => init(&mut client, args, global, output).await,
         Command::Token(command) => token(&mut client, command, output).await,
         Command::Status { format } => status(&mut client, format, output).await,
+        Command::Set { election } => {
+            let ms = u64::try_from(election.as_millis()).unwrap_or(u64::MAX);
+            client
+                .set_managers(
+                    &ManagersAction::SetElection(ms),
+                    "cannot change the cluster",
+                )
+                .await?;
+            let note = format!("elections start after {:?} to {election:?}", *election / 2);
+            join::show_done("cluster", "changed", &note, output);
+            Ok(())
+        }
+        Command::Backup { file } => recovery::backup(&mut client, file, output).await,
+        Command::Restore(args) => recovery::restore(&mut client, args, global, output).await,
+        Command::Recover { force } => recovery::recover(&mut client, *force, output).await,
     }
 }
 
@@ -129,7 +172,7 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     join::show_stacks(&stacks, &[], output);
     join::show_warnings(&created, output);
     args.node.install_service(client, global, output).await?;
-    let ttl = parse_ttl(TOKEN_TTL).map_err(Failure::new)?;
+    let ttl = parse_duration(TOKEN_TTL).map_err(Failure::new)?;
     let token = client.add_token(Role::Worker, ttl, 1).await?;
     print_join(&address, &token.to_string(), ttl, 1, output);
     Ok(())
@@ -137,25 +180,8 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
 
 async fn token(client: &mut Client, command: &TokenCommand, output: &Output) -> Outcome {
     match command {
-        TokenCommand::Worker { quiet, ttl, uses } => {
-            let token = client.add_token(Role::Worker, *ttl, *uses).await?;
-            if *quiet {
-                output.line(&token.to_string());
-                return Ok(());
-            }
-            let cluster = client.cluster().await?;
-            let managers = cluster.nodes.iter().map(|view| &view.node);
-            let managers = managers.filter(|node| node.member.role == Role::Manager);
-            let addresses: Vec<String> = managers.filter_map(node::address).collect();
-            print_join(
-                &addresses.join(","),
-                &token.to_string(),
-                *ttl,
-                *uses,
-                output,
-            );
-            Ok(())
-        }
+        TokenCommand::Worker(args) => add_token(client, Role::Worker, args, output).await,
+        TokenCommand::Manager(args) => add_token(client, Role::Manager, args, output).await,
         TokenCommand::Ls { format } => list_tokens(&client.cluster().await?, format, output),
         TokenCommand::Revoke { id, .. } => {
             let action = MembershipAction::RevokeToken(id.clone());
@@ -171,6 +197,26 @@ async fn token(client: &mut Client, command: &TokenCommand, output: &Output) -> 
     }
 }
 
+async fn add_token(client: &mut Client, role: Role, args: &TokenArgs, output: &Output) -> Outcome {
+    let token = client.add_token(role, args.ttl, args.uses).await?;
+    if args.quiet {
+        output.line(&token.to_string());
+        return Ok(());
+    }
+    let cluster = client.cluster().await?;
+    let managers = cluster.nodes.iter().map(|view| &view.node);
+    let managers = managers.filter(|node| node.member.role == Role::Manager);
+    let addresses: Vec<String> = managers.filter_map(node::address).collect();
+    print_join(
+        &addresses.join(","),
+        &token.to_string(),
+        args.ttl,
+        args.uses,
+        output,
+    );
+    Ok(())
+}
+
 /// Prints the command that adds a node. Only the command itself is on standard output.
 fn print_join(address: &str, token: &str, ttl: Duration, uses: u32, output: &Output) {
     let whom = match uses {
@@ -181,11 +227,11 @@ fn print_join(address: &str, token: &str, ttl: Duration, uses: u32, output: &Out
     output.line(&format!("  orc join {address} --token {token}"));
 }
 
-fn parse_ttl(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let parsed = serde_json::from_value::<compose_spec::Duration>(text.into());
     let parsed = parsed.map(compose_spec::Duration::to_std).ok();
     parsed
-        .filter(|ttl| ttl.as_secs() > 0)
+        .filter(|duration| !duration.is_zero())
         .ok_or_else(|| "expected a duration like `30m` or `24h`".to_owned())
 }
 
@@ -235,26 +281,42 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     let cluster = client.cluster().await?;
     let now = Timestamp(now_ms());
     let mut problems = client.blocked_links().await?;
+    problems.extend(cluster.group.problem_texts());
     problems.extend(membership::problems(&cluster, now));
     if !matches!(format, Form::Table) {
-        let nodes: Value = cluster.nodes.iter().map(node::row).collect();
+        let nodes: Value = cluster
+            .nodes
+            .iter()
+            .map(|view| node::row(view, &cluster.group))
+            .collect();
         let object = json!({
             "ID": cluster.id, "CreatedAt": super::ps::time(cluster.created_at), "Nodes": nodes, "Problems": problems,
+            "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),
+            "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
         });
         return format.listing(&[object], &Table::new(&[]), output);
     }
-    let count = match cluster.nodes.len() {
-        1 => "1 node".to_owned(),
-        count => format!("{count} nodes"),
-    };
-    let age = span(now, cluster.created_at);
-    output.line(&format!(
-        "cluster {}: {count}, created {age} ago",
-        cluster.id
-    ));
+    output.line(&headline(&cluster, now));
     output.data(&machines(&cluster, now).render_within(output.width()));
     problems.iter().for_each(|problem| output.warning(problem));
     Ok(())
+}
+
+/// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready`.
+fn headline(cluster: &ClusterView, now: Timestamp) -> String {
+    let group = &cluster.group;
+    let since = span(now, group.leader_since);
+    let leader = match group.reachable_leader() {
+        Some(leader) => format!("leader {} for {since}", group.names([leader])),
+        None => "no leader".to_owned(),
+    };
+    let quorum = group.check_quorum().map_or("no quorum", |()| "quorum ok");
+    let ready = group.voters().filter(|node| group.is_ready(*node)).count();
+    let voters = group.voters().count();
+    format!(
+        "cluster {}   {leader}   {quorum}: {ready} of {voters} voters ready",
+        cluster.id
+    )
 }
 
 /// Returns the table of the nodes and their machines.
@@ -266,7 +328,10 @@ fn machines(cluster: &ClusterView, now: Timestamp) -> Table {
         let (node, machine) = (&view.node, &view.node.description);
         table.row([
             node.name().to_owned(),
-            node.member.role.to_string(),
+            cluster
+                .group
+                .role_of(node.id)
+                .map_or_else(|| node.member.role.to_string(), str::to_owned),
             node::state(node),
             node::address(node).unwrap_or_default(),
             machine.program.clone(),
@@ -286,14 +351,14 @@ mod tests {
     #[test]
     fn the_validity_of_a_token_is_written_in_words() {
         let check = |text: &str, expect: &str| {
-            let ttl = parse_ttl(text).map(in_words);
+            let ttl = parse_duration(text).map(in_words);
             assert_eq!(ttl.as_deref(), Ok(expect), "{text}");
         };
         check(TOKEN_TTL, "one hour");
         check("24h", "one day");
         check("90m", "90 minutes");
         check("1h30s", "3630 seconds");
-        assert!(parse_ttl("0s").is_err() && parse_ttl("soon").is_err());
+        assert!(parse_duration("0s").is_err() && parse_duration("soon").is_err());
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let stack = project::stack(global, output)?.name;
     let mut client = Client::connect(&global.dirs()?).await?;
     let history = client.history(&stack).await?;
+    client.warn_if_stale(output);
     let history = history.ok_or_else(|| no_history(&stack))?;
     let revisions = history.revisions.iter().rev();
     if args.quiet {

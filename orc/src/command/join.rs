@@ -1,5 +1,6 @@
 //! `orc join`: makes this machine a node of a cluster.
 
+use std::io::IsTerminal;
 use std::time::Instant;
 
 use client::api::membership::{JoinRequest, MembershipReply, NodeOptions};
@@ -17,9 +18,9 @@ use engine::install;
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Token from `orc cluster token worker`; `-` reads it from standard input
+    /// Token from `orc cluster token worker`; `-` reads it from standard input. A node that returns needs none
     #[arg(long, env = "ORC_TOKEN", hide_env_values = true)]
-    token: String,
+    token: Option<String>,
     /// Label for placement
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
@@ -29,7 +30,7 @@ pub(crate) struct Args {
     /// Replace the containers of a stack that conflicts with the cluster
     #[arg(long, value_name = "STACK")]
     recreate: Vec<String>,
-    /// Addresses of the manager: `HOST` or `HOST:PORT`
+    /// Addresses of managers: `HOST` or `HOST:PORT`
     #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',')]
     addresses: Vec<String>,
 }
@@ -102,7 +103,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let start = Instant::now();
     let request = JoinRequest {
         addresses: args.addresses.clone(),
-        token: token(&args.token)?,
+        token: secret_from(args.token.as_deref().unwrap_or_default(), "token")?,
         node: Some(NodeOptions {
             labels: pairs(&args.label).into_iter().collect(),
             resources: pairs(&args.resource).into_iter().collect(),
@@ -120,18 +121,23 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     args.node.install_service(&mut client, global, output).await
 }
 
-/// Returns the token, or reads it from standard input: the arguments of a program are visible to all users.
-fn token(flag: &str) -> Outcome<String> {
+/// Returns a token or key, or reads it from standard input: the arguments of a program are visible to all users.
+pub(super) fn secret_from(flag: &str, what: &str) -> Outcome<String> {
     if flag != "-" {
         return Ok(flag.to_owned());
+    }
+    if std::io::stdin().is_terminal() {
+        crate::output::raw::stderr(&format!("Enter the {what}: "));
     }
     let mut line = String::new();
     std::io::stdin()
         .read_line(&mut line)
-        .doing(|| "cannot read the token from standard input".to_owned())?;
+        .doing(|| format!("cannot read the {what} from standard input"))?;
     match line.trim() {
-        "" => Err(Failure::new("standard input does not contain a token")),
-        token => Ok(token.to_owned()),
+        "" => Err(Failure::new(format!(
+            "standard input does not contain a {what}"
+        ))),
+        secret => Ok(secret.to_owned()),
     }
 }
 

@@ -51,6 +51,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .filter(|stack| args.all || is_running(&stack.status))
         .filter(|stack| names.iter().all(|name| stack.name.contains(name)))
         .collect();
+    client.warn_if_stale(output);
     if args.quiet {
         stacks.iter().for_each(|stack| output.line(&stack.name));
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::cluster::view::{ClusterView, NodeView};
+use client::cluster::view::{ClusterView, GroupView, NodeView};
 use client::cluster::{Availability, MembershipAction, Node, NodeState, Role, Timestamp};
 use serde_json::{Value, json};
 
@@ -62,6 +62,16 @@ pub(crate) enum Command {
         /// Name or id of the node
         node: String,
     },
+    /// Turn a worker into a manager
+    Promote {
+        /// Name or id of the node
+        node: String,
+    },
+    /// Turn a manager into a worker
+    Demote {
+        /// Name or id of the node
+        node: String,
+    },
     /// Remove a node that will not return
     #[command(alias = "remove")]
     Rm {
@@ -103,6 +113,7 @@ fn parse_change(text: &str) -> Result<Change, String> {
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let mut client = Client::connect(&global.dirs()?).await?;
     let cluster = client.cluster().await?;
+    client.warn_if_stale(output);
     match command {
         Command::Ls { quiet, format } => list(&cluster, *quiet, format, output),
         Command::Inspect { format, nodes } => {
@@ -138,6 +149,12 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             show_done(node.name(), "active", "it gets new tasks", output);
             Ok(())
         }
+        Command::Promote { node } => {
+            promote(&mut client, &find_node(&cluster, node)?.node, output).await
+        }
+        Command::Demote { node } => {
+            demote(&mut client, &find_node(&cluster, node)?.node, output).await
+        }
         Command::Rm { lose_volumes, node } => {
             let node = &find_node(&cluster, node)?.node;
             let action = MembershipAction::RemoveNode {
@@ -151,6 +168,29 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             Ok(())
         }
     }
+}
+
+async fn promote(client: &mut Client, node: &Node, output: &Output) -> Outcome {
+    let doing = format!("cannot promote {}", node.name());
+    let is_done = client.set_role(node.id, Role::Manager, &doing).await?;
+    let group = client.cluster().await?.group;
+    let note = match group.members.get(&node.id).filter(|_| is_done) {
+        Some(member) if member.is_voter => format!("one of {} voters", group.voters().count()),
+        Some(_) => "a standby, because a cluster has 1, 3 or 5 voters".to_owned(),
+        None => "it becomes a manager when it answers".to_owned(),
+    };
+    show_done(node.name(), "promoted", &note, output);
+    Ok(())
+}
+
+async fn demote(client: &mut Client, node: &Node, output: &Output) -> Outcome {
+    let doing = format!("cannot demote {}", node.name());
+    let note = match client.set_role(node.id, Role::Worker, &doing).await? {
+        true => "it is a worker",
+        false => "it keeps its vote until the quorum allows the change",
+    };
+    show_done(node.name(), "demoted", note, output);
+    Ok(())
 }
 
 async fn set_availability(
@@ -188,7 +228,7 @@ fn list(cluster: &ClusterView, quiet: bool, format: &Form, output: &Output) -> O
             joined(&node.member.labels),
         ]);
     }
-    let rows: Vec<Value> = nodes.iter().map(row).collect();
+    let rows: Vec<Value> = nodes.iter().map(|view| row(view, &cluster.group)).collect();
     format.listing(&rows, &table.without_empty_columns(), output)
 }
 
@@ -242,12 +282,17 @@ pub(super) fn detail(view: &NodeView, now: Timestamp) -> String {
 }
 
 /// Returns a node with the fields of `docker node ls`.
-pub(super) fn row(view: &NodeView) -> Value {
+pub(super) fn row(view: &NodeView, group: &GroupView) -> Value {
     let node = &view.node;
-    let is_manager = node.member.role == Role::Manager;
+    let manager = match group.members.contains_key(&node.id) {
+        true if group.reachable_leader() == Some(node.id) => "Leader",
+        true if group.is_ready(node.id) => "Reachable",
+        true => "Unreachable",
+        false => "",
+    };
     json!({
         "ID": node.id.to_string(), "Hostname": node.name(), "Status": docker_status(node),
-        "Availability": docker_availability(node), "ManagerStatus": if is_manager { "Leader" } else { "" },
+        "Availability": docker_availability(node), "ManagerStatus": manager,
         "EngineVersion": node.description.program,
         // Docker has no such fields.
         "Role": node.member.role.to_string(), "Address": address(node), "Tasks": view.tasks,

@@ -41,6 +41,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         return Ok(());
     };
+    client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let mut names = BTreeSet::new();
     let mut found = Vec::new();

@@ -3,6 +3,7 @@
 mod attacks;
 mod certificates;
 mod commands;
+mod disasters;
 mod examples;
 mod failures;
 mod first_stack;
@@ -11,6 +12,7 @@ mod images;
 mod joining;
 mod leaving;
 mod links;
+mod managers;
 mod moves;
 mod refusals;
 mod volumes;

@@ -8,7 +8,7 @@ use super::{Machine, Outcome, link};
 
 /// Machines that are connected with each other.
 pub(crate) struct Cluster {
-    machines: Vec<Machine>,
+    pub(super) machines: Vec<Machine>,
     switch: File,
     _holder: Holder,
 }
@@ -94,6 +94,13 @@ impl Cluster {
             .ok();
         let port = (&self.switch, SWITCH, &*node(number));
         self.on(number).plug_in("eth0", port, address(0, number));
+    }
+
+    /// Replaces the interface of a machine with one that has another address.
+    pub(crate) fn set_address(&self, number: usize, address: &str) {
+        let port = (&self.switch, SWITCH, &*node(number));
+        self.on(number)
+            .plug_in("eth0", port, address.parse().expect("an address"));
     }
 
     /// Connects all machines to a second switch, whose links carry smaller packets. The address of `n1` is 10.0.1.11.

@@ -8,6 +8,7 @@ mod leftovers;
 mod link;
 mod load;
 mod machine;
+mod managers;
 mod outcome;
 mod registry;
 mod uploads;

@@ -51,6 +51,7 @@ fn cluster() -> State {
         pool: None,
         tokens: BTreeMap::new(),
         former_nodes: Default::default(),
+        managers: Default::default(),
         created_at: Timestamp(0),
     };
     let create = MembershipAction::Create {

@@ -189,6 +189,7 @@ fn cluster() -> crate::Cluster {
         pool: None,
         tokens: BTreeMap::new(),
         former_nodes: Default::default(),
+        managers: Default::default(),
         created_at: Timestamp(1),
     }
 }

@@ -22,7 +22,7 @@ use super::ManagerCore;
 use super::io::{AssignmentsMessage, Output, SessionId};
 use crate::limits::{
     HEARTBEAT_MS, MAX_HEARTBEATS, MISSED_HEARTBEATS, NODE_DOWN_AFTER_MS, OTHER_PROBERS, PROBE_MS,
-    STALL_MS,
+    REJOIN_MS, STALL_MS,
 };
 
 /// The leader's knowledge of which nodes are alive.
@@ -46,6 +46,8 @@ struct Contact {
     /// The session of its last heartbeat, while that is open. The agent of a single machine sends none.
     session: Option<SessionId>,
     heard_at: Timestamp,
+    /// Whether it has ever reported to this leader.
+    has_reported: bool,
     /// See [`Heartbeat::uptime_ms`].
     uptime_ms: u64,
     deadline: Option<Timestamp>,
@@ -63,6 +65,7 @@ impl Contact {
         Self {
             session: None,
             heard_at,
+            has_reported: false,
             uptime_ms: 0,
             deadline: None,
             state: node.map_or(NodeState::Ready, |node| node.state),
@@ -161,6 +164,7 @@ impl Liveness {
         let new = || Contact::new(state.nodes.get(&node), now);
         let contact = self.contacts.entry(node).or_insert_with(new);
         contact.heard_at = now;
+        contact.has_reported = true;
         contact.probers.clear();
         if heartbeat.is_some() && contact.session.replace(session) != Some(session) {
             contact.got_extension = false;
@@ -242,7 +246,11 @@ impl Liveness {
         };
         let end = contact.heard_at.plus_ms(NODE_DOWN_AFTER_MS);
         let next = now.plus_ms(PROBE_MS);
-        if is_unreachable || now >= end {
+        // The node cannot know the new address of the managers until a user names it.
+        let moved_at = state.managers().and_then(|managers| managers.moved_at);
+        let rejoin_end = moved_at.map(|at| at.plus_ms(REJOIN_MS));
+        let rejoin_end = rejoin_end.filter(|end| now < *end && !contact.has_reported);
+        if rejoin_end.is_none() && (is_unreachable || now >= end) {
             self.set(node.id, Some(NodeState::Down { since }), None);
             return Some(next);
         }
@@ -256,6 +264,9 @@ impl Liveness {
                 }),
                 None,
             );
+        }
+        if rejoin_end.is_some() {
+            return rejoin_end;
         }
         self.probe(node);
         Some(next.min(end))

@@ -57,7 +57,7 @@ impl Group3 {
             self.input(from, Input::Persisted(sequence));
         }
         for message in messages {
-            let to = usize::try_from(message.to()).unwrap() - 1;
+            let to = usize::try_from(NodeId::of_member(message.to).0).unwrap() - 1;
             if self.cut != Some(from) && self.cut != Some(to) {
                 self.input(to, Input::Peer(message));
             }
@@ -117,7 +117,7 @@ fn three_managers_survive_the_loss_of_one() {
     for seed in 0..20 {
         let mut group = Group3::new(seed);
         group.tick(50);
-        assert!(group.benches[0].core.wants_ticks());
+        assert!(group.benches[0].core.tick_ms().is_some());
         assert!(group.request(1, "first"));
         let first = group.leader();
         group.cut = Some(first);
@@ -189,8 +189,9 @@ fn a_second_manager_gets_a_vote_when_a_third_one_joins() {
     let mut others: Vec<Bench> = Vec::new();
     for id in [2, 3] {
         first.request(100 + id, admit(id));
-        let disk = Stored::first(&[1]);
-        let core = ManagerCore::new(id, id, &disk).unwrap();
+        first.write_all();
+        let disk = Stored::joining(first.core.state().managers().unwrap().numbers[&NodeId(id)]);
+        let core = ManagerCore::new(disk.member, id, &disk).unwrap();
         others.push(Bench {
             core,
             disk,
@@ -211,9 +212,8 @@ fn a_second_manager_gets_a_vote_when_a_third_one_joins() {
             2 => (vec![1], vec![2]),
             _ => (vec![1, 2, 3], vec![]),
         };
-        let mut voters = members.voters;
-        voters.sort_unstable();
-        assert_eq!((voters, members.standbys), expect);
+        let nodes = |numbers: &[u64]| numbers.iter().map(|n| NodeId::of_member(*n).0).collect();
+        assert_eq!((nodes(&members.voters), nodes(&members.standbys)), expect);
         let states: Vec<&State> = group.benches.iter().map(|b| b.core.state()).collect();
         assert!(
             states.iter().all(|state| *state == states[0]),

@@ -37,6 +37,7 @@ impl Bench {
             pool: None,
             tokens: [("token".to_owned(), token)].into(),
             former_nodes: Default::default(),
+            managers: Default::default(),
             created_at: Timestamp(0),
         };
         let create = MembershipAction::Create {

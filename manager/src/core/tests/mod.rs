@@ -154,7 +154,7 @@ fn describe(output: &Output) -> String {
                     .join(" ")
             )
         }
-        Output::Send(message) => format!("send to {}", message.to()),
+        Output::Send(message) => format!("send to {}", message.to),
         Output::Reply {
             id,
             result: Ok(applied),
@@ -216,7 +216,7 @@ fn a_group_of_one_leads_after_one_write() {
         core.step(Input::Persisted(1), Timestamp(2)).is_empty(),
         "the manager has nothing to do"
     );
-    assert!(core.is_leading() && !core.wants_ticks());
+    assert!(core.is_leading() && core.tick_ms().is_none());
 }
 
 #[test]

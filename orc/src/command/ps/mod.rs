@@ -104,6 +104,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let stack = project::stack(global, output)?;
     let mut client = Client::connect(&global.dirs()?).await?;
     let view = client.stack(&stack.name).await?;
+    client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let now = Timestamp(now_ms());
     let (rows, pending) = select(args, global.as_compose, &stack, view.as_ref(), &pulls, now)?;

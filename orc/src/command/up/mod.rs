@@ -168,12 +168,10 @@ async fn start_in_background(
 
 /// Watches the stack that will be applied.
 async fn watch(client: &mut Client, stack: &str) -> Outcome<StackWatch> {
+    let doing = format!("cannot apply stack {stack}");
     match StackWatch::open(client, stack).await {
-        Ok(watch) => Ok(watch),
-        Err(failure) => {
-            let doing = format!("cannot apply stack {stack}");
-            Err(client.explain_refusal(&doing, failure).await)
-        }
+        Ok(watch) => client.check_quorum(&doing).await.map(|()| watch),
+        Err(failure) => Err(client.explain_refusal(&doing, failure).await),
     }
 }
 

@@ -254,6 +254,7 @@ pub(super) fn found_cluster(bench: &mut Bench) {
         pool: None,
         tokens: BTreeMap::new(),
         former_nodes: BTreeMap::new(),
+        managers: Default::default(),
         created_at: bench.now,
     });
 }

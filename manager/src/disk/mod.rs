@@ -1,67 +1,35 @@
 //! Stores log, vote and snapshot in one file.
 //!
 //! The file is a redb database, which commits with one fsync and rolls back incomplete commits after a crash. orc
-//! adds checksums, rejects gaps in the log, and compares the end of the log with [`crate::integrity`]. If anything is
+//! encrypts each value with a checksum, rejects gaps in the log, and compares the end of the log with [`integrity`]. If anything is
 //! wrong, the manager refuses to start, because it would otherwise forget acknowledged changes.
 
+mod encoding;
+mod error;
+mod integrity;
+
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 
-use redb::{Database, DatabaseError, Durability, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 use sha2::{Digest, Sha256};
 
-use crate::core::{Persist, Stored};
-use crate::encoding::{
+use self::encoding::{
     entry_bytes, read_entry, read_snapshot, read_vote, snapshot_bytes, vote_bytes,
 };
-use crate::integrity::{AcknowledgedMark, Seal};
+pub use self::error::DiskError;
+use self::error::{io_error, open_error};
+use self::integrity::{AcknowledgedMark, Seal};
+use crate::cipher::Cipher;
+use crate::core::{Persist, Stored};
 use crate::limits::STORE_CACHE_BYTES;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Version of everything stored in the file. Raise it whenever this program could misread an older file.
-pub(crate) const FORMAT: u64 = 2;
+pub(crate) const FORMAT: u64 = 3;
 /// The length of a checksum in bytes.
 pub(crate) const SUM: usize = 8;
-
-/// The reason why the file cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum DiskError {
-    /// Another process has opened the file.
-    #[error("another manager is using {}", path.display())]
-    InUse {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The content is damaged or incomplete.
-    #[error("{} is damaged: {what}; nothing was changed; restore the file from a backup", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The damaged part.
-        what: String,
-    },
-    /// Another version of orc wrote the file.
-    #[error("{} has format {found}, and this version of orc can only read format {FORMAT}", path.display())]
-    OtherFormat {
-        /// The file.
-        path: PathBuf,
-        /// The format of the file.
-        found: u64,
-    },
-    /// The operating system reported an error.
-    #[error("cannot {operation} {}", path.display())]
-    Io {
-        /// The failed operation.
-        operation: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-}
 
 /// The open file of a manager.
 pub(crate) struct Disk {
@@ -70,9 +38,22 @@ pub(crate) struct Disk {
     database: Option<Database>,
     mark: AcknowledgedMark,
     last: (u64, u64),
+    cipher: Cipher,
+    member: u64,
+    /// Keeps other managers away until the file is sealed.
+    _lock: File,
 }
 
 impl Disk {
+    /// Refuses a directory without the file.
+    pub(crate) fn check_exists(directory: &Path) -> Result<(), DiskError> {
+        let (path, what) = (directory.join("log.redb"), "it is missing".to_owned());
+        let exists = path.metadata().is_ok_and(|file| file.len() > 0);
+        exists
+            .then_some(())
+            .ok_or(DiskError::Damaged { path, what })
+    }
+
     /// Opens the file, or creates it with the content that `first` returns.
     ///
     /// # Errors
@@ -83,10 +64,13 @@ impl Disk {
     ) -> Result<(Self, Stored), DiskError> {
         let path = directory.join("log.redb");
         let new = !path.exists();
+        let lock = File::open(directory).map_err(|e| io_error("open", directory, e))?;
+        if lock.try_lock().is_err() {
+            return Err(DiskError::InUse { path });
+        }
         Seal::check(directory, &path)?;
-        let mut builder = Database::builder();
-        builder.set_cache_size(STORE_CACHE_BYTES);
-        let database = builder.create(&path).map_err(|e| open_error(&path, e))?;
+        let database = open_database(&path)?;
+        let cipher = Cipher::open(directory).map_err(|e| io_error("open the key of", &path, e))?;
         let mark = AcknowledgedMark::open(&directory.join("log.mark"))
             .map_err(|e| io_error("open", &directory.join("log.mark"), e))?;
         let mut disk = Self {
@@ -94,6 +78,9 @@ impl Disk {
             database: Some(database),
             mark,
             last: (0, 0),
+            cipher,
+            member: 0,
+            _lock: lock,
         };
         let stored = match disk.read()? {
             Some(stored) => stored,
@@ -106,6 +93,7 @@ impl Disk {
                 first
             }
         };
+        disk.member = stored.member;
         if new {
             // The file's name must be as durable as its content.
             File::open(directory)
@@ -127,7 +115,15 @@ impl Disk {
         Ok((disk, stored))
     }
 
+    /// Opens the file again after a failed write, as redb requires.
+    pub(crate) fn reopen(&mut self) -> Result<(), DiskError> {
+        self.database = None;
+        self.database = Some(open_database(&self.path)?);
+        Ok(())
+    }
+
     fn initialize(&mut self, first: &Stored) -> Result<(), DiskError> {
+        self.member = first.member;
         self.write(&Persist {
             sequence: 0,
             snapshot: Some(first.snapshot.clone()),
@@ -170,7 +166,9 @@ impl Disk {
                 )?;
                 meta.insert(
                     "snapshot",
-                    sealed("snapshot", 0, &snapshot_bytes(snapshot)).as_slice(),
+                    self.cipher
+                        .encrypt("snapshot", snapshot_bytes(snapshot))
+                        .as_slice(),
                 )?;
                 let kept = if persist.discard_log {
                     u64::MAX
@@ -185,12 +183,14 @@ impl Disk {
             for entry in &persist.entries {
                 log.insert(
                     entry.index,
-                    sealed("log", entry.index, &entry_bytes(entry)).as_slice(),
+                    self.cipher
+                        .encrypt(&format!("entry {}", entry.index), entry_bytes(entry))
+                        .as_slice(),
                 )?;
             }
             meta.insert(
                 "vote",
-                sealed("vote", 0, &vote_bytes(persist.vote)).as_slice(),
+                sealed("vote", 0, &vote_bytes(self.member, persist.vote)).as_slice(),
             )?;
         }
         transaction.commit()?;
@@ -207,14 +207,11 @@ impl Disk {
         let format = self.unseal("format", 0, &raw.format)?;
         let found = format.try_into().map_or(u64::MAX, u64::from_le_bytes);
         if found != FORMAT {
-            return Err(DiskError::OtherFormat {
-                path: self.path.clone(),
-                found,
-            });
+            return Err(DiskError::OtherFormat { found });
         }
-        let snapshot = read_snapshot(self.unseal("snapshot", 0, &raw.snapshot)?);
+        let snapshot = read_snapshot(&self.decrypt("snapshot", raw.snapshot)?);
         let vote = read_vote(self.unseal("vote", 0, &raw.vote)?);
-        let (Some(snapshot), Some(vote)) = (snapshot, vote) else {
+        let (Some(snapshot), Some((member, vote))) = (snapshot, vote) else {
             return Err(self.damaged("the snapshot or vote is incomplete".to_owned()));
         };
         let mut entries = Vec::with_capacity(raw.log.len());
@@ -222,7 +219,10 @@ impl Disk {
             if *index != expected {
                 return Err(self.damaged(format!("entry {expected} of the log is missing")));
             }
-            let entry = read_entry(*index, self.unseal("log", *index, bytes)?);
+            let entry = read_entry(
+                *index,
+                &self.decrypt(&format!("entry {index}"), bytes.clone())?,
+            );
             entries.push(
                 entry.ok_or_else(|| {
                     self.damaged(format!("entry {index} of the log is incomplete"))
@@ -230,6 +230,7 @@ impl Disk {
             );
         }
         Ok(Some(Stored {
+            member,
             vote,
             snapshot,
             entries,
@@ -264,6 +265,12 @@ impl Disk {
 
     fn database(&self) -> Result<&Database, redb::Error> {
         self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
+    }
+
+    fn decrypt(&self, name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DiskError> {
+        let content = self.cipher.decrypt(name, bytes);
+        content
+            .ok_or_else(|| self.damaged(format!("the checksum of {name} is wrong, or the key is")))
     }
 
     fn unseal<'a>(&self, table: &str, key: u64, bytes: &'a [u8]) -> Result<&'a [u8], DiskError> {
@@ -318,37 +325,12 @@ pub(crate) fn checksum(table: &str, key: u64, content: &[u8]) -> [u8; SUM] {
     sum
 }
 
-fn open_error(path: &Path, error: DatabaseError) -> DiskError {
-    match error {
-        DatabaseError::DatabaseAlreadyOpen => DiskError::InUse { path: path.into() },
-        DatabaseError::Storage(redb::StorageError::Corrupted(what)) => DiskError::Damaged {
-            path: path.into(),
-            what,
-        },
-        DatabaseError::Storage(redb::StorageError::Io(e))
-            if e.kind() == io::ErrorKind::InvalidData =>
-        {
-            DiskError::Damaged {
-                path: path.into(),
-                what: e.to_string(),
-            }
-        }
-        error => io_error("open", path, error),
-    }
-}
-
-pub(crate) fn io_error(
-    operation: &'static str,
-    path: &Path,
-    source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-) -> DiskError {
-    DiskError::Io {
-        operation,
-        path: path.into(),
-        source: source.into(),
-    }
+fn open_database(path: &Path) -> Result<Database, DiskError> {
+    let database = Database::builder()
+        .set_cache_size(STORE_CACHE_BYTES)
+        .create(path);
+    database.map_err(|e| open_error(path, e))
 }
 
 #[cfg(test)]
-#[path = "disk_tests.rs"]
 mod tests;

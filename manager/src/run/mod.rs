@@ -1,89 +1,38 @@
 //! The main loop of the manager. Every event passes through [`Loop::handle`], and every output of the core is carried
 //! out with one call.
 
+mod clock;
+mod event;
+mod writer;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use api::{convert, refusal};
-use cluster::view::{ClusterView, StackView};
-use cluster::{ChangeKind, History, NodeId, Refusal, StackName, State, Timestamp, Version};
+use cluster::{ChangeKind, NodeId, StackName, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
+pub(crate) use self::clock::Clock;
+pub(crate) use self::event::{AssignmentResult, Event};
+pub(crate) use self::writer::write_all;
 use crate::blobs::{self, Blobs};
 use crate::core::{
-    Applied, AssignmentsMessage, Failure, Input, ManagerCore, Output, Persist, Report, RequestId,
-    SessionId,
+    Applied, AssignmentsMessage, Failure, Input, ManagerCore, Output, Persist, RequestId,
+    SessionId, StateChanges,
 };
 use crate::disk::DiskError;
-use crate::hub::{self, Hub, WatchResult};
+use crate::group::{Group, Links};
+use crate::hub::{self, Hub};
 
-/// A message to an agent, or the error that ends its session.
-pub(crate) type AssignmentResult = Result<api::dispatch::Assignment, Status>;
-
-/// The events that the main loop handles.
-pub(crate) enum Event {
-    /// A client requests a change.
-    Request {
-        kind: Box<ChangeKind>,
-        answer: oneshot::Sender<Result<Applied, Failure>>,
-    },
-    /// A client asks for the plan of a change.
-    Plan {
-        kind: Box<ChangeKind>,
-        answer: oneshot::Sender<Result<scheduler::Plan, Refusal>>,
-    },
-    /// A client requests the current view of one stack or all stacks.
-    List {
-        stack: Option<StackName>,
-        answer: oneshot::Sender<(Version, Vec<StackView>)>,
-    },
-    /// A client requests the history of a stack.
-    History {
-        stack: StackName,
-        answer: oneshot::Sender<Option<History>>,
-    },
-    /// A client requests the cluster with its nodes; `None` on a single machine.
-    Cluster {
-        answer: oneshot::Sender<Option<ClusterView>>,
-    },
-    /// A service needs a part of the state.
-    Read(Box<dyn FnOnce(&State) + Send>),
-    /// A service wants to be woken after each change of the state.
-    Subscribe(oneshot::Sender<watch::Receiver<()>>),
-    /// A client watches one stack or all stacks.
-    Watch {
-        stack: Option<StackName>,
-        answer: oneshot::Sender<mpsc::Receiver<WatchResult>>,
-    },
-    /// An agent opened a session.
-    SessionOpened {
-        session: SessionId,
-        node: NodeId,
-        agent: mpsc::Sender<AssignmentResult>,
-    },
-    /// An agent sent a report.
-    Report {
-        session: SessionId,
-        report: Box<Report>,
-    },
-    /// An agent's session was closed.
-    SessionClosed { session: SessionId },
-    /// The disk thread has written everything up to this sequence number.
-    Persisted(u64),
-    /// The disk thread failed. Nothing can be acknowledged any longer.
-    DiskFailed(DiskError),
-    /// The time requested by the core has come.
-    Wake,
-    /// The manager must stop.
-    Stop,
-}
+/// Receives the result of a request.
+type Answer = oneshot::Sender<Result<Applied, Failure>>;
 
 /// The status of the manager, readable without a request to the main loop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ManagerStatus {
-    /// Whether the manager accepts requests.
-    pub(crate) is_leader: bool,
+    /// Whether the manager accepts requests: it leads, or can forward them.
+    pub(crate) is_ready: bool,
     /// Whether no stack exists and no source is followed. Networks and volumes that users created by hand do not need a running engine.
     pub(crate) idle: bool,
     /// Set when the main loop has stopped; contains the error if it failed.
@@ -100,11 +49,14 @@ pub(crate) struct Loop {
     /// The nodes of the cluster; `None` on a single machine.
     pub(crate) members: watch::Sender<Option<BTreeSet<NodeId>>>,
     hub: Hub,
-    requests: BTreeMap<RequestId, oneshot::Sender<Result<Applied, Failure>>>,
+    requests: BTreeMap<RequestId, Answer>,
     agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<AssignmentResult>)>,
     next_request: u64,
     wake_at: Option<Timestamp>,
+    tick_at: Option<Timestamp>,
     clock: Clock,
+    /// `None` on a single machine.
+    links: Option<Links>,
     stop: Option<Option<String>>,
 }
 
@@ -114,6 +66,8 @@ impl Loop {
         disk: mpsc::UnboundedSender<Persist>,
         blobs: Blobs,
         status: watch::Sender<ManagerStatus>,
+        clock: Clock,
+        group: Option<Group>,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
         tokio::spawn(remove_unused(blobs, checks));
@@ -128,7 +82,9 @@ impl Loop {
             agents: BTreeMap::new(),
             next_request: 0,
             wake_at: None,
-            clock: Clock::default(),
+            tick_at: None,
+            clock,
+            links: group.map(Links::new),
             stop: None,
         }
     }
@@ -138,6 +94,7 @@ impl Loop {
         mut self,
         mut events: mpsc::Receiver<Event>,
         mut written: mpsc::UnboundedReceiver<Event>,
+        mut dropped: oneshot::Receiver<()>,
     ) {
         self.publish_members();
         let now = self.clock.now();
@@ -149,21 +106,29 @@ impl Loop {
                 // Disk events come first, because other requests wait for them.
                 biased;
                 event = written.recv() => event.unwrap_or(Event::Stop),
+                _ = &mut dropped => Event::Stop,
+                // A stream of requests must not delay heartbeats.
+                () = self.clock.sleep_until(self.tick_at) => {
+                    self.tick_at = None;
+                    Event::Core(Box::new(Input::Tick))
+                }
                 event = events.recv() => event.unwrap_or(Event::Stop),
-                () = sleep_until(self.wake_at, self.clock.now()) => Event::Wake,
+                () = self.clock.sleep_until(self.wake_at) => Event::Wake,
             };
             self.handle(event);
         }
         let ended = self.stop.take();
         self.status.send_modify(|status| {
-            status.is_leader = false;
+            status.is_ready = false;
             status.ended = ended;
         });
     }
 
     fn handle(&mut self, event: Event) {
         let input = match event {
-            Event::Request { kind, answer } => {
+            Event::Request { kind, answer } => return self.request(kind, answer),
+            Event::Core(input) => *input,
+            Event::Propose { kind, answer } => {
                 let id = RequestId(self.next_request);
                 self.next_request += 1;
                 self.requests.insert(id, answer);
@@ -176,23 +141,16 @@ impl Loop {
                 return;
             }
             Event::List { stack, answer } => {
-                let _ = answer.send(hub::list(
-                    stack.as_ref(),
-                    self.core.state(),
-                    self.core.waits(),
-                ));
-                return;
+                let (state, waits) = (self.core.state(), self.core.waits());
+                return drop(answer.send(hub::list(stack.as_ref(), state, waits)));
             }
             Event::History { stack, answer } => {
                 let now = self.clock.now();
                 let _ = answer.send(self.core.state().history(&stack, now));
                 return;
             }
-            Event::Cluster { answer } => {
-                let _ = answer.send(self.core.state().cluster_view(self.core.waits()));
-                return;
-            }
-            Event::Read(read) => return read(self.core.state()),
+            Event::Cluster { answer } => return drop(answer.send(self.cluster_view())),
+            Event::Read(read) => return read(&self.core),
             Event::Subscribe(answer) => return drop(answer.send(self.hub.changed.subscribe())),
             Event::Watch { stack, answer } => {
                 let _ = answer.send(self.hub.add(stack, self.core.state(), self.core.waits()));
@@ -214,11 +172,12 @@ impl Loop {
                 self.agents.remove(&session);
                 Input::SessionClosed { session }
             }
-            Event::Persisted(sequence) => Input::Persisted(sequence),
-            Event::DiskFailed(error) => {
-                self.stop = Some(Some(describe(&error)));
-                return;
+            Event::Persisted(sequence) => {
+                self.group()
+                    .inspect(|group| group.set_problem(group.node(), None));
+                Input::Persisted(sequence)
             }
+            Event::DiskFailed(error) => return self.handle_disk_failure(&error),
             Event::Wake => {
                 self.wake_at = None;
                 Input::Wake
@@ -233,6 +192,44 @@ impl Loop {
         self.perform(outputs);
     }
 
+    fn group(&self) -> Option<&Group> {
+        self.links.as_ref().map(|links| &links.group)
+    }
+
+    fn cluster_view(&self) -> Option<cluster::view::ClusterView> {
+        let mut view = self.core.state().cluster_view(self.core.waits())?;
+        view.group = self.group().map(Group::view).unwrap_or_default();
+        Some(view)
+    }
+
+    /// Passes a request to the leader.
+    fn request(&mut self, kind: Box<ChangeKind>, answer: Answer) {
+        match self.links.as_mut().filter(|_| !self.core.is_alone()) {
+            Some(links) => {
+                let group = links.group.clone();
+                links.spawn(async move { drop(answer.send(group.apply(*kind).await)) });
+            }
+            None => self.handle(Event::Propose { kind, answer }),
+        }
+    }
+
+    /// Stops the manager, unless its disk is only full and other managers can continue until there is space.
+    fn handle_disk_failure(&mut self, error: &DiskError) {
+        match self
+            .group()
+            .filter(|_| error.is_disk_full() && !self.core.is_alone())
+        {
+            Some(group) => {
+                group.set_problem(
+                    group.node(),
+                    Some("cannot write its log: the disk is full".to_owned()),
+                );
+                self.handle(Event::Core(Box::new(Input::HandOver)));
+            }
+            None => self.stop = Some(Some(describe(error))),
+        }
+    }
+
     fn perform(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
@@ -243,8 +240,11 @@ impl Loop {
                         ));
                     }
                 }
-                // Managers cannot connect to each other yet. A group of one sends no messages and needs no ticks.
-                Output::Send(_) => {}
+                Output::Send(message) => {
+                    if let Some(links) = &mut self.links {
+                        links.send(message);
+                    }
+                }
                 Output::Reply { id, result } => {
                     if let Some(answer) = self.requests.remove(&id) {
                         let _ = answer.send(result);
@@ -256,39 +256,51 @@ impl Loop {
                         let _ = agent.try_send(Err(self.reason_to_end(node)));
                     }
                 }
-                Output::Publish(changes) => {
-                    self.hub
-                        .publish(&changes, self.core.state(), self.core.waits());
-                    let is_gone = |event: &cluster::Event| {
-                        matches!(
-                            event,
-                            cluster::Event::ServiceGone(_)
-                                | cluster::Event::TaskGone(..)
-                                | cluster::Event::StackGone(_)
-                                | cluster::Event::Files
-                        )
-                    };
-                    if changes.events.iter().any(is_gone) {
-                        self.remove_unused_blobs();
-                    }
-                    if changes.events.contains(&cluster::Event::Membership) {
-                        self.publish_members();
-                    }
-                }
+                Output::Publish(changes) => self.publish(&changes),
                 Output::WakeAt(at) => self.wake_at = at,
-                Output::Stop(reason) => self.stop = Some(Some(reason)),
+                Output::Stop(reason) => return self.stop = Some(Some(reason)),
             }
         }
+        if let Some(links) = &mut self.links {
+            links.update(&self.core);
+        }
+        let next_tick = || Some(self.clock.now().plus_ms(self.core.tick_ms()?));
+        self.tick_at = self.tick_at.or_else(next_tick);
         let state = self.core.state();
-        let (is_leading, idle) = (
-            self.core.is_leading(),
+        let (is_ready, idle) = (
+            self.core.is_leading() || !self.core.is_alone(),
             state.sources.is_empty() && state.stacks.keys().all(StackName::is_standalone),
         );
         self.status.send_if_modified(|status| {
-            let changed = (status.is_leader, status.idle) != (is_leading, idle);
-            (status.is_leader, status.idle) = (is_leading, idle);
+            let changed = (status.is_ready, status.idle) != (is_ready, idle);
+            (status.is_ready, status.idle) = (is_ready, idle);
             changed
         });
+    }
+
+    fn publish(&mut self, changes: &StateChanges) {
+        self.hub
+            .publish(changes, self.core.state(), self.core.waits());
+        let is_gone = |event: &cluster::Event| {
+            matches!(
+                event,
+                cluster::Event::ServiceGone(_)
+                    | cluster::Event::TaskGone(..)
+                    | cluster::Event::StackGone(_)
+                    | cluster::Event::Files
+            )
+        };
+        if changes.events.iter().any(is_gone) {
+            self.remove_unused_blobs();
+        }
+        if changes.events.contains(&cluster::Event::Membership) {
+            self.publish_members();
+        }
+
+        let is_about_task = |event: &_| matches!(event, cluster::Event::Task(..));
+        if !self.core.is_alone() && !changes.events.iter().all(is_about_task) {
+            self.group().inspect(|group| group.check_references());
+        }
     }
 
     fn publish_members(&self) {
@@ -358,29 +370,6 @@ async fn remove_unused(
         if let Ok(Err(error)) = removed {
             tracing::warn!(%error, "cannot remove unused secrets and configs");
         }
-    }
-}
-
-/// Sleeps until a point in time, or forever without one.
-async fn sleep_until(until: Option<Timestamp>, now: Timestamp) {
-    match until {
-        Some(at) => tokio::time::sleep(Duration::from_millis(at.ms_since(now))).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// The system clock, adjusted so that it never goes back.
-#[derive(Default)]
-struct Clock(Timestamp);
-
-impl Clock {
-    fn now(&mut self) -> Timestamp {
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let now = Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
-        self.0 = self.0.max(now);
-        self.0
     }
 }
 

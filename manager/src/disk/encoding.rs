@@ -15,21 +15,25 @@ pub(crate) fn read_entry(index: u64, bytes: &[u8]) -> Option<LogEntry> {
     })
 }
 
-pub(crate) fn vote_bytes(vote: Vote) -> Vec<u8> {
-    [vote.term, vote.voted_for, vote.committed]
+pub(crate) fn vote_bytes(member: u64, vote: Vote) -> Vec<u8> {
+    [member, vote.term, vote.voted_for, vote.committed]
         .map(u64::to_le_bytes)
         .concat()
 }
 
-pub(crate) fn read_vote(bytes: &[u8]) -> Option<Vote> {
+pub(crate) fn read_vote(bytes: &[u8]) -> Option<(u64, Vote)> {
+    let (member, bytes) = take_number(bytes)?;
     let (term, bytes) = take_number(bytes)?;
     let (voted_for, bytes) = take_number(bytes)?;
     let (committed, _) = take_number(bytes)?;
-    Some(Vote {
-        term,
-        voted_for,
-        committed,
-    })
+    Some((
+        member,
+        Vote {
+            term,
+            voted_for,
+            committed,
+        },
+    ))
 }
 
 pub(crate) fn snapshot_bytes(snapshot: &Snapshot) -> Vec<u8> {

@@ -4,18 +4,18 @@
 //! The crate chooses random election timeouts. This module replaces them with values derived from a seed, so that
 //! simulations are reproducible.
 
-use std::collections::{BTreeSet, VecDeque};
+mod leader;
 
-use raft::eraftpb::{ConfChange, ConfChangeType, Message};
+use std::collections::{BTreeMap, VecDeque};
+
+use raft::eraftpb::Message;
 use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
 use super::log::{Log, from_raft, snapshot_from_raft};
-use super::members::MemberChange;
-use super::peer_message::PeerMessage;
-use super::stored::{LogEntry, Persist, Snapshot, Stored, encode, is_member_change};
-use crate::limits::{
-    CAUGHT_UP_ENTRIES, ELECTION_TICKS, HEARTBEAT_TICKS, MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES,
-};
+use super::members::Members;
+use super::peer_message::{self, PeerMessage};
+use super::stored::{LogEntry, Persist, Snapshot, Stored, Vote};
+use crate::limits::{ELECTION_TICKS, HEARTBEAT_TICKS, MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES};
 
 /// The results of raft steps, in order.
 pub(super) enum RaftOutput {
@@ -41,6 +41,10 @@ pub(super) struct Group {
     applied: u64,
     /// Pending writes, oldest first.
     writing: VecDeque<Writing>,
+    /// On the leader: the ticks since the last message of each member.
+    silent_ticks: BTreeMap<u64, u64>,
+    /// On the leader: the ticks for which the oldest write has been pending.
+    stalled_ticks: u64,
 }
 
 struct Writing {
@@ -77,40 +81,84 @@ impl Group {
             sequence: 0,
             applied,
             writing: VecDeque::new(),
+            silent_ticks: BTreeMap::new(),
+            stalled_ticks: 0,
         };
         group.set_election_timeout();
         Ok(group)
     }
 
-    /// Returns whether this manager is the only one in its group. It needs no ticks then.
-    pub(super) fn is_alone(&self) -> bool {
-        self.node.store().members().is_only(self.node.raft.id)
+    pub(super) fn id(&self) -> u64 {
+        self.node.raft.id
     }
 
-    /// Returns the members of the group.
-    #[cfg(test)]
-    pub(super) fn members(&self) -> &super::members::Members {
+    pub(super) fn members(&self) -> &Members {
         self.node.store().members()
     }
 
-    /// Starts the membership. A manager that is alone becomes leader immediately.
+    /// Makes the only voter the leader immediately. The committed entries must be applied, because they may add voters.
     pub(super) fn start(&mut self) -> raft::Result<()> {
-        if self.is_alone() {
-            self.node.campaign()
-        } else {
-            Ok(())
+        match self.members().voters == [self.id()] {
+            true => self.node.campaign(),
+            false => Ok(()),
         }
     }
 
+    /// Replaces the group with one that consists of this manager. `state` replaces the whole log.
+    pub(super) fn restart_alone(&mut self, state: Vec<u8>) -> raft::Result<Persist> {
+        let (id, raft) = (self.id(), &self.node.raft);
+        let (index, term) = (raft.raft_log.last_index() + 1, raft.term + 1);
+        let stored = Stored {
+            member: id,
+            vote: Vote {
+                term,
+                voted_for: 0,
+                committed: index,
+            },
+            snapshot: Snapshot {
+                index,
+                term,
+                voters: vec![id],
+                standbys: Vec::new(),
+                state,
+            },
+            entries: Vec::new(),
+        };
+        *self = Self {
+            sequence: self.sequence,
+            ..Self::new(id, self.seed, &stored)?
+        };
+        let persist = self.persist(Some(stored.snapshot), true, Vec::new());
+        self.start().map(|()| persist)
+    }
+
+    /// Becomes a follower that knows no leader.
+    pub(super) fn step_down(&mut self) {
+        let raft = &mut self.node.raft;
+        raft.become_follower(raft.term, raft::INVALID_ID);
+    }
+
     pub(super) fn tick(&mut self) {
-        if self.node.tick() && !self.is_leader() {
-            self.elections += 1;
+        let has_timed_out = self.node.tick();
+        if self.is_leader() {
+            return self.tick_as_leader();
         }
+        self.elections += u64::from(has_timed_out);
+        self.silent_ticks.clear();
     }
 
     /// Handles a message. Invalid and outdated messages are dropped, as if they were lost.
     pub(super) fn receive(&mut self, message: PeerMessage) {
-        let _ = self.node.step(message.0);
+        // The message may be for a former member on the same node.
+        if let Some(message) = peer_message::decode(message).filter(|m| m.to == self.id()) {
+            self.silent_ticks.remove(&message.from);
+            let _ = self.node.step(message);
+        }
+    }
+
+    /// Returns the entries that were not returned as committed yet.
+    pub(super) fn unapplied(&self) -> impl Iterator<Item = LogEntry> {
+        self.node.store().entries_after(self.applied)
     }
 
     /// Proposes an entry. Returns its index and term, or `None` if this manager is not the leader.
@@ -118,44 +166,6 @@ impl Group {
         self.node.propose(Vec::new(), data).ok()?;
         let log = &self.node.raft.raft_log;
         Some((log.last_index(), log.last_term()))
-    }
-
-    /// Proposes the next step towards a group of these managers. Does nothing while another step is pending.
-    pub(super) fn propose_members(&mut self, managers: &BTreeSet<u64>) {
-        let raft = &self.node.raft;
-        if raft.has_pending_conf() {
-            return;
-        }
-        let last = raft.raft_log.last_index();
-        let has_caught_up = |id: u64| {
-            let progress = raft.prs().get(id);
-            progress.is_some_and(|progress| progress.matched + CAUGHT_UP_ENTRIES >= last)
-        };
-        let step = self
-            .node
-            .store()
-            .members()
-            .next_step(managers, has_caught_up);
-        if let Some(step) = step {
-            // Raft keeps its own encoding in the data of the entry. Only the context is stored and sent.
-            let _ = self
-                .node
-                .propose_conf_change(encode(&step), conf_change(step));
-        }
-    }
-
-    /// Applies a committed change of members. Other entries are left alone.
-    fn change_members(&mut self, entry: &LogEntry) {
-        if !is_member_change(&entry.data) {
-            return;
-        }
-        let Ok(step) = serde_json::from_slice::<MemberChange>(&entry.data) else {
-            return;
-        };
-        // Fails only for a change that contradicts the group, which the leader does not propose.
-        if let Ok(members) = self.node.apply_conf_change(&conf_change(step)) {
-            self.node.mut_store().set_members(&members);
-        }
     }
 
     /// Records that a message could not be sent.
@@ -174,6 +184,7 @@ impl Group {
 
     /// Records that everything up to this [`Persist`] is on disk. Returns messages that can be sent now.
     pub(super) fn persisted(&mut self, sequence: u64) -> Vec<RaftOutput> {
+        self.stalled_ticks = 0;
         let mut outputs = Vec::new();
         while self
             .writing
@@ -189,12 +200,7 @@ impl Group {
             if let Some(index) = written.restored {
                 self.node.advance_apply_to(index);
             }
-            outputs.extend(
-                written
-                    .messages
-                    .into_iter()
-                    .map(|message| RaftOutput::Send(PeerMessage(message))),
-            );
+            outputs.extend(written.messages.into_iter().map(send));
         }
         outputs
     }
@@ -219,7 +225,7 @@ impl Group {
 
     /// Returns whether the log can be compacted now. Pending writes would make the order on disk unclear.
     pub(super) fn may_compact(&self) -> bool {
-        self.writing.is_empty()
+        self.writing.is_empty() && self.applied >= self.node.raft.raft_log.first_index()
     }
 
     /// Replaces all committed entries with a snapshot. `state` must be the state after the last committed entry.
@@ -260,7 +266,7 @@ impl Group {
     fn drain_once(&mut self, outputs: &mut Vec<RaftOutput>) {
         let mut ready = self.node.ready();
         let messages = ready.take_messages().into_iter();
-        outputs.extend(messages.map(|message| RaftOutput::Send(PeerMessage(message))));
+        outputs.extend(messages.map(send));
         let after_write = ready.take_persisted_messages();
 
         let snapshot = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
@@ -298,11 +304,7 @@ impl Group {
             last.messages.extend(after_write);
         } else {
             self.node.on_persist_ready(number);
-            outputs.extend(
-                after_write
-                    .into_iter()
-                    .map(|message| RaftOutput::Send(PeerMessage(message))),
-            );
+            outputs.extend(after_write.into_iter().map(send));
         }
 
         if let Some(snapshot) = snapshot {
@@ -360,17 +362,8 @@ impl Group {
     }
 }
 
-fn conf_change(step: MemberChange) -> ConfChange {
-    let (change_type, node_id) = match step {
-        MemberChange::AddStandby(id) => (ConfChangeType::AddLearnerNode, id),
-        MemberChange::Promote(id) => (ConfChangeType::AddNode, id),
-        MemberChange::Remove(id) => (ConfChangeType::RemoveNode, id),
-    };
-    ConfChange {
-        change_type,
-        node_id,
-        ..ConfChange::default()
-    }
+fn send(message: Message) -> RaftOutput {
+    RaftOutput::Send(peer_message::encode(&message))
 }
 
 /// Mixes the bits of a number (the finalizer of SplitMix64), so that similar inputs give unrelated results.

@@ -1,0 +1,159 @@
+//! Requests about the managers of a cluster: their roles and settings, backups, and recovery.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use api::control::{ScaleRequest, SetMembershipRequest};
+use api::limits::CHUNK_BYTES;
+use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
+use api::membership::NodeOptions;
+use api::relay::STALE_HEADER;
+use cluster::view::ClusterView;
+use cluster::{ManagersAction, NodeId, Role};
+use tokio::time::Instant;
+use tonic::{Code, Response};
+
+use crate::client::Client;
+use crate::failure::{Context, Failure, Outcome};
+use crate::limits::{CLUSTER_CHANGE, CLUSTER_PAUSE};
+use crate::refusal::{refusal, refusal_in_one_line};
+use crate::report::Report;
+
+impl Client {
+    /// Returns the content of an answer, and remembers whether the manager gave it without a leader.
+    pub(crate) fn unpack<T>(&mut self, reply: Response<T>) -> T {
+        let warning = reply.metadata().get(STALE_HEADER);
+        self.stale = warning.and_then(|text| Some(text.to_str().ok()?.to_owned()));
+        reply.into_inner()
+    }
+
+    /// Warns if the answer to the last query may be outdated, and says how old it is.
+    pub fn warn_if_stale(&self, output: &dyn Report) {
+        self.stale
+            .iter()
+            .for_each(|warning| output.warning(warning));
+    }
+
+    /// Fails if the last query had no leader, and the managers still refuse changes. Saves preparations like builds.
+    pub async fn check_quorum(&mut self, doing: &str) -> Outcome {
+        if self.stale.is_some() {
+            // This request changes nothing.
+            let reply = self.control.scale(ScaleRequest::default()).await;
+            reply.map_err(|status| refusal(doing, &status))?;
+        }
+        Ok(())
+    }
+
+    /// Changes the managers. `doing` is the message of a failure: `cannot demote n2`.
+    pub async fn set_managers(&mut self, action: &ManagersAction, doing: &str) -> Outcome {
+        let action_json = api::convert::to_json(action);
+        let reply = self
+            .control
+            .set_managers(SetMembershipRequest { action_json })
+            .await;
+        reply
+            .map(drop)
+            .map_err(|status| refusal_in_one_line(doing, &status))
+    }
+
+    /// Promotes or demotes a node, and waits until it has its new role. Returns whether that happened in time.
+    pub async fn set_role(&mut self, node: NodeId, role: Role, doing: &str) -> Outcome<bool> {
+        let (this, own) = (self.describe().await?, self.version().await?.engine_id);
+        self.set_managers(&ManagersAction::SetRole(node, role), doing)
+            .await?;
+        if own == node.to_string() {
+            return Ok(self.wait_restarted(&this.cluster, Some(role)).await.is_ok());
+        }
+        let is_done = |cluster: &ClusterView| {
+            let group = &cluster.group;
+            let has_role = match role {
+                Role::Manager => group.members.contains_key(&node) && group.is_ready(node),
+                Role::Worker => !group.members.contains_key(&node),
+            };
+            has_role && group.is_complete()
+        };
+        Ok(is_done(&self.wait_for_cluster(is_done).await?))
+    }
+
+    /// Returns the cluster as soon as it fulfils a condition, or as it is after ten seconds.
+    pub async fn wait_for_cluster(
+        &mut self,
+        is_done: impl Fn(&ClusterView) -> bool,
+    ) -> Outcome<ClusterView> {
+        let start = Instant::now();
+        loop {
+            // The connections between managers are not part of the state, so no event announces them.
+            tokio::time::sleep(CLUSTER_PAUSE).await;
+            let cluster = self.cluster().await?;
+            if is_done(&cluster) || start.elapsed() > CLUSTER_CHANGE {
+                return Ok(cluster);
+            }
+        }
+    }
+
+    /// Writes a backup to a new file with mode 0600. Returns its content, key and summary.
+    pub async fn backup(&mut self, path: &Path) -> Outcome<BackupPart> {
+        let failed = |status| refusal("cannot create a backup", &status);
+        let mut parts = self
+            .recovery
+            .backup(BackupRequest {})
+            .await
+            .map_err(failed)?
+            .into_inner();
+        let mut backup = parts.message().await.map_err(failed)?.unwrap_or_default();
+        while let Some(part) = parts.message().await.map_err(failed)? {
+            backup.data.extend(part.data);
+        }
+        let doing = || format!("cannot create `{}`", path.display());
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path);
+        let mut file = file.doing(doing)?;
+        let written = file.write_all(&backup.data).and_then(|()| file.sync_all());
+        written
+            .inspect_err(|_| drop(fs::remove_file(path)))
+            .doing(doing)?;
+        Ok(backup)
+    }
+
+    /// Makes the engine the only manager of the cluster in a backup.
+    pub async fn restore(
+        &mut self,
+        path: &Path,
+        key: String,
+        node: NodeOptions,
+    ) -> Outcome<RecoveryReply> {
+        let doing = format!("cannot read {}", path.display());
+        let mut parts = vec![BackupPart {
+            key,
+            name: node.name,
+            advertise: node.advertise,
+            data_address: node.data_address,
+            ..BackupPart::default()
+        }];
+        for data in fs::read(path).doing(|| doing.clone())?.chunks(CHUNK_BYTES) {
+            parts.push(BackupPart {
+                data: data.to_vec(),
+                ..BackupPart::default()
+            });
+        }
+        let reply = self.recovery.restore(tokio_stream::iter(parts)).await;
+        let reply = reply.map_err(|status| match status.code() {
+            Code::InvalidArgument => Failure::new(format!("{doing}: {}", status.message())),
+            _ => refusal("cannot restore a cluster", &status),
+        })?;
+        self.wait_restarted(&reply.get_ref().cluster, None).await?;
+        Ok(reply.into_inner())
+    }
+
+    /// Makes this manager the only one. With `dry_run`, it only checks that this is possible.
+    pub async fn recover(&mut self, dry_run: bool) -> Outcome<RecoveryReply> {
+        let reply = self.recovery.recover(RecoverRequest { dry_run }).await;
+        let reply = reply.map_err(|status| refusal("cannot recover the cluster", &status))?;
+        Ok(reply.into_inner())
+    }
+}

@@ -1,0 +1,224 @@
+//! The group of managers as one of them sees it: the leader, the voters, and the managers that do not answer.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, Refusal, Timestamp};
+
+/// The group of managers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupView {
+    /// See [`crate::Managers::epoch`]; 0 while the manager has no state of a cluster.
+    pub epoch: u64,
+    /// The leader, if this manager knows one.
+    pub leader: Option<NodeId>,
+    /// When `leader` got its value.
+    pub leader_since: Timestamp,
+    /// The members of the group.
+    pub members: BTreeMap<NodeId, MemberView>,
+    /// The managers that do not answer, each with the time of its last answer.
+    pub silent: BTreeMap<NodeId, Timestamp>,
+    /// The managers that cannot write their log, each with the reason.
+    pub problems: BTreeMap<NodeId, String>,
+    /// The address of a manager with a higher epoch. This manager takes no part in decisions then.
+    pub recovered_at: Option<SocketAddr>,
+}
+
+/// A member of the group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberView {
+    /// The name of its node.
+    pub name: String,
+    /// The address of its engine.
+    pub address: Option<SocketAddr>,
+    /// Whether it votes. Otherwise it is a standby.
+    pub is_voter: bool,
+}
+
+impl GroupView {
+    /// Returns `leader`, `voter` or `standby`; `None` for a node outside the group.
+    #[must_use]
+    pub fn role_of(&self, node: NodeId) -> Option<&'static str> {
+        Some(match self.members.get(&node)?.is_voter {
+            true if self.reachable_leader() == Some(node) => "leader",
+            true => "voter",
+            false => "standby",
+        })
+    }
+
+    /// Returns the leader, unless it does not answer.
+    #[must_use]
+    pub fn reachable_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|node| !self.silent.contains_key(node))
+    }
+
+    /// Returns the voters.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> {
+        let voters = self.members.iter().filter(|(_, member)| member.is_voter);
+        voters.map(|(node, _)| *node)
+    }
+
+    /// Returns whether a manager answers and can write its log.
+    #[must_use]
+    pub fn is_ready(&self, node: NodeId) -> bool {
+        !self.silent.contains_key(&node) && !self.problems.contains_key(&node)
+    }
+
+    /// Returns whether the group has a leader, and as many voters as its members allow.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        let voters = self.voters().count();
+        let standbys = self
+            .members
+            .iter()
+            .filter(|(node, m)| !m.is_voter && self.is_ready(**node));
+        let can_grow = voters < crate::limits::VOTERS && standbys.count() >= 2;
+        self.reachable_leader().is_some() && voters % 2 == 1 && !can_grow
+    }
+
+    /// Returns the names of members for a sentence: `n2 and n3`.
+    pub fn names(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
+        let members = nodes.into_iter().filter_map(|node| self.members.get(&node));
+        let mut names: Vec<&str> = members.map(|member| member.name.as_str()).collect();
+        names.sort_unstable();
+        match names.split_last() {
+            Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+            _ => names.concat(),
+        }
+    }
+
+    /// Returns the problems of the group for users, each with its remedy.
+    #[must_use]
+    pub fn problem_texts(&self) -> Vec<String> {
+        let quorum = self.check_quorum().err();
+        let quorum =
+            quorum.map(|reason| format!("{reason}; {}", reason.hint().unwrap_or_default()));
+        let disks = self.problems.iter();
+        let disks = disks.map(|(node, problem)| format!("{} {problem}", self.names([*node])));
+        quorum.into_iter().chain(disks).collect()
+    }
+
+    /// Checks that the group can accept changes.
+    ///
+    /// # Errors
+    /// The cluster was recovered elsewhere, or most voters are not ready.
+    pub fn check_quorum(&self) -> Result<(), Refusal> {
+        if let Some(address) = self.recovered_at {
+            return Err(Refusal::Conflict {
+                message: "the cluster was recovered without this manager".to_owned(),
+                hint: Some(format!("run `orc join {address}`; containers keep running")),
+            });
+        }
+        let failed: Vec<NodeId> = self.voters().filter(|node| !self.is_ready(*node)).collect();
+        if failed.is_empty() || failed.len() * 2 < self.voters().count() {
+            return Ok(());
+        }
+        let silent = failed
+            .iter()
+            .filter_map(|node| self.silent.get_key_value(node));
+        let (silent, times): (Vec<NodeId>, Vec<Timestamp>) = silent.unzip();
+        let Some(since) = times.into_iter().max() else {
+            return Err(Refusal::Conflict {
+                message: format!("no quorum, {} cannot write the log", self.names(failed)),
+                hint: Some("containers keep running; see `orc cluster status`".to_owned()),
+            });
+        };
+        let (are, returns) = match silent.len() {
+            1 => ("is", "returns"),
+            _ => ("are", "return"),
+        };
+        let (names, since) = (self.names(silent), since.time_of_day());
+        Err(Refusal::Conflict {
+            message: format!("no quorum, {names} {are} silent since {since}"),
+            hint: Some(format!(
+                "containers keep running; if {names} never {returns}, run `orc cluster recover`"
+            )),
+        })
+    }
+
+    /// Checks that the group still has a quorum after a manager has left it.
+    ///
+    /// # Errors
+    /// Too many of the other managers are not ready.
+    pub fn check_quorum_without(&self, leaving: NodeId) -> Result<(), Refusal> {
+        if self.voters().all(|node| node != leaving) {
+            return Ok(());
+        }
+        let mut others: Vec<NodeId> = self.voters().filter(|node| *node != leaving).collect();
+        // A standby takes over the vote, if possible one that is ready.
+        let standbys = self.members.iter().filter(|(_, member)| !member.is_voter);
+        let standby = standbys
+            .map(|(node, _)| *node)
+            .max_by_key(|node| self.is_ready(*node));
+        others.extend(standby.filter(|node| others.is_empty() || self.is_ready(*node)));
+        let count = others.len();
+        others.retain(|node| !self.is_ready(*node));
+        if others.is_empty() || others.len() * 2 < count {
+            return Ok(());
+        }
+        let voters = if count == 1 { "voter" } else { "voters" };
+        let (are, them) = match others.len() {
+            1 => ("is", "it"),
+            _ => ("are", "them"),
+        };
+        let names = self.names(others);
+        Err(Refusal::Conflict {
+            message: format!("{count} {voters} would remain, and {names} {are} down"),
+            hint: Some(format!("bring {names} back or remove {them} first")),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creates a group from one letter per member: `v` votes, `s` is a standby, and capital letters are silent.
+    fn group(letters: &str) -> GroupView {
+        let mut group = GroupView::default();
+        for (letter, number) in letters.chars().zip(1..) {
+            let member = MemberView {
+                name: format!("n{number}"),
+                address: None,
+                is_voter: letter.eq_ignore_ascii_case(&'v'),
+            };
+            group.members.insert(NodeId(number), member);
+            if letter.is_uppercase() {
+                group.silent.insert(NodeId(number), Timestamp(842 * 60_000));
+            }
+        }
+        group
+    }
+
+    fn text(result: Result<(), Refusal>) -> String {
+        result.map_or_else(|refusal| refusal.to_string(), |()| "ok".to_owned())
+    }
+
+    #[test]
+    fn a_quorum_needs_most_voters() {
+        let check = |letters, expect| assert_eq!(text(group(letters).check_quorum()), expect);
+        check("vS", "ok");
+        check("vvV", "ok");
+        check("Vs", "no quorum, n1 is silent since 14:02 UTC");
+        check("vVVs", "no quorum, n2 and n3 are silent since 14:02 UTC");
+        check(
+            "vvVVV",
+            "no quorum, n3, n4 and n5 are silent since 14:02 UTC",
+        );
+    }
+
+    #[test]
+    fn a_manager_cannot_leave_if_that_costs_the_quorum() {
+        let check = |letters, expect| {
+            assert_eq!(text(group(letters).check_quorum_without(NodeId(1))), expect);
+        };
+        check("vvv", "ok");
+        check("Vvv", "ok");
+        check("vs", "ok");
+        check("vvVs", "ok");
+        check("vvV", "2 voters would remain, and n3 is down");
+        check("vS", "1 voter would remain, and n2 is down");
+    }
+}

@@ -1,0 +1,78 @@
+//! `orc join ADDRESS` without a token: a node finds its cluster at a new address, or after a recovery.
+
+use std::sync::Arc;
+
+use api::managers::RosterRequest;
+use api::membership::{JoinRequest, MembershipReply};
+use api::tls::{self, Expected};
+use tonic::{Code, Response};
+
+use super::address::{address, towards};
+use super::follow::is_own;
+use super::join::resolve;
+use super::{MembershipService, Refused, reply};
+use crate::node_file::{NodeFile, Roster};
+
+impl MembershipService {
+    pub(super) async fn rejoin(
+        &self,
+        request: JoinRequest,
+    ) -> Result<Response<MembershipReply>, Refused> {
+        let Some(mut file) = NodeFile::read(&self.data, self.node)? else {
+            let hint = "run `orc cluster token worker` on a manager; it prints the whole command";
+            return Err(Refused::new("a new node needs `--token`", hint));
+        };
+        file.managers = resolve(&request.addresses).await?;
+        let found = locate(&file).await?;
+        let is_worker = found.epoch != file.roster.epoch || file.roster.number.is_none();
+        if found.epoch < file.roster.epoch && self.state.is_some() {
+            let hint = format!("run `orc join {}` there", file.control.ip());
+            return Err(Refused::new(
+                "the cluster was recovered without that manager",
+                &hint,
+            ));
+        }
+        let options = request.node.unwrap_or_default();
+        match address("--advertise", &options.advertise)? {
+            Some(ip) => file.move_to(ip),
+            None if !is_own(file.control.ip()) => file.move_to(towards(file.managers[0])?),
+            None => {}
+        }
+        if let Some(ip) = address("--data-addr", &options.data_address)? {
+            file.data.set_ip(ip);
+        }
+        if let Some(lost) = [file.control.ip(), file.data.ip()]
+            .into_iter()
+            .find(|ip| !is_own(*ip))
+        {
+            let reason = format!("this host does not have the address {lost}");
+            return Err(Refused::new(
+                reason,
+                "choose others with `--advertise` and `--data-addr`",
+            ));
+        }
+        if is_worker {
+            // A manager of another epoch gets the certificate of a worker with its next roster.
+            file.roster = Roster {
+                number: None,
+                ..found
+            };
+        }
+        self.become_node(&file)?;
+        Ok(reply(&file, Vec::new()))
+    }
+}
+
+/// Asks the managers at the new addresses for their roster.
+async fn locate(file: &NodeFile) -> Result<Roster, Refused> {
+    let identity = Arc::new(file.identity.clone());
+    let channel = tls::connect(&identity, file.managers.clone(), Expected::Manager);
+    match api::roster_client(channel).locate(RosterRequest {}).await {
+        Ok(reply) => Ok(reply.into_inner().into()),
+        Err(status) if status.code() == Code::PermissionDenied => Err(status.into()),
+        Err(_) => Err(Refused::new(
+            format!("no manager of cluster {} answers there", file.cluster()),
+            "check the address; to join another cluster, run `orc leave` first",
+        )),
+    }
+}

@@ -1,0 +1,151 @@
+//! The services of an engine. On a single machine and on a manager, they are a manager and an agent in one process; on a
+//! worker, only an agent.
+
+mod routers;
+mod start;
+
+use std::time::Duration;
+
+use agent::Agent;
+use api::clients::Clients;
+use client::failure::{Context, Outcome};
+use manager::{Group, Manager};
+use tokio::net::UnixListener;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::git::Follower;
+use crate::idle::idle_for;
+use crate::limits::{LAST_ANSWERS, MANAGER_WAIT};
+use crate::membership::MembershipService;
+
+/// The running services.
+pub(crate) struct Services {
+    membership: MembershipService,
+    /// `None` on a worker.
+    manager: Option<Manager>,
+    /// Follows repositories; `None` on a worker.
+    follower: Option<Follower>,
+    agent: Agent,
+    /// Set when the server for users must stop.
+    stop: watch::Sender<bool>,
+    /// Work that ends with the services.
+    tasks: JoinSet<()>,
+}
+
+impl Services {
+    /// Waits until the leader knows the status of all containers. A node does not wait long, because its containers and
+    /// its users do not need the leader.
+    pub(crate) async fn wait_for_statuses(&self) -> Outcome {
+        let mut restart = self.membership.restart.subscribe();
+        tokio::select! {
+            () = self.agent.known() => Ok(()),
+            () = tokio::time::sleep(MANAGER_WAIT), if self.membership.file.is_some() => Ok(()),
+            _ = restart.wait_for(|restart| *restart) => Ok(()),
+            ended = ended(self.manager.as_ref()) => ended,
+        }
+    }
+
+    /// Serves users until `end` is done or the engine's membership changes. Returns whether the services must start
+    /// again.
+    pub(crate) async fn serve(
+        self,
+        users: &std::os::unix::net::UnixListener,
+        idle_limit: Option<Duration>,
+        end: impl Future<Output = ()>,
+        ready: impl FnOnce(),
+    ) -> Outcome<bool> {
+        let mut restart = self.membership.restart.subscribe();
+        if *restart.borrow() {
+            self.shut_down().await;
+            return Ok(true);
+        }
+        let clients = Clients::default();
+        let users = users.try_clone().and_then(UnixListener::from_std);
+        let users = users.doing(|| "cannot use the engine's socket".to_owned())?;
+        let users = api::unix::serve(users, self.user_router(), clients.clone(), self.stopped());
+        let users = tokio::spawn(users);
+        ready();
+        tracing::info!("engine {} is ready", self.membership.engine_id);
+        let group = self.membership.group.clone();
+        let following = self
+            .follower
+            .clone()
+            .map(|follower| tokio::spawn(follow_while_leading(follower, group)));
+        // A node of a cluster never exits for lack of work.
+        let unused = self
+            .manager
+            .as_ref()
+            .filter(|manager| manager.group().is_none());
+        let idle = async {
+            match (unused, idle_limit) {
+                (Some(manager), Some(limit)) => {
+                    idle_for(manager.idle(), clients.count(), limit).await
+                }
+                _ => std::future::pending().await,
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            () = end => Ok(false),
+            () = idle => Ok(false),
+            _ = restart.wait_for(|restart| *restart) => Ok(true),
+            ended = ended(self.manager.as_ref()) => ended.map(|()| false),
+        };
+        following.inspect(JoinHandle::abort);
+        self.shut_down().await;
+        let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
+        result
+    }
+
+    /// Waits until the server for users must stop.
+    fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stop = self.stop.subscribe();
+        // An error means that the services were dropped, which has the same effect.
+        async move { drop(stop.wait_for(|stop| *stop).await) }
+    }
+
+    /// Stops the services. The agent needs the leader until it has stopped, and a leader needs the other managers.
+    async fn shut_down(mut self) {
+        self.stop.send_replace(true);
+        let is_unused = self.manager.as_ref().is_some_and(|m| m.idle().is());
+        match is_unused {
+            true => self.agent.shutdown_unused().await,
+            false => self.agent.shutdown().await,
+        }
+        if let Some(manager) = self.manager {
+            // Without its address, a leader gets no answers.
+            if !self.membership.has_lost_address() {
+                manager.hand_over().await;
+            }
+            manager.shutdown().await;
+        }
+        self.tasks.shutdown().await;
+    }
+}
+
+/// Follows repositories whenever this manager is the leader.
+async fn follow_while_leading(follower: Follower, group: Option<Group>) {
+    let Some(group) = group else {
+        return follower.run().await;
+    };
+    loop {
+        let leader = group.leader();
+        tokio::select! {
+            () = follower.clone().run(), if group.is_leader() => return,
+            () = group.clone().leader_changes(leader) => {}
+        }
+    }
+}
+
+/// Waits until the manager has failed. Never returns on a worker.
+async fn ended(manager: Option<&Manager>) -> Outcome {
+    match manager {
+        Some(manager) => manager.ended().await.doing(manager_failed),
+        None => std::future::pending().await,
+    }
+}
+
+fn manager_failed() -> String {
+    "the manager failed".to_owned()
+}

@@ -1,0 +1,104 @@
+//! Decides which services users, workers, managers and other hosts can use.
+
+use std::sync::Arc;
+
+use api::tls::{Members, Routers};
+use api::{
+    Router, control_server, membership_server, node_server, recovery_server, sources_server,
+};
+use manager::{Group, Manager};
+use tokio::sync::watch;
+
+use super::Services;
+use super::start::version;
+use crate::forward::Forward;
+use crate::image_access::ImageAccess;
+use crate::worker::WorkerControl;
+
+impl Services {
+    /// Returns the services for users of this machine.
+    pub(super) fn user_router(&self) -> Router {
+        let membership = &self.membership;
+        let router = Router::new()
+            .with(membership_server(membership.clone()))
+            .with(recovery_server(membership.clone()));
+        let node = node_server(self.agent.node_service());
+        let Some(manager) = &self.manager else {
+            let control = WorkerControl {
+                agent: self.agent.node_service(),
+                version: version(&membership.engine_id),
+                name: membership
+                    .file
+                    .as_ref()
+                    .map(|f| f.name.clone())
+                    .unwrap_or_default(),
+            };
+            return router.with(control_server(control)).with(node);
+        };
+        let control = Router::new().with(manager.control_service());
+        let (Some(group), Some(file)) = (manager.group(), &membership.file) else {
+            return router
+                .with_all(&control)
+                .with_all(&self.sources())
+                .with(node);
+        };
+        let identity = Arc::new(file.identity.clone());
+        router
+            .with_all(&group.up_to_date(control))
+            .with_all(&group.on_leader(self.sources()))
+            .with(Forward::new(node, identity, membership.manager.clone()))
+    }
+
+    /// Returns the services for other hosts.
+    pub(super) fn node_routers(&self) -> Routers {
+        let node = node_server(self.agent.node_service());
+        let mut routers = Routers {
+            strangers: Router::new(),
+            workers: Router::new().with(ImageAccess(node.clone())),
+            managers: Router::new().with(node),
+        };
+        if let (Some(manager), Some(group)) = (&self.manager, &self.membership.group) {
+            routers.strangers = group.on_leader(Router::new().with(manager.admission_service()));
+            let for_nodes = group
+                .on_leader(for_nodes(manager, group))
+                .with_all(&routers.strangers);
+            routers.workers = routers.workers.with_all(&for_nodes);
+            routers.managers = (routers.managers.with_all(&for_nodes))
+                .with_all(&group.on_leader(self.sources()))
+                .with_all(&group.replication_service());
+        }
+        routers
+    }
+
+    /// Returns the nodes that may connect. A manager that is behind learns of new ones from its agent.
+    pub(super) fn members(&mut self) -> Members {
+        let mut of_agent = self.agent.members();
+        let Some(mut of_manager) = self.manager.as_ref().map(Manager::members) else {
+            return of_agent;
+        };
+        let (union, members) = watch::channel(of_manager.borrow().clone());
+        self.tasks.spawn(async move {
+            loop {
+                let known =
+                    [&mut of_agent, &mut of_manager].map(|one| one.borrow_and_update().clone());
+                union.send_replace(known.into_iter().flatten().reduce(|a, b| &a | &b));
+                tokio::select! {
+                    Ok(()) = of_agent.changed() => {}
+                    Ok(()) = of_manager.changed() => {}
+                    else => return,
+                }
+            }
+        });
+        members
+    }
+
+    fn sources(&self) -> Router {
+        let service = self.follower.clone().map(sources_server);
+        service.into_iter().fold(Router::new(), Router::with)
+    }
+}
+
+/// Returns the services that every node needs from the leader.
+pub(super) fn for_nodes(manager: &Manager, group: &Group) -> Router {
+    group.roster_service().with(manager.dispatch_service())
+}

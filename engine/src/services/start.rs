@@ -1,0 +1,222 @@
+//! Starts the manager, the connection to the leader and the agent, as the engine's files require.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use agent::{AgentConfig, MemberConfig};
+use api::{Router, tls};
+use client::engine::dirs::Dirs;
+use client::engine::identity;
+use client::failure::{Context, Failure, Outcome};
+use client::project;
+use cluster::NodeId;
+use manager::{DiskError, GroupConfig, Manager, ManagerConfig, ManagerError};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
+
+use super::{Services, routers};
+use crate::git::Follower;
+use crate::membership::{MembershipService, import};
+use crate::node_file::NodeFile;
+use crate::serve::{manager_failure, node_labels, refuse_lost_state};
+use crate::uplink::Uplink;
+
+impl Services {
+    /// Starts the services, and answers other nodes from now on.
+    pub(crate) async fn start(dirs: &Dirs, engine_id: &str) -> Outcome<Self> {
+        // The id has eight hexadecimal digits. A node id must not be 0.
+        let id = u64::from_str_radix(engine_id, 16).unwrap_or_default();
+        let node = NodeId(id.max(1));
+        let file = NodeFile::read(&dirs.data, node)?.map(Arc::new);
+        let config = manager_config(dirs, engine_id, node, file.as_deref());
+        let manager = start_manager(config, dirs, file.as_deref()).await?;
+        let mut tasks = JoinSet::new();
+        let (channel, uplink) = connect(manager.as_ref(), file.as_deref(), &mut tasks);
+        if file
+            .as_ref()
+            .is_some_and(|file| file.roster.number.is_none())
+        {
+            import::send(&dirs.data, &channel).await?;
+        }
+        let config = agent_config(dirs, engine_id, node, file.as_deref())?;
+        let agent = agent::start(config, channel.clone()).await;
+        let agent = agent.doing(|| "cannot start the agent".to_owned())?;
+        let mut services = Self {
+            membership: MembershipService {
+                data: dirs.data.clone(),
+                engine_id: engine_id.to_owned(),
+                node,
+                file: file.clone(),
+                manager: channel,
+                state: manager.as_ref().map(Manager::whole_state),
+                group: manager.as_ref().and_then(Manager::group).cloned(),
+                agent: agent.node_service(),
+                restart: watch::Sender::default(),
+                busy: Arc::default(),
+            },
+            follower: manager
+                .as_ref()
+                .map(|manager| Follower::new(manager.sources(), dirs.clone())),
+            manager,
+            agent,
+            stop: watch::Sender::default(),
+            tasks,
+        };
+        if let Some((file, uplink)) = file.zip(uplink) {
+            services.start_node(&file, uplink).await?;
+        }
+        Ok(services)
+    }
+
+    async fn start_node(&mut self, file: &NodeFile, uplink: Uplink) -> Outcome {
+        let listener = TcpListener::bind(file.listen).await.map_err(|error| {
+            Failure::new(format!("cannot listen on {} for other nodes", file.listen))
+                .because(&error)
+                .hint("stop the program that uses the port, for example another engine")
+        })?;
+        let (identity, members) = (Arc::new(file.identity.clone()), self.members());
+        let server = tls::serve_members(
+            listener,
+            identity,
+            self.node_routers(),
+            members,
+            std::future::pending(),
+        );
+        self.tasks.spawn(async {
+            if let Err(error) = server.await {
+                tracing::error!("cannot answer other nodes: {error}");
+            }
+        });
+        let routes = self.agent.route_changes();
+        self.tasks
+            .spawn(self.membership.clone().follow_address(routes));
+        self.tasks
+            .spawn(self.membership.clone().follow_roster(uplink));
+        Ok(())
+    }
+}
+
+/// Starts the manager, except on a worker. One of several managers that has lost its log starts as a worker, too. It
+/// then joins the group as a new member.
+async fn start_manager(
+    config: ManagerConfig,
+    dirs: &Dirs,
+    file: Option<&NodeFile>,
+) -> Outcome<Option<Manager>> {
+    let is_replicated = file.is_some_and(|file| file.roster.managers.len() > 1);
+    if file.is_some_and(|file| file.roster.number.is_none()) {
+        return Ok(None);
+    }
+    if !is_replicated {
+        refuse_lost_state(dirs)?;
+    }
+    match manager::start(config).await {
+        Err(ManagerError::Disk(error @ DiskError::Damaged { .. })) if is_replicated => {
+            tracing::error!("{error}; this node fetches the state from the other managers");
+            Ok(None)
+        }
+        started => started
+            .map(Some)
+            .map_err(|error| manager_failure(&dirs.data, &error)),
+    }
+}
+
+/// Returns a channel to the leader's services for nodes, and to the Control service of this engine's own manager.
+fn connect(
+    manager: Option<&Manager>,
+    file: Option<&NodeFile>,
+    tasks: &mut JoinSet<()>,
+) -> (Channel, Option<Uplink>) {
+    let mut router = Router::new();
+    let mut own = None;
+    if let Some(manager) = manager {
+        router = router
+            .with(manager.control_service())
+            .with(manager.dispatch_service());
+        own = manager.group().map(|group| {
+            (
+                group.clone(),
+                in_process(routers::for_nodes(manager, group), tasks),
+            )
+        });
+    }
+    let uplink = file.map(|file| Uplink::start(file, own, tasks));
+    if let Some(uplink) = &uplink {
+        router = router.with_all(&uplink.services());
+    }
+    (in_process(router, tasks), uplink)
+}
+
+/// Returns a channel to services in this process. So the agent uses the same API as one on another machine.
+fn in_process(router: Router, tasks: &mut JoinSet<()>) -> Channel {
+    let (channel, server) = api::in_process::pair();
+    tasks.spawn(async { drop(server.serve(router).await) });
+    channel
+}
+
+fn manager_config(
+    dirs: &Dirs,
+    engine_id: &str,
+    node: NodeId,
+    file: Option<&NodeFile>,
+) -> ManagerConfig {
+    ManagerConfig {
+        group: file.map(|file| GroupConfig {
+            identity: Arc::new(file.identity.clone()),
+            address: file.control,
+            known_addresses: file
+                .managers
+                .iter()
+                .chain(file.roster.managers.values())
+                .copied()
+                .collect(),
+            epoch: file.roster.epoch,
+        }),
+        data_dir: dirs.manager(),
+        engine_id: engine_id.to_owned(),
+        node,
+        program: env!("CARGO_PKG_VERSION").to_owned(),
+        build_id: identity::build_id(),
+    }
+}
+
+/// Returns the version of a worker's engine.
+pub(super) fn version(engine_id: &str) -> api::control::VersionReply {
+    api::control::VersionReply {
+        program: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol: api::PROTOCOL,
+        engine_id: engine_id.to_owned(),
+        pid: u64::from(std::process::id()),
+        started_at_ms: client::now_ms(),
+        build_id: identity::build_id(),
+    }
+}
+
+fn agent_config(
+    dirs: &Dirs,
+    engine_id: &str,
+    node: NodeId,
+    file: Option<&NodeFile>,
+) -> Outcome<AgentConfig> {
+    let member = file.map(|file| MemberConfig {
+        identity: Arc::new(file.identity.clone()),
+        name: file.name.clone(),
+        control: file.control,
+        data: file.data,
+    });
+    Ok(AgentConfig {
+        data_dir: dirs.data.clone(),
+        run_dir: dirs.run.clone(),
+        engine_id: engine_id.to_owned(),
+        node,
+        member,
+        labels: node_labels(&project::variable("ORC_NODE_LABELS").unwrap_or_default())?,
+        oci_runtime: project::variable("ORC_RUNTIME").map(PathBuf::from),
+        docker_config: project::docker_config(),
+        docker_certs: Some(PathBuf::from("/etc/docker/certs.d")),
+        docker_daemon: Some(PathBuf::from("/etc/docker/daemon.json")),
+        program: None,
+    })
+}

@@ -1,0 +1,197 @@
+//! Keeps a node connected to the leader, directly or through another manager.
+//!
+//! A route counts as working while the leader's roster arrives over it. When that stream ends, all calls on the route
+//! fail, and the node tries the managers in random order.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::managers::{RosterReply, RosterRequest};
+use api::relay::{self, EPOCH_HEADER, Request, Response};
+use api::tls::{self, Expected};
+use api::{Identity, Router};
+use manager::Group;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::limits::{MANAGER_KEEP_ALIVE, ROUTE_RETRY, ROUTE_RETRY_LONGEST, ROUTE_WAIT};
+use crate::node_file::{NodeFile, Roster};
+
+/// The connection of a node to the leader. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Uplink {
+    identity: Arc<Identity>,
+    /// The addresses that the user gave to `orc join`.
+    joined_at: Vec<SocketAddr>,
+    /// The manager of this engine, and a channel to its services.
+    own: Option<(Group, Channel)>,
+    /// The working route, or the error of the last one.
+    route: watch::Sender<Result<Channel, Status>>,
+    /// The newest roster. Each reply of a leader notifies the receivers.
+    pub(crate) roster: watch::Sender<Roster>,
+}
+
+impl Uplink {
+    /// Starts to look for the leader.
+    pub(crate) fn start(
+        file: &NodeFile,
+        own: Option<(Group, Channel)>,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
+        let uplink = Self {
+            identity: Arc::new(file.identity.clone()),
+            joined_at: file.managers.clone(),
+            own,
+            route: watch::Sender::new(Err(silent())),
+            roster: watch::Sender::new(file.roster.clone()),
+        };
+        tasks.spawn(uplink.clone().keep_connected());
+        uplink
+    }
+
+    /// Returns the leader's services for nodes.
+    pub(crate) fn services(&self) -> Router {
+        let names = [
+            api::dispatch::dispatch_server::SERVICE_NAME,
+            api::managers::roster_server::SERVICE_NAME,
+        ];
+        names.into_iter().fold(Router::new(), |router, name| {
+            let uplink = self.clone();
+            router.with_handler(name, move |request| uplink.clone().send(request))
+        })
+    }
+
+    async fn send(self, request: Request) -> Result<Response, Status> {
+        let mut route = self.route.subscribe();
+        // An agent has nothing else to do until its session is open.
+        let is_session = request.uri().path().ends_with("/Session");
+        let is_known = route.wait_for(|route| route.as_ref().err().is_none_or(is_refusal));
+        let _ = timeout(
+            if is_session {
+                Duration::MAX
+            } else {
+                ROUTE_WAIT
+            },
+            is_known,
+        )
+        .await;
+        let channel = route.borrow_and_update().clone()?;
+        relay::send(channel, request, async move { drop(route.changed().await) }).await
+    }
+
+    async fn keep_connected(self) {
+        let mut failures = 0_u32;
+        loop {
+            let leader = self.own.as_ref().and_then(|(group, _)| group.leader());
+            let channel = match (&self.own, leader) {
+                (Some((_, own)), Some(leader)) if leader == self.identity.node => own.clone(),
+                (Some((group, _)), Some(leader)) if failures.is_multiple_of(2) => {
+                    group.channel(leader)
+                }
+                _ => self.connect_to_any(),
+            };
+            let attempt = async {
+                let Err(status) = self.follow(channel).await;
+                failures = if self.fail(status) { 0 } else { failures + 1 };
+                tokio::time::sleep(retry_delay(failures)).await;
+            };
+            let Some((group, _)) = &self.own else {
+                attempt.await;
+                continue;
+            };
+            tokio::select! {
+                () = attempt => {}
+                () = group.clone().leader_changes(leader) => {
+                    self.fail(silent());
+                    failures = 0;
+                }
+            }
+        }
+    }
+
+    /// Ends the current route. Returns whether it worked until now.
+    fn fail(&self, status: Status) -> bool {
+        let status = if is_refusal(&status) {
+            status
+        } else {
+            silent()
+        };
+        let former = self.route.send_replace(Err(status.clone()));
+        if is_refusal(&status) && !former.as_ref().is_err_and(is_refusal) {
+            tracing::warn!("the managers refuse this node: {}", status.message());
+        }
+        former.is_ok()
+    }
+
+    fn connect_to_any(&self) -> Channel {
+        let managers = self.roster.borrow().managers.clone();
+        let mut addresses = self.joined_at.clone();
+        addresses.extend(
+            managers
+                .values()
+                .filter(|known| !self.joined_at.contains(known)),
+        );
+        if managers.len() <= 1 {
+            return tls::connect(&self.identity, addresses, Expected::Manager);
+        }
+        let order = RandomState::new();
+        addresses.sort_by_key(|address| order.hash_one(address));
+        tls::connect_with_keep_alive(
+            &self.identity,
+            addresses,
+            Expected::Manager,
+            MANAGER_KEEP_ALIVE,
+        )
+    }
+
+    /// Receives rosters over a channel until that fails. Managers of a lower epoch refuse the call.
+    async fn follow(&self, channel: Channel) -> Result<std::convert::Infallible, Status> {
+        let mut request = tonic::Request::new(RosterRequest {});
+        let epoch = self.roster.borrow().epoch;
+        request.metadata_mut().insert(EPOCH_HEADER, epoch.into());
+        let opened = timeout(
+            ROUTE_WAIT,
+            api::roster_client(channel.clone()).watch(request),
+        )
+        .await;
+        let mut rosters = opened.map_err(|_| silent())??.into_inner();
+        self.route.send_modify(|route| *route = Ok(channel));
+        loop {
+            self.receive(rosters.message().await?.ok_or_else(silent)?);
+        }
+    }
+
+    /// Keeps a roster, unless it comes from a former leader.
+    pub(crate) fn receive(&self, reply: RosterReply) {
+        self.roster.send_if_modified(|roster| {
+            let is_current = (reply.epoch, reply.version) >= (roster.epoch, roster.version);
+            if is_current {
+                *roster = reply.into();
+            }
+            is_current
+        });
+    }
+}
+
+fn silent() -> Status {
+    Status::unavailable("no manager answers, or the managers have no leader")
+}
+
+fn is_refusal(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::PermissionDenied | Code::FailedPrecondition
+    )
+}
+
+/// Returns a random part of a doubling delay, so that many nodes do not connect at once.
+fn retry_delay(failures: u32) -> Duration {
+    let longest = ROUTE_RETRY.saturating_mul(2_u32.saturating_pow(failures));
+    let percent = (RandomState::new().hash_one(failures) % 100) as u32;
+    longest.min(ROUTE_RETRY_LONGEST) * percent / 100
+}

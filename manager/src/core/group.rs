@@ -1,0 +1,145 @@
+//! The core's part in a group of managers: leadership, members, snapshots of other managers, and recovery.
+
+use std::collections::BTreeMap;
+
+use cluster::view::{MemberView, Waits};
+use cluster::{ChangeKind, Event, ManagersAction, NodeId, State, Timestamp, Touched};
+
+use super::batch::Origin;
+use super::io::{Failure, Output, StateChanges};
+use super::members::Members;
+use super::stored::{changes_of, encode};
+use super::{ManagerCore, fail_requests};
+use crate::limits::ELECTION_TICKS;
+
+impl ManagerCore {
+    /// Returns the milliseconds between two [`super::Input::Tick`]. A leader that is alone needs none, so it can sleep.
+    #[must_use]
+    pub fn tick_ms(&self) -> Option<u64> {
+        let managers = self.state.managers();
+        let election_ms = managers.map_or(cluster::limits::ELECTION_MS, |all| all.election_ms);
+        let is_needed = !self.is_alone() || !self.group.is_leader();
+        is_needed.then_some(election_ms / (2 * ELECTION_TICKS as u64))
+    }
+
+    /// Returns whether this manager is the only member of its group.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.members().all().eq([self.group.id()])
+    }
+
+    /// Returns the members of the group.
+    #[must_use]
+    pub fn members(&self) -> &Members {
+        self.group.members()
+    }
+
+    /// Returns the member number of the leader, if this manager knows one.
+    #[must_use]
+    pub fn leader(&self) -> Option<u64> {
+        self.group.leader()
+    }
+
+    /// Returns the members with the names and addresses of their nodes.
+    #[must_use]
+    pub fn member_views(&self) -> BTreeMap<NodeId, MemberView> {
+        let view = |number| {
+            let id = NodeId::of_member(number);
+            let node = self.state.nodes.get(&id);
+            let view = MemberView {
+                name: node.map_or_else(|| id.to_string(), |node| node.name().to_owned()),
+                address: node.and_then(|node| node.description.control),
+                is_voter: self.members().voters.contains(&number),
+            };
+            (id, view)
+        };
+        self.members().all().map(view).collect()
+    }
+
+    /// Returns the state after the whole log, and the time of its last change. A recovery needs entries that this
+    /// manager does not know to be committed, because the leader may have acknowledged them.
+    ///
+    /// # Errors
+    /// An entry cannot be read.
+    pub fn newest_state(&self) -> Result<(State, Timestamp), serde_json::Error> {
+        let (mut state, mut changed_at) = (self.state.clone(), self.changed_at);
+        for entry in self.group.unapplied() {
+            for change in changes_of(&entry)? {
+                changed_at = change.at;
+                // The leader has refused the same changes.
+                let _ = state.apply(change);
+            }
+        }
+        Ok((state, changed_at))
+    }
+
+    /// Leaves the group, and continues alone with this state.
+    pub(super) fn restart_alone(&mut self, state: State, now: Timestamp, out: &mut Vec<Output>) {
+        self.group.step_down();
+        self.update_leadership(now, out);
+        match self.group.restart_alone(encode(&state)) {
+            Ok(persist) => out.push(Output::Persist(persist)),
+            Err(error) => return self.stop(format!("cannot start a new group: {error}"), out),
+        }
+        self.replace_state(state, out);
+    }
+
+    /// Replaces the whole state, and notifies watchers.
+    pub(super) fn replace_state(&mut self, state: State, out: &mut Vec<Output>) {
+        let old = std::mem::replace(&mut self.state, state);
+        self.decide_everything();
+        let stacks = &self.state.stacks;
+        let removed = old.stacks.keys().filter(|name| !stacks.contains_key(*name));
+        let sources = old.sources.keys().chain(self.state.sources.keys());
+        let events = (removed.cloned().map(Event::StackGone))
+            .chain(stacks.keys().cloned().map(Event::Stack))
+            .chain(sources.cloned().map(Event::Source))
+            .chain([Event::Membership, Event::Files]);
+        out.push(Output::Publish(StateChanges {
+            events: events.collect(),
+            ..StateChanges::default()
+        }));
+    }
+
+    /// Makes the members of the group match the managers in the state, one step at a time.
+    pub(super) fn maintain_members(&mut self) {
+        let Some(managers) = self.state.managers() else {
+            return;
+        };
+        let wanted = self.state.wanted_members();
+        let has_left = |id: &&u64| !wanted.contains(id) && self.members().all().all(|m| m != **id);
+        if let Some(number) = managers.numbers.values().find(has_left)
+            && self.in_flight.is_none()
+            && !self.group.is_handing_over()
+        {
+            let release = ChangeKind::Managers(ManagersAction::Release(*number));
+            self.queue.push(release, Origin::Manager);
+        }
+        self.group
+            .propose_members(&wanted, self.tick_ms().unwrap_or_default());
+    }
+
+    pub(super) fn update_leadership(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        let is_leading = self.group.is_ready_to_lead();
+        if is_leading && !self.is_leading {
+            self.decide_everything();
+            self.liveness.start_grace_period(&self.state, now);
+        }
+        if !self.group.is_leader() {
+            if let Some(proposal) = self.in_flight.take() {
+                fail_requests(proposal.origins, &Failure::Unconfirmed, out);
+            }
+            fail_requests(self.queue.take_origins(), &Failure::NotLeader, out);
+            self.liveness.clear();
+            out.extend(self.sessions.close_all().map(Output::EndSession));
+        }
+        self.is_leading = is_leading;
+    }
+
+    /// Lets the next run of the scheduler look at all objects.
+    fn decide_everything(&mut self) {
+        self.state.touched = Touched::everything(&self.state);
+        self.waits = Waits::default();
+        self.next_check = None;
+    }
+}

@@ -1,0 +1,111 @@
+//! Copies blobs between managers. Most voters have a blob before the log refers to it, and the others fetch it.
+
+use api::limits::MAX_BLOB_BYTES;
+use api::managers::Blob;
+use cluster::{NodeId, Refusal};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Group;
+use super::links::time_for;
+use crate::ask::read;
+use crate::blobs::referenced_digests;
+use crate::limits::REPAIR_INTERVAL;
+
+impl Group {
+    /// Sends the blobs that clients have stored here to the other managers, and waits until most voters have them.
+    pub(super) async fn share_new_blobs(&self) -> Result<(), Refusal> {
+        for digest in self.0.blobs.unshared() {
+            // A blob that is missing or damaged here must not hold up other requests.
+            let Ok(Some(content)) = self.0.blobs.load(&digest).await else {
+                continue;
+            };
+            self.share(content).await.ok_or_else(|| Refusal::Conflict {
+                message: "most managers cannot store the secrets and configs".to_owned(),
+                hint: Some("see `orc cluster status`".to_owned()),
+            })?;
+            self.0.blobs.mark_shared(&digest);
+        }
+        Ok(())
+    }
+
+    async fn share(&self, content: Vec<u8>) -> Option<()> {
+        let blob = Blob {
+            epoch: self.epoch(),
+            digest: String::new(),
+            data: Some(content),
+        };
+        let mut copies = JoinSet::new();
+        for node in self.answering_members() {
+            let (mut client, blob) = (self.client(node), blob.clone());
+            copies.spawn(async move {
+                let stored = timeout(time_for(MAX_BLOB_BYTES), client.share_blob(blob)).await;
+                stored.ok()?.ok().map(|_| node)
+            });
+        }
+        let (view, mut holders) = (self.view(), vec![self.node()]);
+        while view.voters().filter(|node| holders.contains(node)).count() * 2
+            <= view.voters().count()
+        {
+            holders.extend(copies.join_next().await?.ok().flatten());
+        }
+        copies.detach_all();
+        Some(())
+    }
+
+    /// Lets this manager look for blobs that it lacks.
+    pub(crate) fn check_references(&self) {
+        self.0.new_references.notify_one();
+    }
+
+    /// Fetches the blobs that the state refers to, after each [`Group::check_references`].
+    pub(super) async fn fetch_missing_blobs(self) {
+        while let Ok(digests) = read(&self.0.events, referenced_digests).await {
+            let mut is_complete = true;
+            for digest in digests {
+                is_complete &= self.fetch_blob(&digest).await;
+            }
+            // One check covers all changes of this time.
+            tokio::time::sleep(REPAIR_INTERVAL).await;
+            if is_complete {
+                self.0.new_references.notified().await;
+            }
+        }
+    }
+
+    /// Fetches a blob from another manager, unless this one has it. Returns whether it is stored now.
+    pub(crate) async fn fetch_blob(&self, digest: &str) -> bool {
+        for node in self.answering_members() {
+            if self.0.blobs.has(digest) {
+                break;
+            }
+            let request = Blob {
+                epoch: self.epoch(),
+                digest: digest.to_owned(),
+                data: None,
+            };
+            let reply = timeout(
+                time_for(MAX_BLOB_BYTES),
+                self.client(node).share_blob(request),
+            )
+            .await;
+            if let Ok(Ok(reply)) = reply
+                && let Some(content) = reply.into_inner().data
+                && let Err(status) = self.0.blobs.store_copy(content).await
+            {
+                tracing::warn!("{}", status.message());
+            }
+        }
+        self.0.blobs.mark_referenced(digest);
+        self.0.blobs.has(digest)
+    }
+
+    fn answering_members(&self) -> Vec<NodeId> {
+        let view = self.0.view.borrow();
+        let others = view.members.keys().filter(|node| **node != self.node());
+        others
+            .filter(|node| !view.silent.contains_key(node))
+            .copied()
+            .collect()
+    }
+}

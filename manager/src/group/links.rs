@@ -1,0 +1,157 @@
+//! Sends Raft messages to the other managers, and finds out which of them answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::managers::{Batch, Delivered};
+use cluster::{NodeId, Timestamp};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::{Group, lock, set};
+use crate::core::{Input, ManagerCore, PeerMessage};
+use crate::limits::{
+    MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES, PEER_TIMEOUT, PING_INTERVAL, SLOWEST_LINK,
+};
+
+/// The main loop's connections to the other managers. Dropping this value ends all their work.
+pub(crate) struct Links {
+    pub(crate) group: Group,
+    queues: BTreeMap<NodeId, mpsc::Sender<PeerMessage>>,
+    tasks: JoinSet<()>,
+}
+
+impl Links {
+    pub(crate) fn new(group: Group) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(group.clone().fetch_missing_blobs());
+        Self {
+            group,
+            queues: BTreeMap::new(),
+            tasks,
+        }
+    }
+
+    /// Publishes the core's view of the group, and connects to new members.
+    pub(crate) fn update(&mut self, core: &ManagerCore) {
+        self.group.update(core);
+        while self.tasks.try_join_next().is_some() {}
+        self.queues.retain(|_, queue| !queue.is_closed());
+        for node in core.members().all().map(NodeId::of_member) {
+            if node != self.group.node() {
+                self.queue(node);
+            }
+        }
+    }
+
+    /// Sends a message, unless too many wait already. Raft repeats lost messages.
+    pub(crate) fn send(&mut self, message: PeerMessage) {
+        match message.snapshot {
+            Some(_) => self.spawn(self.group.clone().send_snapshot(message)),
+            None => _ = self.queue(NodeId::of_member(message.to)).try_send(message),
+        }
+    }
+
+    /// Runs work beside the main loop, until it is done or the loop stops.
+    pub(crate) fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(work);
+    }
+
+    fn queue(&mut self, node: NodeId) -> &mpsc::Sender<PeerMessage> {
+        self.queues.entry(node).or_insert_with(|| {
+            let (queue, messages) = mpsc::channel(MAX_PEER_MESSAGES);
+            self.tasks
+                .spawn(self.group.clone().run_link(node, messages));
+            queue
+        })
+    }
+}
+
+impl Group {
+    /// Delivers messages to a manager, one batch at a time. Returns when that manager has left the group.
+    async fn run_link(self, node: NodeId, mut queue: mpsc::Receiver<PeerMessage>) {
+        let mut client = api::replication_client(self.connect(node));
+        let mut answered_at = self.0.clock.now();
+        loop {
+            let (messages, bytes) = next_batch(&mut queue).await;
+            let receiver = messages.last().map(|message| message.to);
+            if receiver.is_none() && !self.0.view.borrow().members.contains_key(&node) {
+                self.set_problem(node, None);
+                return self.set_silent(node, None);
+            }
+            let address = self.0.config.address.to_string();
+            let batch = Batch {
+                epoch: self.epoch(),
+                address,
+                messages,
+            };
+            if let Ok(Ok(reply)) = timeout(time_for(bytes), client.deliver(batch)).await {
+                answered_at = self.0.clock.now();
+                self.record_answer(node, reply.into_inner()).await;
+                continue;
+            }
+            self.set_silent(node, Some(answered_at));
+            if let Some(receiver) = receiver {
+                self.input(Input::Unreachable(receiver)).await;
+            }
+            // A manager cannot announce its return.
+            tokio::time::sleep(PING_INTERVAL).await;
+            while queue.try_recv().is_ok() {}
+            client = api::replication_client(self.connect(node));
+        }
+    }
+
+    async fn record_answer(&self, node: NodeId, reply: Delivered) {
+        self.set_silent(node, None);
+        self.set_problem(node, Some(reply.problem).filter(|text| !text.is_empty()));
+        let address = reply.address.parse().ok();
+        if reply.epoch > self.epoch()
+            && self
+                .0
+                .view
+                .send_if_modified(|view| set(&mut view.recovered_at, address))
+        {
+            tracing::warn!(
+                "the cluster was recovered without this manager; run `orc join {}`",
+                reply.address
+            );
+            self.input(Input::Superseded).await;
+        }
+    }
+
+    fn set_silent(&self, node: NodeId, since: Option<Timestamp>) {
+        if since.is_some() != self.0.view.borrow().silent.contains_key(&node) {
+            // The old connection is broken, or leads to an old address.
+            lock(&self.0.channels).remove(&node);
+            self.0.view.send_modify(|view| match since {
+                Some(since) => _ = view.silent.insert(node, since),
+                None => _ = view.silent.remove(&node),
+            });
+        }
+    }
+}
+
+/// Returns the waiting messages and the size of their entries. Returns none if it is time for a ping.
+async fn next_batch(queue: &mut mpsc::Receiver<PeerMessage>) -> (Vec<PeerMessage>, usize) {
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    let mut next = timeout(PING_INTERVAL, queue.recv()).await.ok().flatten();
+    while let Some(message) = next {
+        bytes += message
+            .entries
+            .iter()
+            .map(|entry| entry.data.len())
+            .sum::<usize>();
+        messages.push(message);
+        if bytes as u64 >= MAX_PEER_MESSAGE_BYTES {
+            break;
+        }
+        next = queue.try_recv().ok();
+    }
+    (messages, bytes)
+}
+
+/// Returns how long another manager may take to receive data and answer.
+pub(super) fn time_for(bytes: usize) -> Duration {
+    PEER_TIMEOUT + Duration::from_millis((bytes / SLOWEST_LINK) as u64)
+}

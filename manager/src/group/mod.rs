@@ -1,0 +1,225 @@
+//! Connects the manager of a cluster with the other managers.
+//!
+//! `links` and `snapshots` carry Raft messages, and `service` receives them. `submit` takes requests to the leader, and
+//! `blobs` copies their secrets and configs. `forward` passes on calls that only the leader can answer. `roster` tells
+//! nodes about the managers.
+
+mod blobs;
+mod forward;
+mod links;
+mod roster;
+mod service;
+mod snapshots;
+mod submit;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use api::managers::replication_client::ReplicationClient;
+use api::tls::{self, Expected};
+use api::{Identity, Router};
+use cluster::view::GroupView;
+use cluster::{NodeId, Version};
+use tokio::sync::{Notify, mpsc, watch};
+use tonic::Status;
+use tonic::transport::Channel;
+
+pub(crate) use self::links::Links;
+use self::roster::Roster;
+use crate::blobs::Blobs;
+use crate::core::{Input, ManagerCore};
+use crate::run::{Clock, Event};
+
+/// The part of a manager's configuration that it needs in a cluster.
+#[derive(Clone, Debug)]
+pub struct GroupConfig {
+    /// Proves to the other managers that this node is one of them.
+    pub identity: Arc<Identity>,
+    /// The address at which they reach this engine.
+    pub address: SocketAddr,
+    /// Addresses of managers that the state may lack, such as the one of `orc join`.
+    pub known_addresses: Vec<SocketAddr>,
+    /// The highest epoch that the node has seen.
+    pub epoch: u64,
+}
+
+/// The group of managers, seen from this one. Clones share everything.
+#[derive(Clone)]
+pub struct Group(Arc<Shared>);
+
+struct Shared {
+    config: GroupConfig,
+    events: mpsc::Sender<Event>,
+    blobs: Blobs,
+    clock: Clock,
+    view: watch::Sender<GroupView>,
+    roster: watch::Sender<Roster>,
+    /// The version of this manager's state.
+    version: watch::Sender<Version>,
+    /// The addresses that other managers have stated. They are newer than those in the state.
+    stated_addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
+    /// Connections for requests. Raft messages and snapshots have their own.
+    channels: Mutex<BTreeMap<NodeId, Channel>>,
+    incoming_snapshot: Mutex<snapshots::Incoming>,
+    /// Notified when the state may refer to new blobs.
+    new_references: Notify,
+}
+
+impl Group {
+    pub(crate) fn new(
+        config: GroupConfig,
+        events: mpsc::Sender<Event>,
+        blobs: Blobs,
+        clock: Clock,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            config,
+            events,
+            blobs,
+            clock,
+            view: watch::Sender::default(),
+            roster: watch::Sender::default(),
+            version: watch::Sender::default(),
+            stated_addresses: Mutex::default(),
+            channels: Mutex::default(),
+            incoming_snapshot: Mutex::default(),
+            new_references: Notify::new(),
+        }))
+    }
+
+    /// Returns the leader and the members as this manager sees them now.
+    #[must_use]
+    pub fn view(&self) -> GroupView {
+        self.0.view.borrow().clone()
+    }
+
+    /// Returns the leader, unless it is unknown or silent.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        self.0.view.borrow().reachable_leader()
+    }
+
+    /// Returns whether this manager is the leader.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.leader() == Some(self.node())
+    }
+
+    /// Waits until the view fulfils a condition.
+    pub async fn wait_for(&self, condition: impl FnMut(&GroupView) -> bool) {
+        // Cannot fail: `self` has the sender.
+        let _ = self.0.view.subscribe().wait_for(condition).await;
+    }
+
+    /// Waits until [`Group::leader`] returns something else than `leader`.
+    pub async fn leader_changes(self, leader: Option<NodeId>) {
+        self.wait_for(|view| view.reachable_leader() != leader)
+            .await;
+    }
+
+    /// Returns the service for other managers.
+    #[must_use]
+    pub fn replication_service(&self) -> Router {
+        Router::new().with(api::replication_server(self.clone()))
+    }
+
+    /// Returns the service by which nodes find the managers.
+    #[must_use]
+    pub fn roster_service(&self) -> Router {
+        Router::new().with(api::roster_server(self.clone()))
+    }
+
+    /// Copies leader, members and version from the core.
+    fn update(&self, core: &ManagerCore) {
+        let state = core.state();
+        let leader = core.leader().map(NodeId::of_member);
+        let leader = leader.filter(|leader| *leader != self.node() || core.is_leading());
+        self.0
+            .roster
+            .send_if_modified(|roster| roster.update(state));
+        self.0
+            .version
+            .send_if_modified(|version| set(version, state.index));
+        let epoch = self.0.roster.borrow().epoch.max(self.0.config.epoch);
+        self.0.view.send_if_modified(|view| {
+            let is_new_leader = set(&mut view.leader, leader);
+            if is_new_leader {
+                view.leader_since = self.0.clock.now();
+            }
+            is_new_leader
+                | set(&mut view.epoch, epoch)
+                | set(&mut view.members, core.member_views())
+        });
+    }
+
+    /// Records why a manager cannot write its log, or that it can.
+    pub(crate) fn set_problem(&self, node: NodeId, problem: Option<String>) {
+        self.0.view.send_if_modified(|view| match problem {
+            Some(problem) => view.problems.insert(node, problem).is_none(),
+            None => view.problems.remove(&node).is_some(),
+        });
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.0.config.identity.node
+    }
+
+    fn epoch(&self) -> u64 {
+        self.0.view.borrow().epoch
+    }
+
+    /// Refuses a request from another epoch.
+    fn check_epoch(&self, epoch: u64) -> Result<(), Status> {
+        match self.epoch() {
+            own if own == epoch => Ok(()),
+            own => Err(Status::unavailable(format!(
+                "the manager is in epoch {own}, not in epoch {epoch}"
+            ))),
+        }
+    }
+
+    /// Passes an input to the core.
+    pub(crate) async fn input(&self, input: Input) {
+        // Fails only if the manager has stopped.
+        let _ = self.0.events.send(Event::Core(Box::new(input))).await;
+    }
+
+    /// Creates a new connection to a manager. Its certificate shows at which of the possible addresses it is.
+    fn connect(&self, node: NodeId) -> Channel {
+        let members = self.view().members;
+        let stated = lock(&self.0.stated_addresses).get(&node).copied();
+        let stored = members.get(&node).and_then(|member| member.address);
+        let known = self.0.config.known_addresses.iter().copied();
+        let unassigned = known.filter(|known| members.values().all(|m| m.address != Some(*known)));
+        let mut addresses: Vec<_> = stated.into_iter().chain(stored).chain(unassigned).collect();
+        addresses.dedup();
+        tls::connect(&self.0.config.identity, addresses, Expected::Node(node))
+    }
+
+    /// Returns the shared connection for requests to a manager.
+    #[must_use]
+    pub fn channel(&self, node: NodeId) -> Channel {
+        let mut channels = lock(&self.0.channels);
+        channels
+            .entry(node)
+            .or_insert_with(|| self.connect(node))
+            .clone()
+    }
+
+    fn client(&self, node: NodeId) -> ReplicationClient<Channel> {
+        api::replication_client(self.channel(node))
+    }
+}
+
+/// Assigns a value, and returns whether it differs from the old one.
+fn set<T: PartialEq>(target: &mut T, value: T) -> bool {
+    let differs = *target != value;
+    *target = value;
+    differs
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Each operation leaves the value consistent, so a panic in another thread does no harm.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,132 @@
+//! The Roster service: it tells each node where the managers are, and whether the node must run one.
+
+use std::collections::BTreeMap;
+
+use api::managers::{
+    CertifyReply, CertifyRequest, ManagerAddress, RosterReply, RosterRequest, roster_server,
+};
+use api::tls::Peer;
+use api::{pki, refusal};
+use cluster::{ChangeKind, ManagersAction, NodeId, Role, State, Version};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::{Group, set};
+use crate::admission::issue_certificate;
+use crate::ask::read;
+use crate::control::failure_status;
+
+type Answer<T> = Result<Response<T>, Status>;
+
+/// The managers in the state.
+#[derive(Default)]
+pub(super) struct Roster {
+    pub(super) epoch: u64,
+    /// A version of the state that has this roster.
+    version: Version,
+    numbers: BTreeMap<NodeId, u64>,
+    addresses: Vec<ManagerAddress>,
+}
+
+impl Roster {
+    /// Copies the managers from the state. Returns whether they have changed.
+    pub(super) fn update(&mut self, state: &State) -> bool {
+        let Some(managers) = state
+            .managers()
+            .filter(|_| set(&mut self.version, state.index))
+        else {
+            return false;
+        };
+        let addresses = managers.numbers.keys().filter_map(|id| {
+            let node = state.nodes.get(id)?;
+            let (name, address) = (
+                node.name().to_owned(),
+                node.description.control?.to_string(),
+            );
+            Some(ManagerAddress { name, address })
+        });
+        set(&mut self.epoch, managers.epoch)
+            | set(&mut self.numbers, managers.numbers.clone())
+            | set(&mut self.addresses, addresses.collect())
+    }
+
+    fn reply_to(&self, node: NodeId) -> RosterReply {
+        RosterReply {
+            epoch: self.epoch,
+            version: self.version.0,
+            managers: self.addresses.clone(),
+            number: self.numbers.get(&node).copied(),
+        }
+    }
+}
+
+impl Group {
+    /// Returns the node that a request comes from, if it still belongs to the cluster.
+    async fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
+        match request.extensions().get::<Peer>().cloned() {
+            Some(Peer { node, key, .. }) => self.check_key(node, key).await.map(|()| node),
+            None => Ok(self.node()),
+        }
+    }
+
+    async fn check_key(&self, node: NodeId, key: String) -> Result<(), Status> {
+        let is_known = read(&self.0.events, move |state| state.is_key_of(node, &key)).await?;
+        is_known.then_some(()).ok_or_else(refusal::not_a_member)
+    }
+
+    async fn send_rosters(self, node: NodeId, replies: mpsc::Sender<Result<RosterReply, Status>>) {
+        let mut roster = self.0.roster.subscribe();
+        let send = async {
+            loop {
+                let reply = roster.borrow_and_update().reply_to(node);
+                replies.send(Ok(reply)).await.ok()?;
+                roster.changed().await.ok()?;
+            }
+        };
+        let _: Option<()> = tokio::select! {
+            sent = send => sent,
+            () = replies.closed() => None,
+            () = self.0.events.closed() => None,
+            () = self.clone().leader_changes(Some(self.node())) => None,
+        };
+    }
+}
+
+#[tonic::async_trait]
+impl roster_server::Roster for Group {
+    type WatchStream = ReceiverStream<Result<RosterReply, Status>>;
+
+    async fn watch(&self, request: Request<RosterRequest>) -> Answer<Self::WatchStream> {
+        let node = self.caller(&request).await?;
+        let (replies, stream) = mpsc::channel(1);
+        tokio::spawn(self.clone().send_rosters(node, replies));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn locate(&self, request: Request<RosterRequest>) -> Answer<RosterReply> {
+        let node = self.caller(&request).await?;
+        Ok(Response::new(self.0.roster.borrow().reply_to(node)))
+    }
+
+    async fn certify(&self, request: Request<CertifyRequest>) -> Answer<CertifyReply> {
+        let node = self.caller(&request).await?;
+        let CertifyRequest {
+            public_key,
+            lost_number,
+        } = request.into_inner();
+        if let Some(number) = lost_number.filter(|number| NodeId::of_member(*number) == node) {
+            let renumbered = self
+                .apply(ChangeKind::Managers(ManagersAction::Renumber(number)))
+                .await;
+            renumbered.map_err(|failure| failure_status(&failure))?;
+        }
+        self.check_key(node, pki::key_hash(&public_key)).await?;
+        let roster = self.0.roster.borrow().reply_to(node);
+        let role = roster.number.map_or(Role::Worker, |_| Role::Manager);
+        Ok(Response::new(CertifyReply {
+            certificate: issue_certificate(&self.0.events, &public_key, node, role).await?,
+            roster: Some(roster),
+        }))
+    }
+}

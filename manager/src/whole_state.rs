@@ -1,0 +1,93 @@
+//! Reads and replaces the whole state of a manager: for joining a cluster, for backups and for recovery.
+
+use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, State, Timestamp};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::ask::{ask, read};
+use crate::backup::Backup;
+use crate::blobs::{Blobs, referenced_digests};
+use crate::control::failure_status;
+use crate::core::Input;
+use crate::group::Group;
+use crate::run::{Clock, Event};
+
+/// Access to the whole state. All functions fail if the manager has stopped.
+#[derive(Clone)]
+pub struct WholeState {
+    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) blobs: Blobs,
+    pub(crate) group: Option<Group>,
+    pub(crate) clock: Clock,
+    /// The member number of the manager.
+    pub number: u64,
+}
+
+impl WholeState {
+    /// Returns all stacks with everything that belongs to them.
+    pub async fn export(&self) -> Result<Import, Status> {
+        read(&self.events, State::export).await
+    }
+
+    /// Returns the state after the whole log, and the time of its last change if that is known.
+    pub async fn newest(&self) -> Result<(State, Timestamp), Status> {
+        let newest = ask(&self.events, |answer| {
+            Event::Read(Box::new(move |core| drop(answer.send(core.newest_state()))))
+        });
+        newest
+            .await?
+            .map_err(|error| Status::data_loss(format!("cannot read the log: {error}")))
+    }
+
+    /// Returns the state with all blobs that it refers to. Needs no leader.
+    pub async fn backup(&self) -> Result<Backup, Status> {
+        let (state, _) = self.newest().await?;
+        let mut blobs = Vec::new();
+        for digest in referenced_digests(&state) {
+            if let Some(group) = &self.group {
+                group.fetch_blob(&digest).await;
+            }
+            let missing = || Status::data_loss(format!("secret or config {digest} is missing"));
+            blobs.push(self.blobs.load(&digest).await?.ok_or_else(missing)?);
+        }
+        Ok(Backup { state, blobs })
+    }
+
+    /// Makes this manager the only one of its cluster.
+    pub async fn recover(&self) -> Result<(), Status> {
+        let (state, _) = self.newest().await?;
+        self.restart_alone(
+            state,
+            ManagersAction::Recover(NodeId::of_member(self.number)),
+        )
+        .await
+    }
+
+    /// Replaces the state with a backup. This machine becomes its only manager.
+    pub async fn restore(&self, backup: Backup, machine: Candidate) -> Result<(), Status> {
+        for content in backup.blobs {
+            self.blobs.store_copy(content).await?;
+        }
+        self.restart_alone(
+            backup.state,
+            ManagersAction::Restore(Box::new(machine), self.number),
+        )
+        .await
+    }
+
+    async fn restart_alone(&self, mut state: State, action: ManagersAction) -> Result<(), Status> {
+        let change = Change {
+            at: self.clock.now(),
+            kind: ChangeKind::Managers(action),
+        };
+        state
+            .apply(change)
+            .map_err(|refusal| api::refusal::to_status(&refusal))?;
+        let restart = Input::RestartAlone(Box::new(state));
+        let _ = self.events.send(Event::Core(Box::new(restart))).await;
+        // This request changes nothing. Its answer proves that the new state is on the disk.
+        let kind = Box::new(ChangeKind::Managers(ManagersAction::Release(self.number)));
+        let result = ask(&self.events, |answer| Event::Propose { kind, answer }).await?;
+        result.map(drop).map_err(|failure| failure_status(&failure))
+    }
+}

@@ -1,0 +1,91 @@
+//! `orc cluster backup`, `restore` and `recover`.
+
+use std::path::{Path, PathBuf};
+
+use client::Client;
+use client::cluster::Timestamp;
+use client::failure::{Failure, Outcome};
+use client::membership::short_address;
+
+use crate::cli::Global;
+use crate::command::join::{NodeFlags, secret_from, show_done};
+use crate::command::{images, lifecycle};
+use crate::output::Output;
+
+/// Flags of `orc cluster restore`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Key that `orc cluster backup` printed; `-` reads it from standard input
+    #[arg(
+        long,
+        env = "ORC_BACKUP_KEY",
+        hide_env_values = true,
+        default_value = "-"
+    )]
+    key: String,
+    /// File from `orc cluster backup`
+    file: PathBuf,
+}
+
+pub(super) async fn backup(client: &mut Client, file: &Path, output: &Output) -> Outcome {
+    let backup = client.backup(file).await?;
+    let text = format!("{} created", images::bytes(backup.data.len() as u64));
+    let blobs = match backup.blobs {
+        1 => "1 secret or config".to_owned(),
+        count => format!("{count} secrets and configs"),
+    };
+    let note = format!("state at version {}, {blobs}, no volumes", backup.version);
+    show_done(&file.display().to_string(), &text, &note, output);
+    output.line(&format!("Key (shown only once): {}", backup.key));
+    Ok(())
+}
+
+pub(super) async fn restore(
+    client: &mut Client,
+    args: &RestoreArgs,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let key = secret_from(&args.key, "key")?;
+    let restored = client.restore(&args.file, key, args.node.options()).await?;
+    let text = format!("{} restored", restored.cluster);
+    let note = format!("{} leads, epoch {}", restored.name, restored.epoch);
+    show_done("cluster", &text, &note, output);
+    args.node.install_service(client, global, output).await?;
+    output.note("Run this on each node that still exists. Its containers keep running:");
+    output.line(&format!("  orc join {}", short_address(&restored.address)));
+    output
+        .note("The tasks of other nodes are replaced in 10 minutes, or after `orc node rm NODE`.");
+    Ok(())
+}
+
+pub(super) async fn recover(client: &mut Client, force: bool, output: &Output) -> Outcome {
+    let plan = client.recover(true).await?;
+    let group = client.cluster().await?.group;
+    let others = group
+        .members
+        .iter()
+        .filter(|(_, member)| member.name != plan.name);
+    let others = group.names(others.map(|(node, _)| *node));
+    let state = match plan.changed_at_ms {
+        0 => "its own state".to_owned(),
+        ms => format!("the state of {}", Timestamp(ms).time_of_day()),
+    };
+    output.note(&format!(
+        "{} becomes the only manager, with {state}. {others} must join again.",
+        plan.name
+    ));
+    if !force && !lifecycle::confirmed("Continue? [y/N] ")? {
+        return Err(Failure::new("nothing was changed"));
+    }
+    let recovered = client.recover(false).await?;
+    let text = format!("{} recovered", recovered.cluster);
+    let note = format!(
+        "{} leads, epoch {}; workers reconnect by themselves",
+        recovered.name, recovered.epoch
+    );
+    show_done("cluster", &text, &note, output);
+    Ok(())
+}
