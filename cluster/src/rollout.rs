@@ -4,9 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::convergence::task::task_progress;
 use crate::convergence::{Class, Goal};
-use crate::{
-    RunState, Service, ServiceKey, StackName, State, Task, Timestamp, Update, UpdateState,
-};
+use crate::{RunState, Service, ServiceKey, StackName, State, Task, Timestamp, UpdateState};
 
 /// The rules for a rollout that the engine supervises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,14 +187,17 @@ impl State {
                 *service.run_of(task.slot) == RunState::Started && self.is_up(task.node)
             };
             let wanted = service.started_slots().count();
-            tasks().count() >= wanted
-                && self.tasks_of(key).filter(stays).count() <= wanted
-                && !service.update.as_ref().is_some_and(Update::is_active)
+            tasks().count() >= wanted && self.tasks_of(key).filter(stays).count() <= wanted
         };
         match (service.update.as_ref().map(|update| &update.state), worst) {
             (Some(UpdateState::RollingBack(_)), _) => starting(name, "rolling back", None),
             (_, failed @ RolloutProgress::Failed(_)) => failed,
             (Some(UpdateState::Paused(reason)), _) => RolloutProgress::Failed(reason.clone()),
+            // The end of an update has its own time.
+            (
+                Some(UpdateState::Running),
+                RolloutProgress::Ready | RolloutProgress::Starting { .. },
+            ) => starting(name, "being updated", None),
             (_, RolloutProgress::Ready) if !is_complete() => starting(name, "starting", None),
             (_, worst) => worst,
         }

@@ -5,6 +5,7 @@
 mod agents;
 mod check;
 mod faults;
+mod git;
 mod machine;
 mod managers;
 mod rng;
@@ -23,12 +24,17 @@ fn number(name: &str) -> Option<u64> {
         .map(|text| text.parse().expect("a number"))
 }
 
+/// Returns the seeds that the environment asks for, or else the first `count`.
+fn seeds(count: u64) -> Vec<u64> {
+    match number("ORC_SIM_SEED") {
+        Some(seed) => vec![seed],
+        None => (0..number("ORC_SIM_SEEDS").unwrap_or(count)).collect(),
+    }
+}
+
 #[test]
 fn all_requests_are_fulfilled_despite_faults() {
-    let seeds: Vec<u64> = match number("ORC_SIM_SEED") {
-        Some(seed) => vec![seed],
-        None => (0..number("ORC_SIM_SEEDS").unwrap_or(SEEDS)).collect(),
-    };
+    let seeds = seeds(SEEDS);
     let threads = std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(seeds.len());

@@ -18,10 +18,10 @@ use crate::user::{User, UserRequest};
 /// The number of machines.
 pub(crate) const NODES: usize = 5;
 /// The duration of the phase with faults, in milliseconds.
-const FAULTS_MS: u64 = 60_000;
+pub(crate) const FAULTS_MS: u64 = 60_000;
 /// The time in milliseconds to converge after the last fault. A node counts as down after 15 s, and
 /// its tasks as lost 10 s later. Failures are retried after 60 s at most.
-const CONVERGE_MS: u64 = 150_000;
+pub(crate) const CONVERGE_MS: u64 = 150_000;
 /// The number of events after which a run fails because it does not converge.
 const MAX_EVENTS: u64 = 2_000_000;
 
@@ -189,7 +189,7 @@ impl World {
     }
 
     /// Opens all nodes for new tasks. Repeats the requests until the manager knows all nodes.
-    fn activate_nodes(&mut self) -> Result<(), Violation> {
+    pub(crate) fn activate_nodes(&mut self) -> Result<(), Violation> {
         let deadline = self.now.plus_ms(CONVERGE_MS);
         loop {
             let is_active = |node: &cluster::Node| node.member.availability == Availability::Active;
@@ -298,7 +298,7 @@ impl World {
 
     /// Handles events until this time or until `enough` returns true. Runs all checks after each
     /// event.
-    fn run_until(
+    pub(crate) fn run_until(
         &mut self,
         end: Timestamp,
         enough: impl Fn(&Self) -> bool,

@@ -184,8 +184,8 @@ mod tests {
             let text = format!("services: {{web: {{image: a, {service}}}}}\n{rest}");
             load(&text, &StackEntry::new("".into()), &settings).err()
         };
-        let harmless = "volumes: ['./html:/a', 'v:/b'], cap_add: [CAP_CHOWN], security_opt: [no-new-privileges], ports: ['80:80']";
-        assert_eq!(mistake(harmless, "volumes: {v: }"), None);
+        let harmless = "volumes: ['./html:/a', 'data:/b'], cap_add: [CAP_CHOWN], security_opt: [no-new-privileges], ports: ['80:80']";
+        assert_eq!(mistake(harmless, "volumes: {data: }"), None);
         let attributes = [
             "privileged: true",
             "network_mode: host",
@@ -209,10 +209,13 @@ mod tests {
         ];
         let resources = [
             (
-                "volumes: ['v:/a']",
-                "volumes: {v: {driver_opts: {type: none, o: bind, device: /}}}",
+                "volumes: ['data:/a']",
+                "volumes: {data: {driver_opts: {type: none, o: bind, device: /}}}",
             ),
-            ("volumes: ['v:/a']", "volumes: {v: {name: other_root}}"),
+            (
+                "volumes: ['data:/a']",
+                "volumes: {data: {name: other_root}}",
+            ),
             (
                 "networks: [n]",
                 "networks: {n: {external: true, name: host}}",
