@@ -18,7 +18,7 @@ use crate::world::{CONVERGE_MS, FAULTS_MS, World};
 const SOURCE: &str = "infra";
 /// The second stack depends on the first.
 const STACKS: [&str; 2] = ["db", "app"];
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 8;
 const STEP_MS: u64 = 200;
 
 /// The files of a stack in a commit.

@@ -23,7 +23,7 @@ fn a_mistake_holds_up_only_its_stack_and_unchanged_stacks_are_not_loaded() {
     }
     let first = server.commit("Start");
     let add = format!(
-        "git add {} --interval 1h --path clusters/prod --env B=flag",
+        "git add {} --interval 99999h --path clusters/prod --env B=flag",
         server.url
     );
     orc(&machine, &format!("{add} --dry-run"))

@@ -1,7 +1,7 @@
 //! Faults during the sync of a source.
 
 use crate::git::{orc, remove_all, row, write_stack};
-use crate::support::{GitServer, Machine, eventually};
+use crate::support::{GitServer, Machine, Registry, eventually};
 
 /// The engine is killed 50 times during 50 pushes, some with a mistake: every stack ends at the
 /// newest good commit, and its history has no gaps or duplicates.
@@ -78,5 +78,30 @@ fn f03_a_killed_engine_applies_each_commit_at_most_once() {
             "{history}"
         );
     }
+    remove_all(&machine, &stacks);
+}
+
+/// The registry is down for longer than the `timeout` of a followed stack: its rollout waits. A
+/// rollout whose tag does not exist is rolled back. The old containers keep running.
+#[test]
+fn f32_a_registry_that_is_down_rolls_back_no_commit() {
+    let machine = Machine::new("sync-registry");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let _registry = Registry::new(&machine, "127.0.0.1:5079");
+    let stacks = ["good", "typo"];
+    machine.file("source/orc.yaml", "stacks: {good: , typo: }");
+    stacks.iter().for_each(|stack| write_stack(&machine, stack, ""));
+    server.commit("Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    let running = machine.pids_of("demo serve");
+
+    machine.file("source/orc.yaml", "stacks: {good: {timeout: 4s}, typo: {timeout: 5s}}");
+    write_stack(&machine, "good", "image: '127.0.0.1:5078/hello:1'");
+    write_stack(&machine, "typo", "image: '127.0.0.1:5079/hello:missing'");
+    server.commit("Use other images");
+    orc(&machine, "git sync").exits(1).says("Connection refused");
+    eventually("the longer timeout is over", || row(&machine, "typo")["State"] == "rolled back");
+    assert_eq!(row(&machine, "good")["State"], "updating");
+    assert_eq!(machine.pids_of("demo serve"), running);
     remove_all(&machine, &stacks);
 }
