@@ -88,6 +88,69 @@ pub fn build_request(
     let mut spec = (**spec
         .ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?)
     .clone();
+    make_one_off(&mut spec, service, overrides);
+    Ok((spec, stack_request))
+}
+
+/// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.
+pub fn of_running(
+    running: &ServiceSpec,
+    request: &LoadRequest,
+    service: &str,
+    overrides: &RunOverrides,
+    output: &dyn Report,
+) -> Outcome<ServiceSpec> {
+    let (image, volumes) = (
+        json!(running.compose.image),
+        running.volumes.keys().map(|key| (key.clone(), Value::Null)),
+    );
+    let text = format!(
+        "{}    image: {image}\nvolumes: {}\n",
+        overlay(service, overrides),
+        volumes.collect::<Value>()
+    );
+    let request = LoadRequest {
+        files: vec![NAME.into()],
+        ..request.clone()
+    };
+    let files = FilesWithOverrides {
+        line: OnceCell::from(text),
+        ..FilesWithOverrides::new(&request)
+    };
+    let (loaded, findings) = project::load_runnable(&request, &files, &[], output)?;
+    project::refuse_errors(&findings)?;
+    let flags = *project::project(&loaded)?
+        .services
+        .get(service)
+        .cloned()
+        .unwrap_or_default();
+    let mut spec = running.clone();
+    let own = &mut spec.compose;
+    if flags.entrypoint.is_some() || flags.command.is_some() {
+        own.command = flags.command;
+    }
+    own.entrypoint = flags.entrypoint.or(own.entrypoint.take());
+    own.user = flags.user.or(own.user.take());
+    own.working_dir = flags.working_dir.or(own.working_dir.take());
+    own.pull_policy = flags.pull_policy.or(own.pull_policy.take());
+    own.environment.extend(flags.environment);
+    own.labels.extend(flags.labels);
+    own.cap_add.extend(flags.cap_add);
+    own.cap_drop.extend(flags.cap_drop);
+    own.volumes
+        .retain(|old| flags.volumes.iter().all(|new| new.target != old.target));
+    own.volumes.extend(flags.volumes);
+    if !overrides.service_ports {
+        own.ports = flags.ports;
+    }
+    (own.container_name, own.restart) = (flags.container_name, flags.restart);
+    (own.tty, own.stdin_open) = (flags.tty, flags.stdin_open);
+    (own.scale, own.deploy, own.depends_on) = (None, None, flags.depends_on);
+    make_one_off(&mut spec, service, overrides);
+    Ok(spec)
+}
+
+fn make_one_off(spec: &mut ServiceSpec, service: &str, overrides: &RunOverrides) {
     // Two interfaces in a network must not have the same hardware address.
     spec.compose.mac_address = None;
     for attachment in spec.networks.values_mut() {
@@ -103,7 +166,6 @@ pub fn build_request(
         service: service.to_owned(),
         auto_remove: overrides.auto_remove,
     });
-    Ok((spec, stack_request))
 }
 
 /// Reads variables from files in the format of `env_file`, as `NAME=VALUE`.

@@ -113,7 +113,9 @@ impl Error {
     pub fn is_missing_image(&self) -> bool {
         match self {
             Self::NotPresent { .. } | Self::NotFound { .. } => true,
-            Self::Registry { reason, .. } => reason.contains(NOT_IN_REGISTRY) || reason.contains("HTTP status 404"),
+            Self::Registry { reason, .. } => {
+                reason.contains(NOT_IN_REGISTRY) || reason.contains("HTTP status 404")
+            }
             _ => false,
         }
     }

@@ -92,7 +92,7 @@ fn a_rollback_restores_variables_images_and_secrets_but_not_data() {
     assert_eq!(revisions(&machine, "Message")[0], "too blue");
 
     machine.orc(&["down", "-t", "1"]).ok();
-    machine.orc(&["-p", "work", "rollback"]).ok();
+    machine.orc(&["rollback", "-p", "work"]).ok();
     assert_eq!(runs(&machine), old);
     assert_eq!(inside(&machine, &["cat", "/data/note"]), "kept");
     machine.leaves_nothing();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::cluster::diff::Difference;
 use serde_json::{Value, json};
 
-use super::history::no_history;
+use super::history::{StackFlags, no_history};
 use super::ps::Format;
 use super::up;
 use crate::cli::Global;
@@ -22,6 +22,8 @@ const DIFFERS: u8 = 2;
 /// Flags of `orc diff`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    #[command(flatten)]
+    stack: StackFlags,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -33,6 +35,7 @@ pub(crate) struct Args {
 
 /// Prints the differences. Values of environment variables are never shown.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let global = &args.stack.added_to(global);
     let Some(from) = &args.from else {
         return compare_with_file(args, global, output).await;
     };

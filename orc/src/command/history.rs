@@ -1,5 +1,7 @@
 //! `orc history`: lists the revisions of a stack.
 
+use std::path::PathBuf;
+
 use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, age, short_commit};
 use serde_json::{Value, json};
 
@@ -15,6 +17,8 @@ use client::failure::{Failure, Outcome};
 /// Flags of `orc history`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    #[command(flatten)]
+    stack: StackFlags,
     /// Only print revisions
     #[arg(short, long)]
     quiet: bool,
@@ -23,8 +27,30 @@ pub(crate) struct Args {
     format: Form,
 }
 
+/// The flags that name a stack. `history`, `diff` and `rollback` also accept them after the command.
+#[derive(Debug, clap::Args)]
+pub(super) struct StackFlags {
+    /// Stack name [default: `name:` or the directory]
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Compose file; repeat to merge several
+    #[arg(short, long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+}
+
+impl StackFlags {
+    /// Returns the global options with these flags.
+    pub(super) fn added_to(&self, global: &Global) -> Global {
+        let mut global = global.clone();
+        global.project_name = self.project_name.clone().or(global.project_name);
+        global.files.extend_from_slice(&self.files);
+        global
+    }
+}
+
 /// Prints the revisions, the newest first.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let global = &args.stack.added_to(global);
     let stack = project::stack(global, output)?.name;
     let mut client = Client::connect(&global.dirs()?).await?;
     let history = client.history(&stack).await?;

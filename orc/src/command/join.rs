@@ -112,11 +112,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         recreate: args.recreate.clone(),
     };
     let mut client = Client::connect(&global.dirs()?).await?;
-    let stacks = stack_names(&mut client).await;
-    if let Some((stack, source, _)) = client.followed_stacks().await.pop() && !global.dirs()?.is_node() {
-        let hint = format!("run `orc git rm {source}`, join, and add it again with `--adopt`; its stacks keep running");
-        return Err(Failure::new(format!("cannot join: stack `{stack}` follows source `{source}`")).hint(hint));
+    if let Some((stack, source, _)) = client.followed_stacks().await.pop()
+        && !global.dirs()?.is_node()
+    {
+        let hint = format!(
+            "run `orc git rm {source}`, join, and add it again with `--adopt`; its stacks keep running"
+        );
+        return Err(Failure::new(format!(
+            "cannot join: stack `{stack}` follows source `{source}`"
+        ))
+        .hint(hint));
     }
+    let stacks = stack_names(&mut client).await;
     let joined = client.join_cluster(request).await?;
     let text = format!("joined {}", joined.cluster);
     show_done(&joined.name, &text, &elapsed(start), output);

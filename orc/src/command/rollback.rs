@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use client::cluster::{ApplyStack, History, Revision, RevisionOrigin, StopOptions};
 use serde_json::json;
 
-use super::history::no_history;
+use super::history::{StackFlags, no_history};
 use super::ps::Format;
 use super::up;
 use crate::cli::Global;
@@ -22,6 +22,8 @@ use client::watch::StackWatch;
 /// Flags of `orc rollback`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    #[command(flatten)]
+    stack: StackFlags,
     /// Do not wait until all services are healthy
     #[arg(short, long)]
     detach: bool,
@@ -40,6 +42,7 @@ pub(crate) struct Args {
 
 /// Restores a revision with its images, secrets and configs. Volumes keep their data.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let global = &args.stack.added_to(global);
     let stack = project::stack(global, output)?.name;
     let mut client = Client::connect(&global.dirs()?).await?;
     client.restart_if_outdated(output).await?;

@@ -132,7 +132,7 @@ fn manual_changes_are_refused_or_suspend_the_stack() {
     let machine = Machine::new("git-manual");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
     machine.file("source/orc.yaml", "stacks: {shop: }");
-    write_stack(&machine, "shop", "");
+    write_stack(&machine, "shop", "environment: {A: commit, B: commit}");
     let commit = server.commit("Start");
     machine.orc(&["git", "add", &server.url]).ok();
     let shop = |command: &str| orc(&machine, &format!("-f source/shop/compose.yaml {command}"));
@@ -146,6 +146,8 @@ fn manual_changes_are_refused_or_suspend_the_stack() {
     for command in ["restart", "logs", "run --rm -T web demo env PATH"] {
         shop(command).ok();
     }
+    let without_files = orc(&machine, "-p shop run --rm -T -e B=flag web demo env");
+    without_files.exits(0).says("A=commit").says("B=flag");
     shop("stop --override wbe").exits(1);
     assert_ne!(row(&machine, "shop")["State"], "suspended");
 

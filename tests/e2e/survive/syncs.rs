@@ -90,17 +90,26 @@ fn f32_a_registry_that_is_down_rolls_back_no_commit() {
     let _registry = Registry::new(&machine, "127.0.0.1:5079");
     let stacks = ["good", "typo"];
     machine.file("source/orc.yaml", "stacks: {good: , typo: }");
-    stacks.iter().for_each(|stack| write_stack(&machine, stack, ""));
+    stacks
+        .iter()
+        .for_each(|stack| write_stack(&machine, stack, ""));
     server.commit("Start");
     machine.orc(&["git", "add", &server.url]).ok();
     let running = machine.pids_of("demo serve");
 
-    machine.file("source/orc.yaml", "stacks: {good: {timeout: 4s}, typo: {timeout: 5s}}");
+    machine.file(
+        "source/orc.yaml",
+        "stacks: {good: {timeout: 4s}, typo: {timeout: 5s}}",
+    );
     write_stack(&machine, "good", "image: '127.0.0.1:5078/hello:1'");
     write_stack(&machine, "typo", "image: '127.0.0.1:5079/hello:missing'");
     server.commit("Use other images");
-    orc(&machine, "git sync").exits(1).says("Connection refused");
-    eventually("the longer timeout is over", || row(&machine, "typo")["State"] == "rolled back");
+    orc(&machine, "git sync")
+        .exits(1)
+        .says("Connection refused");
+    eventually("the longer timeout is over", || {
+        row(&machine, "typo")["State"] == "rolled back"
+    });
     assert_eq!(row(&machine, "good")["State"], "updating");
     assert_eq!(machine.pids_of("demo serve"), running);
     remove_all(&machine, &stacks);

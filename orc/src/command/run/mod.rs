@@ -6,6 +6,7 @@
 mod one_off;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::ArgAction::Set;
 use clap::builder::FalseyValueParser;
@@ -21,10 +22,11 @@ use crate::project;
 use crate::terminal;
 use crate::wait::{self, WaitCondition};
 use client::Client;
+use client::cluster::ServiceSpec;
 use client::convergence::Goal;
 use client::exec_session;
 use client::failure::{Context, Failure, Outcome};
-use client::one_off::{FilesWithOverrides, RunOverrides, build_request, variables};
+use client::one_off::{FilesWithOverrides, RunOverrides, build_request, of_running, variables};
 use client::provider::{ProviderVariables, Providers};
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
@@ -146,6 +148,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let quiet = Output::new(crate::output::ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
     let to_load = project::runnable_request(global, std::slice::from_ref(&args.service))?;
+    let mut overrides = overrides(args);
+    let from_files = variables(&args.env_from_file, &to_load, output)?;
+    overrides.env.splice(..0, from_files);
+    if let Some((one_off, running)) = followed(args, global).await? {
+        let spec = of_running(&running, &to_load, &args.service, &overrides, output)?;
+        return start(one_off, &spec, &overrides, args, global, output).await;
+    }
     let files = FilesWithOverrides::new(&to_load);
     let (mut loaded, findings) = project::load_runnable(&to_load, &files, &[], output)?;
     project::refuse_errors(&findings)?;
@@ -154,12 +163,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .project
         .iter_mut()
         .for_each(|project| provided.add_to_project(project));
-    let mut overrides = RunOverrides {
-        provider_variables: provided,
-        ..overrides(args)
-    };
-    let from_files = variables(&args.env_from_file, &to_load, output)?;
-    overrides.env.splice(..0, from_files);
+    overrides.provider_variables = provided;
     let (spec, request) =
         build_request(&to_load, &loaded, &args.service, &overrides, &files, output)?;
     let mut client = Client::connect(&global.dirs()?).await?;
@@ -173,22 +177,53 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     prepare(args, &loaded, &files, &mut client, &mut watch, output).await?;
 
     request.upload_blobs(&mut client).await?;
-    let name = format!("{}-run-{}", args.service, random_suffix()?);
-    let version = client
-        .create_one_off(&stack, &name, &spec, !args.detach)
-        .await?;
-    let mut one_off = OneOff {
-        client,
-        watch,
-        stack,
-        name,
+    let one_off = OneOff::new(client, watch, stack, &args.service)?;
+    start(one_off, &spec, &overrides, args, global, output).await
+}
+
+/// Returns the spec that the service runs, if `-p` names a followed stack. Its files need not be on this machine.
+async fn followed(args: &Args, global: &Global) -> Outcome<Option<(OneOff, Arc<ServiceSpec>)>> {
+    let (Some(name), [], None) = (&global.project_name, global.files.as_slice(), &args.image)
+    else {
+        return Ok(None);
     };
+    let mut client = Client::connect(&global.dirs()?).await?;
+    if client.followed(name).await.is_none() {
+        return Ok(None);
+    }
+    let watch = StackWatch::open(&mut client, name).await?;
+    let service = watch
+        .view()
+        .and_then(|view| view.services.get(&args.service));
+    let spec = service.map(|service| service.spec.clone()).ok_or_else(|| {
+        Failure::new(format!("stack `{name}` has no service `{}`", args.service))
+            .hint("to run a service of another profile, name its Compose file with `-f`")
+    })?;
+    Ok(Some((
+        OneOff::new(client, watch, name.clone(), &args.service)?,
+        spec,
+    )))
+}
+
+/// Creates the container, and attaches to it unless it runs in the background.
+async fn start(
+    mut one_off: OneOff,
+    spec: &ServiceSpec,
+    overrides: &RunOverrides,
+    args: &Args,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let (client, stack, name) = (&mut one_off.client, &one_off.stack, &one_off.name);
+    let version = client
+        .create_one_off(stack, name, spec, !args.detach)
+        .await?;
     one_off.watch.wait_for_version(version).await?;
     if args.detach {
         output.line(&one_off.wait_started().await?);
         return Ok(());
     }
-    match one_off.run_attached(&overrides).await {
+    match one_off.run_attached(overrides).await {
         Ok(code) => {
             if args.rm {
                 one_off.wait_removed().await?;

@@ -24,6 +24,22 @@ pub(super) struct OneOff {
 }
 
 impl OneOff {
+    /// Chooses the name of a container for a service.
+    pub(super) fn new(
+        client: Client,
+        watch: StackWatch,
+        stack: String,
+        service: &str,
+    ) -> Outcome<Self> {
+        let name = format!("{service}-run-{}", super::random_suffix()?);
+        Ok(Self {
+            client,
+            watch,
+            stack,
+            name,
+        })
+    }
+
     fn task(&self) -> Option<&TaskView> {
         self.watch
             .view()?
