@@ -139,6 +139,11 @@ pub fn of_running(
     own.cap_drop.extend(flags.cap_drop);
     own.volumes
         .retain(|old| flags.volumes.iter().all(|new| new.target != old.target));
+    spec.bundles.retain(|bundle| {
+        own.volumes
+            .iter()
+            .any(|mount| mount.target == bundle.target)
+    });
     own.volumes.extend(flags.volumes);
     if !overrides.service_ports {
         own.ports = flags.ports;

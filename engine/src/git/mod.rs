@@ -78,6 +78,7 @@ impl Follower {
 
     /// Keeps the stacks of all sources up to date. Returns only if the manager has stopped.
     pub(crate) async fn run(self) {
+        let _caches = sync::CacheGuard(&self);
         tokio::select! {
             () = self.0.remotes.run() => {}
             () = webhook::listen(&self.0.sources, &self.0.dirs) => {}

@@ -26,6 +26,20 @@ pub(super) struct Cache {
 /// Its lock also keeps the reads of a source in order.
 pub(super) type SharedCache = Arc<Mutex<Cache>>;
 
+/// Empties all caches when it is dropped. A manager that no longer leads must not keep local copies.
+pub(super) struct CacheGuard<'a>(pub(super) &'a Follower);
+
+impl Drop for CacheGuard<'_> {
+    fn drop(&mut self) {
+        self.0
+            .0
+            .caches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
+    }
+}
+
 impl Follower {
     /// Records what the newest commit of a source defines. `retries` also loads unchanged stacks that had a mistake,
     /// because some mistakes depend on the host.
