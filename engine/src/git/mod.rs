@@ -81,9 +81,13 @@ impl Follower {
         let _caches = sync::CacheGuard(&self);
         tokio::select! {
             () = self.0.remotes.run() => {}
-            () = webhook::listen(&self.0.sources, &self.0.dirs) => {}
             _ = self.run_jobs() => {}
         }
+    }
+
+    /// Receives webhooks, also while another manager leads. Returns only if the manager has stopped.
+    pub(crate) async fn listen(&self) {
+        webhook::listen(&self.0.sources, &self.0.dirs).await;
     }
 
     async fn run_jobs(&self) -> Result<(), Status> {

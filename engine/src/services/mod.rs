@@ -71,7 +71,7 @@ impl Services {
         let following = self
             .follower
             .clone()
-            .map(|follower| tokio::spawn(follow_while_leading(follower, group)));
+            .map(|follower| tokio::spawn(serve_sources(follower, group)));
         // A node of a cluster never exits for lack of work.
         let unused = self
             .manager
@@ -122,6 +122,13 @@ impl Services {
         }
         self.tasks.shutdown().await;
     }
+}
+
+async fn serve_sources(follower: Follower, group: Option<Group>) {
+    tokio::join!(
+        follower.listen(),
+        follow_while_leading(follower.clone(), group)
+    );
 }
 
 /// Follows repositories whenever this manager is the leader.

@@ -1,16 +1,23 @@
 //! The kinds of sources, their refs and their credentials.
 
-use super::{color, end, file};
-use crate::support::{GitDaemon, GitServer, Machine, eventually};
+use super::{color, end, file, orc};
+use crate::support::{Cluster, GitDaemon, GitServer, Machine, eventually};
+
+/// Writes `server.pem` for the server, and `ca.pem` for its clients.
+fn create_certificate(machine: &Machine, address: &str) {
+    let script = format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout server.pem -out ca.pem \
+         -subj /CN=forge -addext subjectAltName=IP:{address} && cat ca.pem >> server.pem"
+    );
+    machine.shell(&script).ok();
+}
 
 #[test]
 fn a_private_repository_is_followed_over_https() {
     let machine = Machine::new("git-https");
     let repository = GitServer::local(&machine);
     repository.push(&file("red"), "Start in red");
-    let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout server.pem -out ca.pem \
-                       -subj /CN=forge -addext subjectAltName=IP:127.0.0.1 && cat ca.pem >> server.pem";
-    machine.shell(certificate).ok();
+    create_certificate(&machine, "127.0.0.1");
     let serve = |login| GitDaemon::http(&machine, &["127.0.0.1:3443", "server.pem", login]);
     let server = serve("dev:first/s3cret");
     let url = "https://dev:first%2Fs3cret@127.0.0.1:3443/infra.git";
@@ -84,6 +91,14 @@ fn a_repository_is_followed_over_one_ssh_connection() {
         .exits(1)
         .says("rejects the key")
         .says(&key);
+    machine.orc(&["engine", "stop"]).ok();
+    let only_git = "mkdir bin && ln -s $(command -v git) bin && PATH=$PWD/bin";
+    let sync = machine.shell(&format!(
+        "{only_git} {} git sync",
+        env!("CARGO_BIN_EXE_orc")
+    ));
+    sync.exits(1).says("install the package `openssh-client`");
+    machine.orc(&["engine", "stop"]).ok();
     machine.file("served/authorized_keys", &key);
     machine.orc(&["git", "sync"]).ok();
     repository.push(&file("blue"), "Prefer blue");
@@ -224,4 +239,53 @@ fn a_plain_directory_is_watched_and_needs_no_git() {
         color(&machine) == "green"
     });
     end(&machine);
+}
+
+#[test]
+fn another_leader_has_the_credentials_and_gets_forwarded_webhooks() {
+    let cluster = Cluster::with_managers("git-leaders", 3, 0);
+    let first = cluster.leader(1);
+    let (old, address) = (cluster.on(first), format!("10.0.0.1{first}"));
+    let repository = GitServer::local(old);
+    repository.push(&file("red"), "Start in red");
+    create_certificate(old, &address);
+    let _server = GitDaemon::http(old, &["0.0.0.0:443", "server.pem", "dev:token"]);
+    orc(
+        old,
+        &format!("git add https://dev:token@{address}/infra.git --ca ca.pem --interval 99999h"),
+    )
+    .ok();
+    old.file("secret", "word");
+    orc(
+        old,
+        "git webhook infra --listen 127.0.0.1:4791 --secret-file secret",
+    )
+    .ok();
+    old.file(
+        "local/compose.yaml",
+        "services: {web: {image: orc/demo, scale: 0}}",
+    );
+    orc(old, "git add local").ok();
+    let before = orc(old, "-p shop ps -q").ok().to_owned();
+
+    old.kill_engine();
+    eventually("another manager leads", || {
+        cluster.leader(first % 3 + 1) != first
+    });
+    eventually("the new leader syncs", || {
+        orc(old, "git sync infra").code == 0
+    });
+    assert_eq!(orc(old, "-p shop ps -q").ok(), before);
+    orc(old, "git sync local")
+        .exits(1)
+        .says(&format!("is on node `n{first}`"))
+        .says("hint: follow a URL");
+
+    repository.push(&file("blue"), "Prefer blue");
+    old.shell("curl -fsS -X POST -H 'Authorization: Bearer word' http://127.0.0.1:4791/git/infra")
+        .ok();
+    eventually("the push is applied", || color(old) == "blue");
+    orc(old, "git rm --down infra").ok();
+    orc(old, "git rm --down local").ok();
+    cluster.dissolves();
 }

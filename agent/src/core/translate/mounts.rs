@@ -103,7 +103,9 @@ pub(crate) fn copies(task: &Task) -> impl Iterator<Item = (String, &Bundle)> {
 
 /// All tasks of a slot use the same copy until the content changes. A read-only mount never gets a modified copy.
 fn copy_of<'a>(task: &'a Task, mount: &ComposeMount) -> Option<(String, &'a Bundle)> {
-    let bundle = task.spec.bundle_at(&mount.target)?;
+    // `orc run -v` can mount something else at the same path.
+    let is_bundle = mount.kind == MountKind::Bind && mount.source.is_none();
+    let bundle = task.spec.bundle_at(&mount.target).filter(|_| is_bundle)?;
     let key = format!("{}:{}:{}", mount.target, bundle.id(), mount.read_only);
     Some((anonymous_name(task, &key), bundle))
 }

@@ -117,12 +117,23 @@ impl Options {
         (settings.url, settings.home) = match remote {
             Remote::Http { .. } | Remote::Ssh { .. } => (url, None),
             Remote::Repository(path) | Remote::Directory(path) => {
-                let (engine, node) = (engine_id(client.data_dir())?, client.describe().await?.name);
+                let (engine, node) = (engine_id(client.data_dir())?, node_name(client).await?);
                 (local_url(path)?, Some(SourceHome { engine, node }))
             }
         };
         Ok(())
     }
+}
+
+/// Returns the name of this node, or the host name outside a cluster.
+async fn node_name(client: &mut Client) -> Outcome<String> {
+    let name = Some(client.describe().await?.name).filter(|name| !name.is_empty());
+    Ok(name.unwrap_or_else(|| {
+        rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned()
+    }))
 }
 
 /// Returns `file://PATH` for a repository, and the absolute path of a plain directory.
