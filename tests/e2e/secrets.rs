@@ -102,3 +102,26 @@ configs:
     machine.compose("services: {web: {image: orc/demo}}");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_secret_that_was_the_last_change_survives_a_restart() {
+    let machine = Machine::new("secret-restart");
+    machine.file("word", "kept").compose(
+        "services: {box: {image: orc/demo, secrets: [word]}}\nsecrets: {word: {external: true}}",
+    );
+    machine.orc(&["secret", "create", "word", "word"]).ok();
+    machine.kill_engine();
+    let read = machine.orc(&[
+        "run",
+        "--rm",
+        "-T",
+        "box",
+        "demo",
+        "cat",
+        "/run/secrets/word",
+    ]);
+    assert_eq!(read.ok(), "kept");
+    machine.orc(&["down"]).ok();
+    machine.orc(&["secret", "rm", "word"]).ok();
+    machine.leaves_nothing();
+}

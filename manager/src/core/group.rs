@@ -73,6 +73,12 @@ impl ManagerCore {
         Ok((state, changed_at))
     }
 
+    /// Returns whether the state includes all entries from before the start. The last ones must be committed again.
+    #[must_use]
+    pub fn has_replayed_log(&self) -> bool {
+        self.group.has_replayed_log()
+    }
+
     /// Leaves the group, and continues alone with this state.
     pub(super) fn restart_alone(&mut self, state: State, now: Timestamp, out: &mut Vec<Output>) {
         self.group.step_down();

@@ -48,6 +48,7 @@ pub(crate) struct Loop {
     pub(crate) status: watch::Sender<ManagerStatus>,
     /// The nodes of the cluster; `None` on a single machine.
     pub(crate) members: watch::Sender<Option<BTreeSet<NodeId>>>,
+    may_have_unused_blobs: bool,
     hub: Hub,
     requests: BTreeMap<RequestId, Answer>,
     agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<AssignmentResult>)>,
@@ -75,6 +76,7 @@ impl Loop {
             core,
             disk,
             used_blobs,
+            may_have_unused_blobs: true,
             status,
             members: watch::Sender::default(),
             hub: Hub::default(),
@@ -100,7 +102,6 @@ impl Loop {
         let now = self.clock.now();
         let outputs = self.core.start(now);
         self.perform(outputs);
-        self.remove_unused_blobs();
         while self.stop.is_none() {
             let event = tokio::select! {
                 // Disk events come first, because other requests wait for them.
@@ -116,6 +117,7 @@ impl Loop {
                 () = self.clock.sleep_until(self.wake_at) => Event::Wake,
             };
             self.handle(event);
+            self.remove_unused_blobs();
         }
         let ended = self.stop.take();
         self.status.send_modify(|status| {
@@ -290,9 +292,7 @@ impl Loop {
                     | cluster::Event::Files
             )
         };
-        if changes.events.iter().any(is_gone) {
-            self.remove_unused_blobs();
-        }
+        self.may_have_unused_blobs |= changes.events.iter().any(is_gone);
         if changes.events.contains(&cluster::Event::Membership) {
             self.publish_members();
         }
@@ -349,7 +349,11 @@ impl Loop {
     }
 
     /// Removes the secrets and configs that no service uses.
-    fn remove_unused_blobs(&self) {
+    fn remove_unused_blobs(&mut self) {
+        // Right after a start, the state may lack acknowledged changes, whose blobs must stay.
+        if !self.core.has_replayed_log() || !std::mem::take(&mut self.may_have_unused_blobs) {
+            return;
+        }
         // Cannot fail: the receiving task runs longer than the loop.
         let _ = self
             .used_blobs

@@ -39,6 +39,8 @@ pub(super) struct Group {
     sequence: u64,
     /// The index of the last entry that was returned as committed.
     applied: u64,
+    /// The index of the last entry that was on the disk at the start.
+    last_stored: u64,
     /// Pending writes, oldest first.
     writing: VecDeque<Writing>,
     /// On the leader: the ticks since the last message of each member.
@@ -75,6 +77,7 @@ impl Group {
         let node = RawNode::new(&config, Log::new(stored), &logger)?;
         let applied = stored.snapshot.index;
         let mut group = Self {
+            last_stored: stored.entries.last().map_or(0, |entry| entry.index),
             node,
             seed,
             elections: 0,
@@ -212,6 +215,10 @@ impl Group {
     /// Returns whether this manager leads and has returned all entries of earlier leaders.
     pub(super) fn is_ready_to_lead(&self) -> bool {
         self.is_leader() && self.node.store().term_at(self.applied) == Some(self.node.raft.term)
+    }
+
+    pub(super) fn has_replayed_log(&self) -> bool {
+        self.applied >= self.last_stored
     }
 
     pub(super) fn leader(&self) -> Option<u64> {
