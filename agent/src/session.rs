@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::convert;
-use cluster::{NodeDescription, NodeId};
+use cluster::feed::Received;
+use cluster::{NodeDescription, NodeId, Notice};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -79,6 +80,7 @@ impl Session {
         let (reports, outgoing) = mpsc::channel(STREAM_PARTS);
         let mut sequence = 1;
         let mut answer = None;
+        let mut incoming = api::assignments::Incoming::default();
         let mut provides = self.heartbeats.as_ref().map(|beats| beats.provides.clone());
         let mut description = self.describe();
         let first = convert::Report {
@@ -100,11 +102,11 @@ impl Session {
                 message = work.message() => {
                     let Some(message) = message? else { return Ok(()) };
                     *connected = true;
-                    let work = convert::AssignmentsMessage::from_message(&message)?;
-                    if answer.is_some_and(|answer| work.acknowledged >= answer) {
+                    let (update, notice) = incoming.read(&message)?;
+                    if answer.is_some_and(|answer| message.acknowledged >= answer) {
                         self.known.send_replace(true);
                     }
-                    self.assigned(work).await;
+                    self.assigned(update, notice).await;
                 }
                 outgoing_report = self.outbox.take() => {
                     sequence += 1;
@@ -148,12 +150,11 @@ impl Session {
         }
     }
 
-    async fn assigned(&self, work: convert::AssignmentsMessage) {
-        if let Some((heartbeats, notice)) = self.heartbeats.as_ref().zip(work.notice) {
+    async fn assigned(&self, update: Option<Received>, notice: Option<Notice>) {
+        if let Some((heartbeats, notice)) = self.heartbeats.as_ref().zip(notice) {
             heartbeats.receive(notice).await;
         }
-        let complete = work.complete.map(Update::Complete);
-        for update in complete.into_iter().chain(work.delta.map(Update::Delta)) {
+        if let Some(update) = update.map(Update::from) {
             // The receiver is dropped only when the agent stops.
             let _ = self.events.send(Event::Assigned(update)).await;
         }

@@ -1,6 +1,6 @@
 //! Translates between messages and `cluster` types. Invalid messages are refused with the name of the field.
 
-use cluster::view::{Assignments, AssignmentsDelta, ServiceView, StackView, TaskView};
+use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{
     NodeDescription, NodeId, RemovedResources, RunAction, StackName, StopOptions, TaskId,
     TaskStatus, Version,
@@ -251,55 +251,12 @@ impl Report {
     }
 }
 
-/// A manager's message to an agent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct AssignmentsMessage {
-    /// The complete assignments, at the start of a session and on request.
-    pub complete: Option<Assignments>,
-    /// The difference to the last assignments.
-    pub delta: Option<AssignmentsDelta>,
-    /// All reports up to this sequence number are durable.
-    pub acknowledged: u64,
-    /// A message that is not about assignments.
-    pub notice: Option<cluster::Notice>,
-}
-
-impl AssignmentsMessage {
-    /// Creates the message.
-    #[must_use]
-    pub fn to_message(&self) -> dispatch::Assignment {
-        dispatch::Assignment {
-            complete_json: self.complete.as_ref().map(to_json).unwrap_or_default(),
-            delta_json: self.delta.as_ref().map(to_json).unwrap_or_default(),
-            acknowledged: self.acknowledged,
-            notice_json: self.notice.as_ref().map(to_json).unwrap_or_default(),
-        }
-    }
-
-    /// Parses a message.
-    ///
-    /// # Errors
-    /// Returns `InvalidArgument` if a field is invalid.
-    #[allow(
-        clippy::result_large_err,
-        reason = "tonic's traits require this error type"
-    )]
-    pub fn from_message(message: &dispatch::Assignment) -> Result<Self, Status> {
-        Ok(Self {
-            complete: optional(&message.complete_json, "assignments")?,
-            delta: optional(&message.delta_json, "a difference of assignments")?,
-            acknowledged: message.acknowledged,
-            notice: optional(&message.notice_json, "a notice")?,
-        })
-    }
-}
-
 /// Parses a field that may be empty.
 #[allow(
     clippy::result_large_err,
     reason = "tonic's traits require this error type"
 )]
-fn optional<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<Option<T>, Status> {
+pub(crate) fn optional<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<Option<T>, Status> {
     if json.is_empty() {
         Ok(None)
     } else {

@@ -4,6 +4,7 @@
 //! Specs, views and statuses are sent as JSON of `cluster` types ([`convert`]), so that the proto files need not
 //! repeat them.
 
+pub mod assignments;
 pub mod chunks;
 pub mod clients;
 pub mod convert;

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 /// Maximum size of a message in bytes. Images, blobs and logs are sent as streams of [`CHUNK_BYTES`], so the largest
-/// messages are the specs and views of stacks, and the assignments of a node.
+/// messages are the specs and views of stacks.
 pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 /// Size of a chunk in a stream, in bytes.
 pub const CHUNK_BYTES: usize = 128 * 1024;
+/// Bytes of assignments in one message. Each session keeps a buffer for its largest message.
+pub const ASSIGNMENT_BYTES: usize = 4_000;
 /// Maximum size of a secret or config in bytes. Docker Swarm has the same limit for configs.
 pub const MAX_BLOB_BYTES: usize = 1_000 * 1024;
 /// Maximum length of an error message in bytes. It is sent in a header, and all headers together are limited to 16
@@ -18,8 +20,9 @@ pub const MAX_ERROR_DETAIL_BYTES: usize = 6 * 1024;
 pub const MAX_CONCURRENT_REQUESTS: u32 = 1_024;
 /// Concurrent connections to one socket. Further ones are closed.
 pub const MAX_CLIENTS: usize = 1_024;
-/// Concurrent connections of other nodes. They do not count as [`MAX_CLIENTS`]. Further ones are closed.
-pub const MAX_NODE_CONNECTIONS: usize = 4_096;
+/// Concurrent connections of other nodes. They do not count as [`MAX_CLIENTS`]. Further ones are closed. A node
+/// has one for its session, and may have another one for commands or images.
+pub const MAX_NODE_CONNECTIONS: usize = 2 * cluster::limits::NODES;
 /// Concurrent connections of clients that have not shown a certificate. Further ones are closed.
 pub const MAX_STRANGERS: usize = 256;
 /// Concurrent requests of clients without a certificate. Each can fill the memory up to the limit of its message.

@@ -321,6 +321,8 @@ pub enum Event {
     Network(NetworkName),
     /// A volume was created, changed or removed.
     Volume(VolumeName),
+    /// The last task with some spec was removed, so its secrets and configs may be unused.
+    SpecGone,
     /// A source changed.
     Source(String),
     /// A node changed.

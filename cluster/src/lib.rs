@@ -17,6 +17,7 @@ pub mod convergence;
 mod deploy;
 mod devices;
 pub mod diff;
+pub mod feed;
 mod from_project;
 mod hash;
 mod heartbeat;
@@ -35,6 +36,7 @@ mod probe;
 mod refusal;
 mod rollout;
 mod source;
+mod specs;
 mod stack;
 mod state;
 pub mod step;
@@ -60,6 +62,7 @@ pub use history::{
 };
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
 pub use import::Import;
+pub use index::{AddressSet, Demand, Usage};
 pub use managers::{Managers, ManagersAction};
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
@@ -73,6 +76,7 @@ pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
 pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep};
 pub use source::*;
+pub use specs::SpecId;
 pub use stack::OneOff;
 pub use stack::{
     Addresses, Attachment, FileMount, Former, NetworkSpec, RunState, Service, ServiceSpec, Slot,

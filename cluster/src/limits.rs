@@ -1,5 +1,11 @@
 //! Limits for specs. A spec that exceeds one is refused with a message that names the limit.
 
+/// Nodes in a cluster.
+pub const NODES: usize = 10_000;
+/// Tasks in a cluster. Successors can exceed it, so that a full cluster can still be updated.
+pub const TASKS: usize = 100_000;
+/// Tasks with an interface in one network. Successors can exceed it, too.
+pub const ENDPOINTS: usize = 10_000;
 /// Replicas of a service.
 pub const REPLICAS: u32 = 10_000;
 /// Services in a stack.

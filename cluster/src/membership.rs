@@ -28,6 +28,7 @@ pub struct Cluster {
     #[serde(default)]
     pub former_nodes: BTreeMap<NodeId, String>,
     /// The managers.
+    #[serde(default)]
     pub managers: Managers,
     /// When the cluster was created.
     pub created_at: Timestamp,

@@ -96,6 +96,14 @@ impl RolloutProgress {
     }
 }
 
+fn is_in_revision(service: &Service) -> bool {
+    !service.removing && !service.orphan && service.spec.one_off.is_none()
+}
+
+fn must_start(service: &Service, task: &Task) -> bool {
+    task.is_wanted() && service.is_current(task) && *service.run_of(task.slot) == RunState::Started
+}
+
 impl State {
     /// Returns the stacks whose newest revision is still being applied.
     pub fn stacks_rolling_out(&self) -> impl Iterator<Item = &StackName> {
@@ -133,9 +141,10 @@ impl State {
 
     /// Returns whether a task of the newest revision is waiting for a registry.
     pub(crate) fn is_pulling(&self, stack: &StackName) -> bool {
-        self.services_of_revision(stack).any(|(key, service)| {
-            self.tasks_to_start(&key, service)
-                .any(|task| task.status.is_pulling)
+        let pulling = self.lookup.pulling.get(stack).into_iter().flatten();
+        pulling.filter_map(|id| self.tasks.get(id)).any(|task| {
+            let service = self.service(&task.service);
+            service.is_some_and(|service| is_in_revision(service) && must_start(service, task))
         })
     }
 
@@ -150,9 +159,7 @@ impl State {
             .into_iter()
             .flat_map(|stack| &stack.services);
         services
-            .filter(|(_, service)| {
-                !service.removing && !service.orphan && service.spec.one_off.is_none()
-            })
+            .filter(|(_, service)| is_in_revision(service))
             .map(|(name, service)| (ServiceKey::new(stack, name), service))
     }
 
@@ -162,11 +169,7 @@ impl State {
         key: &'a ServiceKey,
         service: &'a Service,
     ) -> impl Iterator<Item = &'a Task> {
-        self.tasks_of(key).filter(|task| {
-            task.is_wanted()
-                && service.is_current(task)
-                && *service.run_of(task.slot) == RunState::Started
-        })
+        self.tasks_of(key).filter(|task| must_start(service, task))
     }
 
     fn service_progress(

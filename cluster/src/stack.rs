@@ -259,7 +259,7 @@ pub struct Slot {
 }
 
 /// The addresses of a slot in a network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Addresses {
     /// The IPv4 address, if the network has IPv4.
     pub v4: Option<std::net::Ipv4Addr>,
@@ -381,9 +381,7 @@ impl ServiceSpec {
     #[must_use]
     pub fn networks_in_order(&self) -> Vec<(&NetworkName, &Attachment)> {
         let mut networks: Vec<_> = self.networks.iter().collect();
-        networks.sort_by_key(|(name, attachment)| {
-            (std::cmp::Reverse(attachment.priority), (*name).clone())
-        });
+        networks.sort_by_key(|(name, attachment)| (std::cmp::Reverse(attachment.priority), *name));
         networks
     }
 }

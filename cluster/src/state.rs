@@ -36,6 +36,7 @@ pub struct State {
     #[serde(default)]
     pub sources: BTreeMap<String, Source>,
     /// All tasks that agents have not removed completely.
+    #[serde(with = "crate::specs::shared")]
     pub tasks: BTreeMap<TaskId, Task>,
     /// The cluster; `None` on a single machine.
     #[serde(default)]
@@ -69,10 +70,12 @@ pub struct Touched {
     pub volumes: BTreeSet<VolumeName>,
     /// Stacks that changed or may be empty now.
     pub stacks: BTreeSet<StackName>,
-    /// Nodes that changed, or whose assignments may have changed.
+    /// Nodes whose own tasks, networks or volumes may have changed.
     pub nodes: BTreeSet<NodeId>,
     /// Whether capacity was freed that a service without a node may be waiting for.
     pub capacity_freed: bool,
+    /// Whether a node joined, changed or left.
+    pub nodes_changed: bool,
 }
 
 /// The stored part of a [`State`].
@@ -88,6 +91,7 @@ struct Stored {
     histories: BTreeMap<StackName, History>,
     #[serde(default)]
     sources: BTreeMap<String, Source>,
+    #[serde(with = "crate::specs::shared")]
     tasks: BTreeMap<TaskId, Task>,
     #[serde(default)]
     cluster: Option<Cluster>,
@@ -166,6 +170,7 @@ impl Touched {
             stacks: state.stacks.keys().cloned().collect(),
             nodes: state.nodes.keys().copied().collect(),
             capacity_freed: true,
+            nodes_changed: true,
         }
     }
 
@@ -229,7 +234,7 @@ impl State {
         })
     }
 
-    /// Returns the tasks of a service, by id.
+    /// Returns the tasks of a service, by slot.
     pub fn tasks_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Task> {
         self.lookup
             .tasks_of_service(service)

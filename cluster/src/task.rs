@@ -12,15 +12,15 @@ use crate::{Endpoint, NodeId, ServiceKey, ServiceSpec, TaskId, Timestamp, Versio
 /// The assignment of a slot to a node. The agent restarts a container in place when it exits. The manager creates a
 /// new task only when the spec changes or the node is lost.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Task {
+pub struct Task<Spec = Arc<ServiceSpec>> {
     /// The task's id, which is also the id of its container.
     pub id: TaskId,
     /// The task's service.
     pub service: ServiceKey,
     /// The number of the replica, from 1. One-offs (`orc run`) are services of their own, with one slot.
     pub slot: u32,
-    /// The service's spec when the task was created. It never changes.
-    pub spec: Arc<ServiceSpec>,
+    /// The service's spec when the task was created. It never changes. Disk and messages hold a [`crate::SpecId`].
+    pub spec: Spec,
     /// The node that runs the task. It never changes.
     pub node: NodeId,
     /// The interfaces, one for each network, in the order `eth0`, `eth1`, ...

@@ -219,7 +219,7 @@ impl Blobs {
 /// Returns the digests that services, tasks, sources and stored revisions use.
 pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
     let services = state.services().map(|(_, service)| service.spec.clone());
-    let tasks = state.tasks.values().map(|task| task.spec.clone());
+    let tasks = state.task_specs().map(|(_, spec)| spec.clone());
     let sources = state.sources.values();
     let credentials = sources.flat_map(|source| source.settings.credentials.digests());
     let histories = state.histories.values();

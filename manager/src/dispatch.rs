@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use api::assignments::Outgoing;
 use api::convert;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest};
@@ -12,7 +13,6 @@ use api::refusal;
 use api::tls::Peer;
 use cluster::NodeId;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::ask::read;
@@ -72,7 +72,7 @@ impl DispatchService {
 
 #[tonic::async_trait]
 impl Dispatch for DispatchService {
-    type SessionStream = ReceiverStream<AssignmentResult>;
+    type SessionStream = Outgoing;
     type GetBlobStream = tokio_stream::Iter<std::vec::IntoIter<Result<BlobData, Status>>>;
 
     async fn session(
@@ -100,7 +100,7 @@ impl Dispatch for DispatchService {
             forwarding.await;
             drop(place);
         });
-        Ok(Response::new(ReceiverStream::new(assignments)))
+        Ok(Response::new(Outgoing::new(assignments)))
     }
 
     async fn get_blob(

@@ -137,7 +137,11 @@ fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message
                 Some(volume) => _ = stacks.insert(volume.stack.clone()),
                 None => stacks.extend(state.stacks.keys().cloned()),
             },
-            Event::Node(_) | Event::Membership | Event::Files | Event::Source(_) => {}
+            Event::Node(_)
+            | Event::Membership
+            | Event::Files
+            | Event::SpecGone
+            | Event::Source(_) => {}
         }
     }
     for name in &stacks {

@@ -87,6 +87,10 @@ pub(crate) const MAX_EVENTS: usize = 1_024;
 pub(crate) const MAX_WATCH_BACKLOG: usize = 4_096;
 /// Concurrent watchers.
 pub(crate) const MAX_WATCHERS: usize = 256;
+/// Milliseconds for which the leader collects changes of endpoints before it sends them.
+pub(crate) const COLLECT_MS: u64 = 20;
+/// Nodes up to which the leader sends those changes at once, because waiting would save few messages.
+pub(crate) const COLLECT_ABOVE_NODES: usize = 16;
 /// Queued messages for one agent. A slower agent loses its session and gets complete assignments in the next one.
 pub(crate) const MAX_ASSIGNMENT_BACKLOG: usize = 256;
 /// Milliseconds for which a blob is kept although no service uses it yet.

@@ -6,15 +6,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::assignments::Incoming;
 use api::control::control_client::ControlClient;
 use api::control::{ApplyStackRequest, BlobChunk, SetMembershipRequest};
-use api::convert::{AssignmentsMessage, Report, to_json};
+use api::convert::{Report, to_json};
 use api::dispatch::{Assignment, BlobRequest, LeaveRequest};
 use api::membership::{AdmitReply, AdmitRequest};
 use api::pki::{Authority, NodeKey, key_hash};
 use api::tls::{Expected, Routers, connect, first_contact, serve_members};
 use api::token::JoinToken;
 use api::{Identity, Router};
+use cluster::feed::Received;
 use cluster::{
     ApplyStack, Candidate, Cluster, FileDigests, FileMount, MembershipAction, NodeDescription,
     NodeId, Role, StackSpec, Timestamp, Token,
@@ -33,6 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The session of an agent. It ends when this value is dropped.
 struct Session {
     reports: mpsc::Sender<api::dispatch::Report>,
+    incoming: Incoming,
     assignments: Streaming<Assignment>,
 }
 
@@ -56,23 +59,27 @@ impl Session {
         Ok(Self {
             reports,
             assignments: assignments.into_inner(),
+            incoming: Incoming::default(),
         })
     }
 
-    async fn next(&mut self) -> Result<AssignmentsMessage, Status> {
+    async fn next(&mut self) -> Result<Option<Received>, Status> {
         let message = tokio::time::timeout(PATIENCE, self.assignments.message()).await;
         let message = message.expect("the manager sends no message")?;
-        AssignmentsMessage::from_message(&message.expect("an error precedes the end"))
+        let message = message.expect("an error precedes the end");
+        Ok(self.incoming.read(&message)?.0)
     }
 
     /// Waits until the node has a task.
     async fn wait_for_task(&mut self) -> cluster::TaskId {
         loop {
-            let message = self.next().await.unwrap();
-            let all = message.complete.iter().flat_map(|all| all.tasks.keys());
-            let new = message.delta.iter().flat_map(|delta| delta.tasks.keys());
-            if let Some(task) = all.chain(new).next() {
-                return *task;
+            let task = match self.next().await.unwrap() {
+                Some(Received::Complete(all)) => all.tasks.into_keys().next(),
+                Some(Received::Delta(delta)) => delta.tasks.into_keys().next(),
+                None => None,
+            };
+            if let Some(task) = task {
+                return task;
             }
         }
     }
@@ -117,7 +124,15 @@ impl Node {
             .with(manager.dispatch_service());
         tokio::spawn(server.serve(router));
         let mut own = Session::open(&channel, 7).await.unwrap();
-        while own.next().await.unwrap().acknowledged == 0 {}
+        while own
+            .assignments
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .acknowledged
+            == 0
+        {}
 
         let (authority, key) = (Authority::create().unwrap(), NodeKey::generate().unwrap());
         let public_key = key.public_key();

@@ -4,13 +4,15 @@
 
 use std::path::Path;
 
+use api::assignments::Incoming;
 use api::control::control_client::ControlClient;
 use api::control::{
     ApplyStackRequest, BlobChunk, ListRequest, RemoveStackRequest, VersionRequest, WatchEvent,
     WatchRequest,
 };
-use api::convert::{AssignmentsMessage, Report, WatchUpdate, to_json};
+use api::convert::{Report, WatchUpdate, to_json};
 use api::dispatch::{Assignment, BlobRequest};
+use cluster::feed::Received;
 use cluster::{
     ApplyStack, FileDigests, NodeDescription, NodeId, Phase, Refusal, StackSpec, TaskStatus,
     Version,
@@ -117,9 +119,8 @@ async fn open_session(
     (reports, assignments)
 }
 
-async fn next_assignments(assignments: &mut Streaming<Assignment>) -> AssignmentsMessage {
-    let message = assignments.message().await.unwrap().unwrap();
-    AssignmentsMessage::from_message(&message).unwrap()
+async fn next_assignments(assignments: &mut Streaming<Assignment>) -> Assignment {
+    assignments.message().await.unwrap().unwrap()
 }
 
 async fn next(events: &mut Streaming<WatchEvent>) -> (u64, WatchUpdate) {
@@ -327,7 +328,10 @@ async fn agents_get_assignments_and_acknowledgements() {
     let engine = start(directory.path()).await;
     let (reports, mut assignments) = open_session(&engine).await;
     let first = next_assignments(&mut assignments).await;
-    let mut own_assignments = first.complete.expect("the first is complete");
+    let mut incoming = Incoming::default();
+    let Some(Received::Complete(mut own_assignments)) = incoming.read(&first).unwrap().0 else {
+        panic!("the first update must be complete")
+    };
 
     engine
         .control()
@@ -338,10 +342,9 @@ async fn agents_get_assignments_and_acknowledgements() {
     while own_assignments.tasks.is_empty() {
         let message = next_assignments(&mut assignments).await;
         acknowledged = message.acknowledged;
-        message
-            .delta
-            .into_iter()
-            .for_each(|delta| own_assignments.apply_delta(delta).unwrap());
+        if let Some(Received::Delta(delta)) = incoming.read(&message).unwrap().0 {
+            own_assignments.apply_delta(delta).unwrap();
+        }
     }
     assert_eq!(acknowledged, 1);
     let task = *own_assignments.tasks.keys().next().unwrap();

@@ -1,13 +1,13 @@
 //! Tracks what is allocated, in the state and in the current round of decisions, so that nothing is
 //! allocated twice.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use cluster::view::PublishedPort;
 use cluster::{Network, NetworkName, NodeId, ServiceKey, State, VolumeName};
 
-use crate::place::Usage;
+use crate::allocate::Pool;
+use crate::place::{Load, Placement};
 
 /// The allocations of the state and of the current round. They are read from the state when first
 /// needed.
@@ -15,13 +15,17 @@ pub(crate) struct Allocations<'a> {
     state: &'a State,
     /// Networks that this round creates.
     pub(crate) networks: BTreeMap<NetworkName, Network>,
-    addresses: BTreeMap<NetworkName, BTreeSet<IpAddr>>,
+    /// The networks in which this round has looked for addresses.
+    pub(crate) pools: BTreeMap<NetworkName, Pool>,
+    /// The number of tasks, including those that this round creates.
+    pub(crate) tasks: usize,
     ports: Option<BTreeMap<u16, Vec<PublishedPort>>>,
     /// The nodes that this round chose for volumes.
     volumes: BTreeMap<VolumeName, NodeId>,
     /// The resources that the tasks of each node use, including tasks that this round creates.
-    usage: BTreeMap<NodeId, Usage>,
-    /// The node of the last task that this round created for a service.
+    pub(crate) load: Load<'a>,
+    pub(crate) placement: Option<Box<Placement<'a>>>,
+    /// The node of the first task that this round created for a service.
     placed: BTreeMap<ServiceKey, NodeId>,
 }
 
@@ -30,10 +34,12 @@ impl<'a> Allocations<'a> {
         Self {
             state,
             networks: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            pools: BTreeMap::new(),
+            tasks: state.tasks.len(),
             ports: None,
             volumes: BTreeMap::new(),
-            usage: BTreeMap::new(),
+            load: Load::new(state),
+            placement: None,
             placed: BTreeMap::new(),
         }
     }
@@ -43,14 +49,6 @@ impl<'a> Allocations<'a> {
         self.networks
             .get(name)
             .or_else(|| self.state.networks.get(name))
-    }
-
-    /// Returns the addresses in use in a network.
-    pub(crate) fn addresses(&mut self, network: &NetworkName) -> &mut BTreeSet<IpAddr> {
-        let state = self.state;
-        self.addresses
-            .entry(network.clone())
-            .or_insert_with(|| state.addresses_in(network).into_keys().collect())
     }
 
     /// Returns whether a host port can be published.
@@ -90,20 +88,12 @@ impl<'a> Allocations<'a> {
         found.node.or_else(|| self.volumes.get(volume).copied())
     }
 
-    /// Returns what the tasks of a node use.
-    pub(crate) fn usage(&mut self, node: NodeId) -> &mut Usage {
-        let state = self.state;
-        self.usage
-            .entry(node)
-            .or_insert_with(|| Usage::of(state, node))
-    }
-
-    /// Returns the node of the last task that this round created for a service.
+    /// Returns the node of the first task that this round created for a service.
     pub(crate) fn placed(&self, service: &ServiceKey) -> Option<NodeId> {
         self.placed.get(service).copied()
     }
 
-    /// Registers that a service has a new task on a node, and its volumes with it.
+    /// Registers that a service has its first new task on a node, and its volumes with it.
     pub(crate) fn place<'v>(
         &mut self,
         node: NodeId,

@@ -25,6 +25,6 @@ mod testing;
 mod update;
 mod wait;
 
-pub use decide::{Decision, decide, decide_all};
+pub use decide::{Decision, decide, decide_all, decide_touched};
 pub use place::rebalance;
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

@@ -8,9 +8,9 @@ use cluster::{
 use crate::decide::Round;
 
 /// Ends the rollouts whose result is known.
-pub(crate) fn finish(round: &mut Round<'_>) {
+pub(crate) fn finish(round: &mut Round<'_>, is_affected: impl Fn(&StackName) -> bool) {
     let state = round.state;
-    for name in state.stacks_rolling_out() {
+    for name in state.stacks_rolling_out().filter(|name| is_affected(name)) {
         let Some(newest) = state.histories.get(name).and_then(History::newest) else {
             continue;
         };

@@ -16,6 +16,18 @@ fn apply(state: &mut State, kind: ChangeKind) {
     state.apply(Change { at, kind }).expect("a valid change");
 }
 
+fn apply_stack(state: &mut State, services: &serde_json::Value) {
+    // One network is too small for all tasks.
+    let networks = json!({"default": {"ipam": {"config": [{"subnet": "10.240.0.0/16"}]}}});
+    let project = json!({"name": "big", "services": services, "networks": networks});
+    let project = serde_json::from_value(project).expect("a project");
+    let spec = StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project");
+    apply(
+        state,
+        ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec))),
+    );
+}
+
 #[test]
 fn two_thousand_tasks_are_placed_evenly_in_one_round() {
     let mut state = State::new();
@@ -33,15 +45,7 @@ fn two_thousand_tasks_are_placed_evenly_in_one_round() {
     let services: serde_json::Map<_, _> = (0..SERVICES)
         .map(|number| (format!("s{number:02}"), service.clone()))
         .collect();
-    // One network is too small for all tasks.
-    let networks = json!({"default": {"ipam": {"config": [{"subnet": "10.240.0.0/16"}]}}});
-    let project = json!({"name": "big", "services": services, "networks": networks});
-    let project = serde_json::from_value(project).expect("a project");
-    let spec = StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project");
-    apply(
-        &mut state,
-        ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec))),
-    );
+    apply_stack(&mut state, &services.into());
     // The first round creates the network.
     for _ in 0..2 {
         let touched = state.take_touched();
@@ -60,4 +64,24 @@ fn two_thousand_tasks_are_placed_evenly_in_one_round() {
             "n{node}"
         );
     }
+}
+
+#[test]
+fn a_network_gets_no_tasks_above_its_limit() {
+    let mut state = State::new();
+    let (node, description) = (NodeId(1), NodeDescription::default());
+    apply(&mut state, ChangeKind::PutNode { node, description });
+    let services =
+        json!({"a": {"image": "x"}, "b": {"image": "x", "scale": cluster::limits::ENDPOINTS}});
+    apply_stack(&mut state, &services);
+    let blocked = decide_all(&state, Timestamp(1))
+        .blocked
+        .into_values()
+        .flatten();
+    let waits =
+        Vec::from_iter(blocked.map(|entry| format!("{}: {}", entry.slot, entry.wait.reason)));
+    assert_eq!(
+        waits,
+        ["10000: network `big_default` has reached its limit of 10000 containers"]
+    );
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use agent::core::{Action, ActionId, AgentCore, Input, Output, Update};
+use cluster::feed::{Reader, Received};
 use cluster::view::Assignments;
 use cluster::{Gate, NodeDescription, NodeId, Timestamp};
 use manager::core::{AssignmentsMessage, Report, SessionId};
@@ -27,6 +28,7 @@ pub(crate) struct AgentHost {
     /// Whether the network of the machine is down.
     pub(crate) is_partitioned: bool,
     reports: u64,
+    reader: Reader,
     /// The arrival times of the last message to the manager and to the agent. Messages stay in
     /// order.
     arrives: [Timestamp; 2],
@@ -47,6 +49,7 @@ impl AgentHost {
             broken_session: None,
             is_partitioned: false,
             reports: 0,
+            reader: Reader::default(),
             arrives: [Timestamp(0); 2],
             stored: None,
             wake: None,
@@ -131,6 +134,7 @@ impl World {
         let session = SessionId(self.manager.sessions);
         host.session = Some(session);
         host.reports = 0;
+        host.reader = Reader::default();
         host.arrives = [self.now; 2];
         let node = host.node;
         self.step_manager(manager::core::Input::SessionOpened { session, node });
@@ -189,7 +193,7 @@ impl World {
         );
     }
 
-    pub(crate) fn send_assignments(&mut self, session: SessionId, mut message: AssignmentsMessage) {
+    pub(crate) fn send_assignments(&mut self, session: SessionId, message: AssignmentsMessage) {
         let Some(agent) = self
             .agents
             .iter()
@@ -197,9 +201,6 @@ impl World {
         else {
             return;
         };
-        if let Some(sabotage) = self.sabotage {
-            corrupt(&mut message, sabotage);
-        }
         let at = self.arrival(agent, 1);
         self.at(
             at,
@@ -213,21 +214,23 @@ impl World {
 
     pub(crate) fn deliver_assignments(&mut self, agent: usize, message: AssignmentsMessage) {
         let host = &mut self.agents[agent];
-        let mut inputs = Vec::new();
-        if let Some(complete) = message.complete {
-            host.stored = Some(complete.clone());
-            inputs.push(Update::Complete(complete));
+        if message.parts.is_empty() {
+            return;
         }
-        if let Some(delta) = message.delta {
+        let mut update = host
+            .reader
+            .read(&message.parts.concat())
+            .expect("a session loses no message");
+        if let Some(sabotage) = self.sabotage {
+            corrupt(&mut update, sabotage);
+        }
+        match (update.clone(), &mut host.stored) {
+            (Received::Complete(all), stored) => *stored = Some(all),
             // If the delta does not fit, the agent itself requests all assignments.
-            if let Some(stored) = &mut host.stored {
-                let _ = stored.apply_delta(delta.clone());
-            }
-            inputs.push(Update::Delta(delta));
+            (Received::Delta(delta), Some(stored)) => _ = stored.apply_delta(delta),
+            (Received::Delta(_), None) => {}
         }
-        for update in inputs {
-            self.step_agent(agent, Input::Assigned(Box::new(update)));
-        }
+        self.step_agent(agent, Input::Assigned(Box::new(update.into())));
     }
 
     pub(crate) fn wake_agent(&mut self, agent: usize, incarnation: u64, at: Timestamp) {
@@ -305,16 +308,12 @@ fn may_fail(action: &Action) -> bool {
     !matches!(action, Action::Watch(_))
 }
 
-fn corrupt(message: &mut AssignmentsMessage, sabotage: Sabotage) {
-    let complete = message
-        .complete
-        .iter_mut()
-        .flat_map(|complete| complete.tasks.values_mut());
-    let delta = message
-        .delta
-        .iter_mut()
-        .flat_map(|delta| delta.tasks.values_mut().flatten());
-    for task in complete.chain(delta) {
+fn corrupt(update: &mut Received, sabotage: Sabotage) {
+    let tasks: Vec<_> = match update {
+        Received::Complete(all) => all.tasks.values_mut().collect(),
+        Received::Delta(delta) => delta.tasks.values_mut().flatten().collect(),
+    };
+    for task in tasks {
         match sabotage {
             Sabotage::OpenGates => task.gate = Gate::Open,
             Sabotage::OneAddress => {

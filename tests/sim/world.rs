@@ -364,12 +364,9 @@ impl World {
                 session,
                 message,
             } => {
-                let delta = message
-                    .delta
-                    .as_ref()
-                    .map(|delta| (delta.version, delta.tasks.len()));
+                let bytes = message.parts.concat().len();
                 format!(
-                    "message {agent} {session:?} {} {delta:?}",
+                    "message {agent} {session:?} {} {bytes}",
                     message.acknowledged
                 )
             }

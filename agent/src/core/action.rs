@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ::core::net::IpAddr;
+use cluster::feed::Received;
 use cluster::view::{Assignments, AssignmentsDelta};
 use cluster::{NetworkName, Probe, RemovedResources, TaskId, TaskStatus, Timestamp};
 use images::{ImageConfig, PullPolicy};
@@ -56,6 +57,15 @@ pub enum Update {
     Complete(Assignments),
     /// Changed assignments from a manager.
     Delta(AssignmentsDelta),
+}
+
+impl From<Received> for Update {
+    fn from(received: Received) -> Self {
+        match received {
+            Received::Complete(all) => Self::Complete(all),
+            Received::Delta(delta) => Self::Delta(delta),
+        }
+    }
 }
 
 /// The objects that exist on the node.

@@ -24,12 +24,12 @@ pub struct Report {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Assignment {
-    /// cluster::view::Assignments
+    /// a piece of an update for cluster::feed::Reader
     #[prost(bytes = "vec", tag = "1")]
-    pub complete_json: ::prost::alloc::vec::Vec<u8>,
-    /// cluster::view::AssignmentsDelta
-    #[prost(bytes = "vec", tag = "2")]
-    pub delta_json: ::prost::alloc::vec::Vec<u8>,
+    pub update: ::prost::alloc::vec::Vec<u8>,
+    /// the next message has more of the same update
+    #[prost(bool, tag = "2")]
+    pub continues: bool,
     /// reports up to this sequence are durable
     #[prost(uint64, tag = "3")]
     pub acknowledged: u64,

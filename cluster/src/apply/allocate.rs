@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::apply::claims::is_shareable;
-use crate::apply::decision::{find_service, service_mut};
+use crate::apply::decision::find_service;
 use crate::apply::{Step, check_version, conflict};
 use crate::{Addresses, NetworkName, Refusal, Service, ServiceKey, State, Version};
 
@@ -47,20 +47,27 @@ impl Step<'_> {
         check_version(|| format!("service {key}"), version, service.version)?;
         check_addresses(self.state, key, &addresses, &vips)?;
         check_host_ports(self.state, key, service, &host_ports)?;
-        let Some(service) = service_mut(self.state, key) else {
+        let State { stacks, lookup, .. } = &mut *self.state;
+        let stack = stacks.get_mut(&key.stack);
+        let Some(service) = stack.and_then(|stack| stack.services.get_mut(&key.service)) else {
             return Ok(());
         };
-        for (slot, addresses) in addresses {
-            service
-                .slots
-                .entry(slot)
-                .or_default()
-                .addresses
-                .extend(addresses);
+        for (slot, mut addresses) in addresses {
+            let slot = service.slots.entry(slot).or_default();
+            for (network, new) in &addresses {
+                lookup.add_addresses(network, new.each());
+                if let Some(old) = slot.addresses.get(network) {
+                    lookup.remove_addresses(network, old.each());
+                }
+            }
+            slot.addresses.append(&mut addresses);
         }
-        service.vips.extend(vips);
+        for (network, new) in vips {
+            lookup.add_addresses(&network, [new]);
+            lookup.remove_addresses(&network, service.vips.insert(network.clone(), new));
+        }
         service.host_ports.extend(host_ports);
-        self.touch_service(key);
+        self.touch_allocations(key);
         Ok(())
     }
 }
@@ -78,7 +85,7 @@ fn check_addresses(
             .flat_map(move |(network, both)| both.each().map(move |ip| (network, ip, *slot)))
     });
     let vips = vips.iter().map(|(network, address)| (network, *address, 0));
-    let mut seen: BTreeMap<&NetworkName, BTreeMap<IpAddr, (ServiceKey, u32)>> = BTreeMap::new();
+    let mut seen = BTreeMap::new();
     for (name, address, slot) in new.chain(vips) {
         let Some(network) = state.networks.get(name) else {
             return Err(Refusal::NotFound {
@@ -90,8 +97,15 @@ fn check_addresses(
                 "a container in network `{name}` cannot have the address {address}"
             )));
         }
-        let taken = seen.entry(name).or_insert_with(|| state.addresses_in(name));
-        match taken.insert(address, (key.clone(), slot)) {
+        let is_used = state
+            .used_addresses(name)
+            .is_some_and(|used| used.contains(address));
+        let owner = match seen.insert((address, name), slot) {
+            Some(other_slot) => Some((key.clone(), other_slot)),
+            None if is_used => state.addresses_in(name).remove(&address),
+            None => None,
+        };
+        match owner {
             Some((other, other_slot)) if (&other, other_slot) != (key, slot) => {
                 return Err(conflict(format!(
                     "{address} is already used by {other}.{other_slot}"

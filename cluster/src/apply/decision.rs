@@ -58,14 +58,6 @@ impl Step<'_> {
         self.release_addresses_outside(&network);
         self.state.networks.insert(name.clone(), network);
         let services: Vec<ServiceKey> = self.state.services_in(&name).cloned().collect();
-        for key in &services {
-            // Their addresses may have been released, which concerns the nodes in their other networks as well.
-            let service = self.state.service(key).into_iter();
-            let networks: Vec<_> = service
-                .flat_map(|service| service.networks().cloned())
-                .collect();
-            self.touch_nodes_in(networks.iter());
-        }
         self.state.touched.services.extend(services);
         self.touch_network(&name);
         Ok(())
@@ -76,9 +68,11 @@ impl Step<'_> {
         let name = &network.spec.name;
         let services: Vec<ServiceKey> = self.state.services_in(name).cloned().collect();
         for key in services {
-            let Some(service) = service_mut(self.state, &key) else {
+            let stack = self.state.stacks.get_mut(&key.stack);
+            let Some(service) = stack.and_then(|stack| stack.services.get_mut(&key.service)) else {
                 continue;
             };
+            self.state.lookup.remove_service(&key, service);
             for slot in service.slots.values_mut() {
                 slot.addresses.retain(|other, a| {
                     other != name || a.each().all(|ip| network.is_usable_address(ip))
@@ -87,6 +81,8 @@ impl Step<'_> {
             service
                 .vips
                 .retain(|other, ip| other != name || network.is_usable_address(*ip));
+            self.state.lookup.add_service(&key, service);
+            self.events.insert(crate::Event::Service(key));
         }
     }
 
@@ -163,7 +159,7 @@ impl Step<'_> {
             };
             if network.nodes.insert(task.node) {
                 network.version = self.version;
-                self.touch_network(&endpoint.network);
+                self.touch_bridges(&endpoint.network);
             }
         }
         for name in task.spec.volumes.values() {
@@ -306,8 +302,8 @@ fn check_new_task(
     }
     let old_task = new.beside.or(new.replaces);
     let mut holders = state
-        .tasks_of(key)
-        .filter(|task| task.slot == slot && task.holds_slot());
+        .tasks_in_slot(key, slot)
+        .filter(|task| task.holds_slot());
     if let Some(task) = holders.find(|task| Some(task.id) != old_task || service.is_current(task)) {
         return Err(conflict(format!("{key}.{slot} still has task {}", task.id)));
     }

@@ -33,42 +33,49 @@ impl Step<'_> {
         let Some(task) = self.state.tasks.remove(&id) else {
             return Ok(());
         };
-        self.state.lookup.remove_task(&task);
-        self.drop_former_addresses(&task.service);
+        let service = self.state.service(&task.service);
+        let is_slot_wanted = service.is_some_and(|service| service.wants_slot(task.slot));
+        self.state.lookup.remove_task(&task, is_slot_wanted);
+        self.state.lookup.recount_slot(&task, &self.state.tasks);
+        if self.state.lookup.specs.id_of(&task).is_none() {
+            self.events.insert(crate::Event::SpecGone);
+        }
+        self.drop_former_addresses(&task.service, task.slot);
         self.state
             .touched
             .networks
             .extend(task.endpoints.iter().map(|e| e.network.clone()));
-        self.touch_nodes_in(task.endpoints.iter().map(|e| &e.network));
         self.state.touched.capacity_freed = true;
         self.touch_task(id, &task.service, task.node);
         Ok(())
     }
 
-    /// Drops the slots' addresses in networks that neither the service nor one of its tasks uses any longer.
-    pub(super) fn drop_former_addresses(&mut self, key: &ServiceKey) {
-        let tasks = self.state.tasks_of(key);
-        let used: BTreeSet<(u32, NetworkName)> = tasks
-            .flat_map(|task| {
-                task.endpoints
-                    .iter()
-                    .map(|endpoint| (task.slot, endpoint.network.clone()))
-            })
-            .collect();
+    /// Drops a slot's addresses in networks that neither the service nor a task of the slot uses any longer.
+    pub(super) fn drop_former_addresses(&mut self, key: &ServiceKey, slot: u32) {
+        let endpoints = self
+            .state
+            .tasks_in_slot(key, slot)
+            .flat_map(|task| &task.endpoints);
+        let used: BTreeSet<_> = endpoints.map(|endpoint| endpoint.network.clone()).collect();
         let stack = self.state.stacks.get_mut(&key.stack);
         let Some(service) = stack.and_then(|stack| stack.services.get_mut(&key.service)) else {
             return;
         };
-        for (number, slot) in &mut service.slots {
-            slot.addresses.retain(|network, _| {
-                service.spec.networks.contains_key(network)
-                    || used.contains(&(*number, network.clone()))
+        if let Some(slot) = service.slots.get_mut(&slot) {
+            slot.addresses.retain(|network, addresses| {
+                let stays = service.spec.networks.contains_key(network) || used.contains(network);
+                if !stays {
+                    self.state
+                        .lookup
+                        .remove_addresses(network, addresses.each());
+                }
+                stays
             });
         }
     }
 
     fn forget_slot(&mut self, key: &ServiceKey, slot: u32) -> Result<(), Refusal> {
-        if self.state.tasks_of(key).any(|task| task.slot == slot) {
+        if self.state.tasks_in_slot(key, slot).next().is_some() {
             return Err(conflict(format!("{key}.{slot} still has a task")));
         }
         let stack = self.state.stacks.get_mut(&key.stack);
@@ -78,11 +85,16 @@ impl Step<'_> {
         if service.wants_slot(slot) {
             return Err(conflict(format!("{key}.{slot} is still needed")));
         }
-        if service.slots.remove(&slot).is_some() {
+        if let Some(old) = service.slots.remove(&slot) {
+            for (network, addresses) in &old.addresses {
+                self.state
+                    .lookup
+                    .remove_addresses(network, addresses.each());
+            }
             let suffix = format!("/{slot}");
             service.host_ports.retain(|key, _| !key.ends_with(&suffix));
             self.state.touched.capacity_freed = true;
-            self.touch_service(key);
+            self.touch_allocations(key);
         }
         Ok(())
     }

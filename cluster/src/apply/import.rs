@@ -12,6 +12,10 @@ use crate::{Event, NodeId, Refusal, Service, StackName, State, Task, Touched};
 impl Step<'_> {
     /// Adds the stacks to the state. The caller has checked them with [`check_import`].
     pub(super) fn import(&mut self, mut import: Import) {
+        // Most machines bring nothing, and then the lookup tables can stay.
+        if import == Import::default() {
+            return;
+        }
         for stack in import.stacks.values_mut() {
             stack.version = self.version;
             for service in stack.services.values_mut() {

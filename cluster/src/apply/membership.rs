@@ -205,24 +205,6 @@ impl Step<'_> {
         (!list.is_empty()).then(|| list.join(", "))
     }
 
-    /// Returns the overlay address for a new node: that of the node that it replaces, or a free one.
-    pub(super) fn overlay_address(&self, former: Option<NodeId>) -> Result<Ipv4Addr, Refusal> {
-        let overlay = match former {
-            Some(former) => self.state.nodes.get(&former).and_then(|n| n.member.overlay),
-            None => self.free_overlay_address(),
-        };
-        overlay.ok_or_else(|| conflict("the subnet of the nodes is full".to_owned()))
-    }
-
-    fn free_overlay_address(&self) -> Option<Ipv4Addr> {
-        let taken = |address: &Ipv4Addr| {
-            let mut nodes = self.state.nodes.values();
-            nodes.any(|node| node.member.overlay == Some(*address))
-        };
-        let subnet = self.state.cluster.as_ref()?.node_subnet;
-        subnet.hosts().find(|address| !taken(address))
-    }
-
     fn remove_node(
         &mut self,
         id: NodeId,
@@ -309,7 +291,6 @@ impl Step<'_> {
         if let Some(node) = self.state.nodes.get_mut(&id) {
             node.version = self.version;
         }
-        self.state.touched.nodes.extend(self.state.nodes.keys());
         self.touch_node(id);
         self.touch_tasks_on(id);
         self.events.insert(Event::Membership);

@@ -26,13 +26,14 @@ mod source;
 mod stack;
 mod stored_file;
 mod token;
+mod touch;
 mod update;
 
 use std::collections::BTreeSet;
 
 use crate::{
-    Change, ChangeKind, Event, NetworkName, NodeId, Refusal, Service, ServiceKey, ServiceSpec,
-    StackName, State, Task, TaskId, Timestamp, Version, VolumeName,
+    Change, ChangeKind, Event, NetworkName, Refusal, Service, ServiceKey, State, Task, TaskId,
+    Timestamp, Version,
 };
 
 impl State {
@@ -193,126 +194,6 @@ impl Step<'_> {
         }
     }
 
-    /// Records that a service changed. The scheduler checks it, its dependents and its dependencies, and the nodes
-    /// that can reach it get its new endpoints.
-    fn touch_service(&mut self, key: &ServiceKey) {
-        self.touch_related(key);
-        let nodes: Vec<NodeId> = self.state.tasks_of(key).map(|task| task.node).collect();
-        self.state.touched.nodes.extend(nodes);
-        self.state.touched.stacks.insert(key.stack.clone());
-        let spec = self.state.service(key).map(|service| service.spec.clone());
-        self.touch_users_of_changed_networks(spec.as_deref());
-        let service = self.state.service(key);
-        self.events.insert(match service {
-            Some(_) => Event::Service(key.clone()),
-            None => Event::ServiceGone(key.clone()),
-        });
-    }
-
-    /// Records that a task was created, changed or removed.
-    fn touch_task(&mut self, id: TaskId, service: &ServiceKey, node: NodeId) {
-        self.touch_related(service);
-        self.state.touched.nodes.insert(node);
-        let endpoints = self
-            .state
-            .tasks
-            .get(&id)
-            .map_or(Vec::new(), |task| task.endpoints.clone());
-        self.touch_nodes_in(endpoints.iter().map(|endpoint| &endpoint.network));
-        let spec = self.state.tasks.get(&id).map(|task| task.spec.clone());
-        self.touch_users_of_changed_networks(spec.as_deref());
-        self.events.insert(match self.state.tasks.get(&id) {
-            Some(_) => Event::Task(id, service.clone()),
-            None => Event::TaskGone(id, service.clone()),
-        });
-    }
-
-    /// Marks all services in those networks of a service that differ from their declaration. They are recreated once
-    /// all containers can leave, so the scheduler checks all of their services.
-    fn touch_users_of_changed_networks(&mut self, spec: Option<&ServiceSpec>) {
-        let state = &mut *self.state;
-        for name in spec.into_iter().flat_map(|spec| spec.networks.keys()) {
-            let network = state.networks.get(name);
-            if network.is_some_and(|network| !state.matches_declaration(network)) {
-                let services = state.lookup.services_of_network(name).cloned();
-                state.touched.services.extend(services);
-            }
-        }
-    }
-
-    /// Marks the nodes that have one of the networks. They need the new endpoints.
-    fn touch_nodes_in<'n>(&mut self, networks: impl Iterator<Item = &'n NetworkName>) {
-        for network in networks.filter_map(|name| self.state.networks.get(name)) {
-            self.state.touched.nodes.extend(&network.nodes);
-        }
-    }
-
-    fn touch_related(&mut self, key: &ServiceKey) {
-        let state = &mut *self.state;
-        let touched = &mut state.touched;
-        touched.services.insert(key.clone());
-        touched
-            .services
-            .extend(state.lookup.dependents_of(key).cloned());
-        let service = state
-            .stacks
-            .get(&key.stack)
-            .and_then(|stack| stack.services.get(&key.service));
-        if let Some(service) = service {
-            // Every node of a cluster publishes the service's ports.
-            if state.cluster.is_some() && !service.spec.compose.ports.is_empty() {
-                touched.nodes.extend(state.nodes.keys());
-            }
-            let dependencies = service.spec.compose.depends_on.keys();
-            touched
-                .services
-                .extend(dependencies.map(|name| ServiceKey::new(&key.stack, name)));
-            for network in service
-                .networks()
-                .filter_map(|name| state.networks.get(name))
-            {
-                touched.nodes.extend(&network.nodes);
-            }
-        }
-        state.lookup.update_service(key, service, &state.tasks);
-    }
-
-    fn touch_network(&mut self, name: &NetworkName) {
-        self.state.touched.networks.insert(name.clone());
-        if let Some(network) = self.state.networks.get(name) {
-            self.state.touched.nodes.extend(&network.nodes);
-            self.state.touched.stacks.insert(network.stack.clone());
-        }
-        self.events.insert(Event::Network(name.clone()));
-    }
-
-    fn touch_volume(&mut self, name: &VolumeName) {
-        self.state.touched.volumes.insert(name.clone());
-        if let Some(volume) = self.state.volumes.get(name) {
-            self.state.touched.nodes.extend(volume.node);
-            self.state.touched.nodes.extend(&volume.further_nodes);
-            if volume.spec.is_remote() {
-                self.state.touched.nodes.extend(self.state.nodes.keys());
-            }
-            self.state.touched.stacks.insert(volume.stack.clone());
-        }
-        self.events.insert(Event::Volume(name.clone()));
-    }
-
-    fn touch_stack(&mut self, name: &StackName) {
-        self.state.touched.stacks.insert(name.clone());
-        self.events.insert(match self.state.stacks.get(name) {
-            Some(_) => Event::Stack(name.clone()),
-            None => Event::StackGone(name.clone()),
-        });
-    }
-
-    fn touch_node(&mut self, node: NodeId) {
-        self.state.touched.nodes.insert(node);
-        self.state.touched.capacity_freed = true;
-        self.events.insert(Event::Node(node));
-    }
-
     /// Adds or replaces a service.
     fn store_service(&mut self, key: &ServiceKey, mut service: Service) {
         service.version = self.version;
@@ -331,13 +212,17 @@ impl Step<'_> {
         let Some(stack) = self.state.stacks.get_mut(&key.stack) else {
             return;
         };
+        let mut networks: Vec<NetworkName> = service.networks().cloned().collect();
+        if let Some(old) = stack.services.get(&key.service) {
+            self.state.lookup.remove_service(key, old);
+            networks.extend(old.networks().cloned());
+        }
         self.state.lookup.add_service(key, &service);
-        if let Some(old) = stack.services.insert(key.service.clone(), service) {
-            let new = &stack.services[&key.service];
-            self.state.lookup.remove_service(key, &old);
-            self.state.lookup.add_service(key, new);
-            self.touch_nodes_in(old.networks());
-            self.drop_former_addresses(key);
+        let slots: Vec<u32> = service.slots.keys().copied().collect();
+        stack.services.insert(key.service.clone(), service);
+        self.touch_nodes_in(networks.iter());
+        for slot in slots {
+            self.drop_former_addresses(key, slot);
         }
         self.state.touched.capacity_freed = true;
         self.touch_service(key);

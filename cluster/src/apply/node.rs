@@ -1,14 +1,43 @@
-//! Applies changes to a node of the cluster: its labels, its state, and the tasks that must leave it.
+//! Applies changes to a node of the cluster: its address, its labels, its state, and the tasks that must leave it.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
-use crate::apply::Step;
+use crate::apply::{Step, conflict};
+use crate::limits::NODES;
 use crate::{Availability, Lease, NodeId, NodeState, Refusal, TaskId};
 
 /// New values by name; `None` removes one.
 type Changes = BTreeMap<String, Option<String>>;
 
 impl Step<'_> {
+    /// Returns the overlay address for a new node: that of the node that it replaces, or a free one.
+    pub(super) fn overlay_address(&self, former: Option<NodeId>) -> Result<Ipv4Addr, Refusal> {
+        let overlay = match former {
+            Some(former) => self.state.nodes.get(&former).and_then(|n| n.member.overlay),
+            None if self.state.nodes.len() >= NODES => {
+                return Err(conflict(format!(
+                    "the cluster has reached its limit of {NODES} nodes"
+                )));
+            }
+            None => self.free_overlay_address(),
+        };
+        overlay.ok_or_else(|| conflict("the subnet of the nodes is full".to_owned()))
+    }
+
+    fn free_overlay_address(&self) -> Option<Ipv4Addr> {
+        let nodes = self.state.nodes.values();
+        let mut taken: Vec<u32> = nodes
+            .filter_map(|node| Some(node.member.overlay?.into()))
+            .collect();
+        taken.sort_unstable();
+        let mut taken = taken.into_iter().map(Ipv4Addr::from);
+        let subnet = self.state.cluster.as_ref()?.node_subnet;
+        subnet
+            .hosts()
+            .find(|address| taken.next() != Some(*address))
+    }
+
     pub(super) fn set_node(
         &mut self,
         node: NodeId,

@@ -38,10 +38,6 @@ impl Step<'_> {
         }
         let former = old.and_then(|old| old.description.control);
         let has_moved = former.is_some() && former != new.description.control;
-        let addresses = |node: &Node| (node.description.control, node.description.data);
-        if old.is_some_and(|old| addresses(old) != addresses(&new)) {
-            self.state.touched.nodes.extend(self.state.nodes.keys());
-        }
         if has_moved {
             self.record_move(id);
         }
@@ -154,15 +150,17 @@ impl Step<'_> {
     fn remove_network_from_node(&mut self, node: NodeId, name: &NetworkName) {
         let used = self
             .state
-            .tasks_in(name)
-            .any(|task| task.node == node && task.status.phase != crate::Phase::Removed);
+            .tasks_on(node)
+            .filter(|task| task.holds_slot())
+            .flat_map(|task| &task.endpoints)
+            .any(|endpoint| endpoint.network == *name);
         let Some(network) = self.state.networks.get_mut(name).filter(|_| !used) else {
             return;
         };
         if network.nodes.remove(&node) {
             network.version = self.version;
             self.state.touched.nodes.insert(node);
-            self.touch_network(name);
+            self.touch_bridges(name);
         }
     }
 

@@ -2,27 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::view::{
-    Assignments, AssignmentsDelta, NodeAddresses, PublishedPort, ServiceEndpoints, TaskEndpoint,
-};
+use crate::view::{Assignments, AssignmentsDelta, NodeAddresses, ServiceEndpoints, TaskEndpoint};
 use crate::{
     DesiredState, Endpoint, Network, NetworkName, NodeId, NodeState, Service, ServiceKey,
-    ServiceSpec, State, Task,
+    ServiceSpec, State, Task, Version, Volume,
 };
 
 impl State {
-    /// Returns the assignments of a node.
+    /// Returns the assignments of a node. Agents get them through [`crate::feed`], which tests compare with this.
     #[must_use]
     pub fn assignments(&self, node: NodeId) -> Assignments {
         let tasks: BTreeMap<_, _> = self
             .tasks_on(node)
             .map(|task| (task.id, task.clone()))
             .collect();
-        let reachable: BTreeSet<&NetworkName> = tasks
-            .values()
-            .flat_map(|task| &task.endpoints)
-            .map(|endpoint| &endpoint.network)
-            .collect();
+        let reachable = self.reachable_networks(node);
         let services = reachable
             .iter()
             .flat_map(|network| self.services_in(network).cloned())
@@ -34,39 +28,74 @@ impl State {
                 .networks
                 .iter()
                 .filter(|(name, network)| network.nodes.contains(&node) || reachable.contains(name))
-                .map(|(name, network)| {
-                    (
-                        name.clone(),
-                        Network {
-                            removing: self.is_being_removed(network),
-                            ..network.clone()
-                        },
-                    )
-                })
+                .map(|(name, network)| (name.clone(), self.assigned_network(network)))
                 .collect(),
             volumes: self
                 .volumes
                 .iter()
-                .filter(|(name, volume)| {
-                    let uses = |task: &Task| task.spec.volumes.values().any(|used| used == *name);
-                    volume.is_on(node) || volume.spec.is_remote() && tasks.values().any(uses)
+                .filter_map(|(name, volume)| {
+                    Some((name.clone(), self.assigned_volume(node, volume)?))
                 })
-                .map(|(name, volume)| (name.clone(), volume.clone()))
                 .collect(),
             services: self
                 .published_elsewhere(&services)
                 .chain(services.iter().filter_map(|key| {
                     let service = self.service(key)?;
                     let mut endpoints = self.endpoints(key, service);
-                    if self.cluster.is_some() {
-                        bind_host_ports(service, node, &mut endpoints);
-                    }
+                    endpoints.bind_host_ports(node, &self.host_mode_ports(service));
                     Some((key.clone(), endpoints))
                 }))
                 .collect(),
-            nodes: self.node_addresses(),
+            nodes: self
+                .nodes
+                .keys()
+                .filter_map(|id| Some((*id, self.node_addresses(*id)?)))
+                .collect(),
             tasks,
         }
+    }
+
+    /// Returns the networks of a node's tasks.
+    pub(crate) fn reachable_networks(&self, node: NodeId) -> BTreeSet<&NetworkName> {
+        let endpoints = self.tasks_on(node).flat_map(|task| &task.endpoints);
+        endpoints.map(|endpoint| &endpoint.network).collect()
+    }
+
+    /// Returns a network without the fields that change whenever another node begins to use it.
+    pub(crate) fn assigned_network(&self, network: &Network) -> Network {
+        Network {
+            spec: network.spec.clone(),
+            stack: network.stack.clone(),
+            further_subnets: network.further_subnets.clone(),
+            removing: self.is_being_removed(network),
+            nodes: BTreeSet::new(),
+            version: Version::default(),
+            ..*network
+        }
+    }
+
+    /// Returns a volume if a node has or uses it, without the fields that change whenever another node does.
+    pub(crate) fn assigned_volume(&self, node: NodeId, volume: &Volume) -> Option<Volume> {
+        let uses = |task: &Task| {
+            task.spec
+                .volumes
+                .values()
+                .any(|used| *used == volume.spec.name)
+        };
+        let is_assigned =
+            volume.is_on(node) || volume.spec.is_remote() && self.tasks_on(node).any(uses);
+        is_assigned.then(|| Volume {
+            spec: volume.spec.clone(),
+            stack: volume.stack.clone(),
+            further_nodes: volume
+                .further_nodes
+                .get(&node)
+                .into_iter()
+                .copied()
+                .collect(),
+            version: Version::default(),
+            ..*volume
+        })
     }
 
     /// Returns the services that the node cannot reach, but whose ports it publishes, because every node of a cluster
@@ -75,51 +104,40 @@ impl State {
         &'s self,
         reachable: &'s BTreeSet<ServiceKey>,
     ) -> impl Iterator<Item = (ServiceKey, ServiceEndpoints)> + 's {
-        let all = self.cluster.iter().flat_map(|_| self.services());
-        all.filter(|(key, service)| {
-            !service.spec.compose.ports.is_empty() && !reachable.contains(key)
-        })
-        .map(|(key, service)| {
-            let mut endpoints = self.endpoints(&key, service);
-            // Ports with `mode: host` are only published where a task runs.
-            endpoints.ports.retain(|port| !is_host_mode(service, port));
-            (key, self.only_published(endpoints))
-        })
-    }
-
-    /// Keeps the addresses at which published ports reach the tasks: those in networks that are not internal.
-    fn only_published(&self, mut endpoints: ServiceEndpoints) -> ServiceEndpoints {
-        endpoints.aliases.clear();
-        endpoints.vips.clear();
-        let is_internal = |name: &NetworkName| {
-            let network = self.networks.get(name);
-            network.is_some_and(|network| network.spec.compose.internal)
-        };
-        for task in endpoints.tasks.values_mut() {
-            task.addresses.retain(|network, _| !is_internal(network));
-        }
-        endpoints
-    }
-
-    /// Returns the addresses of the cluster's nodes. Nodes that have never had a session have none.
-    fn node_addresses(&self) -> BTreeMap<NodeId, NodeAddresses> {
-        let nodes = self.cluster.iter().flat_map(|_| &self.nodes);
-        nodes
-            .filter_map(|(id, node)| {
-                let addresses = NodeAddresses {
-                    name: node.name().to_owned(),
-                    overlay: node.member.overlay?,
-                    control: node.description.control?,
-                    data: node.description.data?,
-                };
-                Some((*id, addresses))
+        let all = self.services();
+        all.filter(|(key, service)| self.is_published(service) && !reachable.contains(key))
+            .map(|(key, service)| {
+                let mut endpoints = self.endpoints(&key, service);
+                endpoints.keep_published(&self.host_mode_ports(service));
+                for task in endpoints.tasks.values_mut() {
+                    self.drop_internal_addresses(task);
+                }
+                (key, endpoints)
             })
-            .collect()
+    }
+
+    /// Keeps the addresses at which published ports reach a task.
+    pub(crate) fn drop_internal_addresses(&self, task: &mut TaskEndpoint) {
+        task.addresses.retain(|name, _| {
+            let network = self.networks.get(name);
+            network.is_none_or(|network| !network.spec.compose.internal)
+        });
+    }
+
+    /// Returns the addresses of a node of the cluster. Nodes that have never had a session have none.
+    pub(crate) fn node_addresses(&self, id: NodeId) -> Option<NodeAddresses> {
+        let node = self.cluster.as_ref().and(self.nodes.get(&id))?;
+        Some(NodeAddresses {
+            name: node.name().to_owned(),
+            overlay: node.member.overlay?,
+            control: node.description.control?,
+            data: node.description.data?,
+        })
     }
 
     /// Returns the endpoint of a task for all nodes. While a slot moves to another node, its old and its new task have the
     /// same address, and the other nodes send packets to only one of them.
-    fn task_endpoint(&self, task: &Task) -> TaskEndpoint {
+    pub(crate) fn task_endpoint(&self, task: &Task) -> TaskEndpoint {
         let mut endpoint = task_endpoint(task);
         if self.cluster.is_some() {
             let node = self.nodes.get(&task.node);
@@ -137,48 +155,34 @@ impl State {
     /// Returns the endpoints of a service: its tasks that have a container or will have one.
     #[must_use]
     pub fn endpoints(&self, key: &ServiceKey, service: &Service) -> ServiceEndpoints {
-        let former = service.former.as_ref();
         ServiceEndpoints {
-            aliases: former
-                .map_or(&service.spec, |former| &former.spec)
-                .networks
-                .iter()
-                .map(|(network, attachment)| (network.clone(), attachment.aliases.clone()))
-                .collect(),
-            vips: former.map_or(&service.vips, |former| &former.vips).clone(),
-            ports: service.published_ports(),
-            reserved_ports: service.reserved_ports(),
             tasks: self
                 .tasks_of(key)
                 .map(|task| (task.id, self.task_endpoint(task)))
                 .collect(),
-            slots: service.wanted_slots().next_back().unwrap_or(0),
-            volume_renewals: service.volume_renewals,
+            ..service.endpoints_without_tasks()
         }
     }
 }
 
-/// Limits the ports with `mode: host` to the tasks on this node.
-fn bind_host_ports(service: &Service, node: NodeId, endpoints: &mut ServiceEndpoints) {
-    let local = endpoints.tasks.values().filter(|task| task.node == node);
-    let slots: BTreeSet<u32> = local.map(|task| task.slot).collect();
-    let ports = std::mem::take(&mut endpoints.ports);
-    for port in ports {
-        if !is_host_mode(service, &port) {
-            endpoints.ports.push(port);
-            continue;
+impl Service {
+    pub(crate) fn endpoints_without_tasks(&self) -> ServiceEndpoints {
+        let former = self.former.as_ref();
+        ServiceEndpoints {
+            aliases: former
+                .map_or(&self.spec, |former| &former.spec)
+                .networks
+                .iter()
+                .map(|(network, attachment)| (network.clone(), attachment.aliases.clone()))
+                .collect(),
+            vips: former.map_or(&self.vips, |former| &former.vips).clone(),
+            ports: self.published_ports(),
+            reserved_ports: self.reserved_ports(),
+            tasks: BTreeMap::new(),
+            slots: self.wanted_slots().next_back().unwrap_or(0),
+            volume_renewals: self.volume_renewals,
         }
-        let of_slot = |slot: &u32| PublishedPort {
-            slot: Some(*slot),
-            ..port.clone()
-        };
-        endpoints.ports.extend(slots.iter().map(of_slot));
     }
-}
-
-/// Returns whether a published port of a service has `mode: host`.
-fn is_host_mode(service: &Service, port: &PublishedPort) -> bool {
-    service.specs().any(|spec| spec.is_host_mode(port))
 }
 
 fn task_endpoint(task: &Task) -> TaskEndpoint {

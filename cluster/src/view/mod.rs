@@ -43,7 +43,7 @@ pub struct Assignments {
 }
 
 /// The addresses of a node for the other nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeAddresses {
     /// The node's name.
     pub name: String,
@@ -76,7 +76,7 @@ pub struct AssignmentsDelta {
 }
 
 /// The endpoints of a service, for DNS names and load balancers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServiceEndpoints {
     /// Additional names, by network.
     pub aliases: BTreeMap<NetworkName, BTreeSet<String>>,
@@ -98,7 +98,7 @@ pub struct ServiceEndpoints {
 }
 
 /// A host port that forwards to a service.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublishedPort {
     /// The host address that the port is bound to; `None` means all.
     pub host_ip: Option<IpAddr>,
@@ -114,7 +114,7 @@ pub struct PublishedPort {
 }
 
 /// The endpoint of a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskEndpoint {
     /// The task's slot.
     pub slot: u32,

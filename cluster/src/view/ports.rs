@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::view::PublishedPort;
-use crate::{RunState, Service, ServiceSpec};
+use crate::view::{PublishedPort, ServiceEndpoints};
+use crate::{NodeId, RunState, Service, ServiceSpec, State};
 
 /// Parses the attribute `published`: one port or `FROM-TO`.
 pub fn host_port_range(published: &str) -> Option<(u16, u16)> {
@@ -92,7 +92,8 @@ impl Service {
     }
 
     /// Returns the host ports of the current spec.
-    pub(crate) fn declared_ports(&self) -> Vec<PublishedPort> {
+    #[must_use]
+    pub fn declared_ports(&self) -> Vec<PublishedPort> {
         self.ports_of(&self.spec, &self.host_ports)
     }
 
@@ -132,6 +133,46 @@ impl Service {
             }
         }
         ports.into_iter().collect()
+    }
+}
+
+impl State {
+    /// Returns whether all nodes need the endpoints of a service, because they publish its ports.
+    pub(crate) fn is_published(&self, service: &Service) -> bool {
+        let running = service.former.as_ref().map(|former| &former.spec);
+        let mut specs = running.into_iter().chain([&service.spec]);
+        self.cluster.is_some() && specs.any(|spec| !spec.compose.ports.is_empty())
+    }
+
+    /// Returns the published ports of a service that have `mode: host`. The mode has no effect on a single machine.
+    pub(crate) fn host_mode_ports(&self, service: &Service) -> Vec<PublishedPort> {
+        let ports = self.cluster.iter().flat_map(|_| service.published_ports());
+        ports
+            .filter(|port| service.specs().any(|spec| spec.is_host_mode(port)))
+            .collect()
+    }
+}
+
+impl ServiceEndpoints {
+    /// Removes the names and ports that do not concern a node outside of the service's networks.
+    pub(crate) fn keep_published(&mut self, host_mode: &[PublishedPort]) {
+        self.aliases.clear();
+        self.vips.clear();
+        self.ports.retain(|port| !host_mode.contains(port));
+    }
+
+    /// Limits the ports with `mode: host` to the tasks on this node.
+    pub(crate) fn bind_host_ports(&mut self, node: NodeId, host_mode: &[PublishedPort]) {
+        self.ports.retain(|port| !host_mode.contains(port));
+        for port in host_mode {
+            let local = self.tasks.values().filter(|task| task.node == node);
+            let slots: BTreeSet<_> = local.map(|task| Some(task.slot)).collect();
+            self.ports
+                .extend(slots.into_iter().map(|slot| PublishedPort {
+                    slot,
+                    ..port.clone()
+                }));
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::view::{Assignments, AssignmentsDelta};
+pub use cluster::feed::AssignmentsMessage;
 use cluster::{
     ChangeKind, Event, NodeDescription, NodeId, Refusal, RemovedResources, ServiceKey, TaskId,
     TaskStatus, Timestamp, Version,
@@ -144,19 +144,6 @@ pub enum Failure {
     Overloaded,
     /// The leader changed after the proposal. The change may or may not be applied.
     Unconfirmed,
-}
-
-/// A message to an agent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct AssignmentsMessage {
-    /// The complete assignments, at the start of a session and on request.
-    pub complete: Option<Assignments>,
-    /// The difference to the last assignments.
-    pub delta: Option<AssignmentsDelta>,
-    /// All reports up to this sequence number are durable.
-    pub acknowledged: u64,
-    /// A message that is not about assignments.
-    pub notice: Option<cluster::Notice>,
 }
 
 /// The names of changed objects. Watchers get their content from the state.

@@ -18,7 +18,7 @@ mod sessions;
 mod stored;
 
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, Event, Refusal, State, Timestamp};
+use cluster::{Change, ChangeKind, Refusal, State, Timestamp};
 
 use self::batch::{InFlight, Origin, Queue};
 pub use self::io::{
@@ -247,8 +247,7 @@ impl ManagerCore {
             self.explain_waits(now, out);
         }
         if self.is_leading {
-            let touched = std::mem::take(&mut self.state.touched.nodes);
-            self.sessions.send_assignments(&self.state, &touched, out);
+            self.sessions.send_assignments(&mut self.state, now, out);
             self.liveness.send_notices(&self.state, now, out);
         }
         self.maintain_log(out);
@@ -283,10 +282,7 @@ impl ManagerCore {
                 }
             }
         }
-        if changes.events.contains(&Event::Membership) {
-            let removed = self.sessions.close_removed(&self.state);
-            out.extend(removed.into_iter().map(Output::EndSession));
-        }
+        self.sessions.follow(&self.state, &changes.events, out);
         if !changes.events.is_empty() {
             out.push(Output::Publish(changes));
         }

@@ -1,6 +1,6 @@
 //! Runs the scheduler, and proposes its decisions and queued changes as log entries.
 
-use cluster::{Change, ChangeKind, Timestamp, Touched};
+use cluster::{Change, ChangeKind, Timestamp};
 
 use super::batch::InFlight;
 use super::io::{Failure, Output, StateChanges};
@@ -60,21 +60,21 @@ impl ManagerCore {
 
     /// Updates the reasons for waiting, and returns the scheduler's decisions.
     fn run_scheduler(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Vec<ChangeKind> {
-        let due = self.next_check.is_some_and(|at| at <= now);
+        let due = self.next_check.take_if(|at| *at <= now).is_some();
         let nodes = std::mem::take(&mut self.state.touched.nodes);
         if self.state.touched.is_empty() && !due {
             self.state.touched.nodes = nodes;
             return Vec::new();
         }
-        let touched = Touched {
-            nodes: nodes.clone(),
-            ..self.state.take_touched()
-        };
+        let touched = self.state.take_touched();
         // Agents get their new assignments after all decisions were applied.
         self.state.touched.nodes = nodes;
         self.liveness.ask_for_needs(&self.state, &touched.services);
-        let decision = scheduler::decide(&self.state, &touched, now);
-        self.next_check = decision.wake_at;
+        let decision = match due {
+            true => scheduler::decide(&self.state, &touched, now),
+            false => scheduler::decide_touched(&self.state, &touched, now),
+        };
+        self.next_check = self.next_check.into_iter().chain(decision.wake_at).min();
         let waits = self.waits.absorb(decision.blocked);
         if !waits.is_empty() {
             out.push(Output::Publish(StateChanges {
@@ -89,6 +89,7 @@ impl ManagerCore {
         let due = [
             self.next_check,
             self.decide_after,
+            self.sessions.flush_at,
             self.liveness.next_deadline(),
         ];
         let wake_at = due.into_iter().flatten().min().filter(|_| self.is_leading);

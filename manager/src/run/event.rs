@@ -10,7 +10,7 @@ use crate::disk::DiskError;
 use crate::hub::WatchResult;
 
 /// A message to an agent, or the error that ends its session.
-pub(crate) type AssignmentResult = Result<api::dispatch::Assignment, Status>;
+pub(crate) type AssignmentResult = Result<crate::core::AssignmentsMessage, Status>;
 
 /// An event for the main loop.
 pub(crate) enum Event {

@@ -8,7 +8,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use api::{convert, refusal};
+use api::refusal;
 use cluster::{ChangeKind, NodeId, StackName, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
@@ -287,7 +287,7 @@ impl Loop {
             matches!(
                 event,
                 cluster::Event::ServiceGone(_)
-                    | cluster::Event::TaskGone(..)
+                    | cluster::Event::SpecGone
                     | cluster::Event::StackGone(_)
                     | cluster::Event::Files
             )
@@ -297,7 +297,12 @@ impl Loop {
             self.publish_members();
         }
 
-        let is_about_task = |event: &_| matches!(event, cluster::Event::Task(..));
+        let is_about_task = |event: &_| {
+            matches!(
+                event,
+                cluster::Event::Task(..) | cluster::Event::TaskGone(..)
+            )
+        };
         if !self.core.is_alone() && !changes.events.iter().all(is_about_task) {
             self.group().inspect(|group| group.check_references());
         }
@@ -331,19 +336,6 @@ impl Loop {
             self.agents.remove(&session);
             return;
         }
-        let AssignmentsMessage {
-            complete,
-            delta,
-            acknowledged,
-            notice,
-        } = message;
-        let message = convert::AssignmentsMessage {
-            complete,
-            delta,
-            acknowledged,
-            notice,
-        }
-        .to_message();
         // Fails only if the agent has disconnected, which [`Event::SessionClosed`] reports.
         let _ = agent.try_send(Ok(message));
     }

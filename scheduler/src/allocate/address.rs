@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use cluster::{Addresses, Attachment, Network, NetworkName, Service, ServiceKey, State};
+use cluster::{
+    AddressSet, Addresses, Attachment, Network, NetworkName, Service, ServiceKey, State,
+};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use crate::allocate::Pool;
 use crate::allocate::subnet::{grow, nth_v6};
 use crate::decide::Round;
 use crate::wait::WaitReason;
@@ -64,16 +67,14 @@ pub(crate) fn choose(
 ) -> Result<Addresses, WaitReason> {
     let fixed4 = fixed(round, network, attachment.ipv4, service)?;
     let fixed6 = fixed(round, network, attachment.ipv6, service)?;
-    let reserved = reserved(round.state, network);
-    let taken = round.allocations.addresses(&network.spec.name);
-    let free = |ip: &IpAddr| !taken.contains(ip) && !reserved.contains(ip);
+    let taken = &Pool::of(round, network).unavailable;
     let v4 = match (network.subnet4, fixed4) {
         (None, _) => None,
         (Some(_), Some(IpAddr::V4(fixed))) => Some(fixed),
         (Some(subnet), _) => {
-            let further = network.further_subnets.iter().copied().flat_map(hosts);
-            let mut all = range(network, subnet).chain(further).map(Ipv4Addr::from);
-            let found = all.find(|ip| free(&IpAddr::V4(*ip)));
+            let further = network.further_subnets.iter().copied().map(hosts);
+            let mut ranges = [range(network, subnet)].into_iter().chain(further);
+            let found = ranges.find_map(|range| free4(taken, range));
             if found.is_none() {
                 grow(round, network);
                 return Err(all_taken(network, subnet.into()));
@@ -88,11 +89,8 @@ pub(crate) fn choose(
             let beside = v4
                 .zip(network.subnet4)
                 .map(|(v4, subnet4)| number(v4, subnet4));
-            let mut all = range6(network, subnet, beside);
-            Some(
-                all.find(|ip| free(&IpAddr::V6(*ip)))
-                    .ok_or_else(|| all_taken(network, subnet.into()))?,
-            )
+            let found = free6(taken, network, subnet, beside);
+            Some(found.ok_or_else(|| all_taken(network, subnet.into()))?)
         }
     };
     Ok(Addresses { v4, v6 })
@@ -121,7 +119,7 @@ fn fixed(
             "{asked} cannot be used in network `{name}` ({subnet})"
         )));
     }
-    match round.allocations.addresses(name).contains(&asked) {
+    match Pool::of(round, network).used.contains(asked) {
         false => Ok(Some(asked)),
         // A one-off of `orc run` cannot have the fixed address while its service has it.
         true if service.spec.one_off.is_some() => Ok(None),
@@ -138,12 +136,11 @@ pub(crate) fn choose_virtual(
     network: &Network,
     slot_addresses: Option<&Addresses>,
 ) -> Result<IpAddr, WaitReason> {
-    let reserved = reserved(round.state, network);
-    let taken = round.allocations.addresses(&network.spec.name);
+    let taken = &Pool::of(round, network).unavailable;
     let free = |ip: &IpAddr| {
         let beside = slot_addresses
             .is_some_and(|slot_addresses| slot_addresses.each().any(|own| own == *ip));
-        !beside && !taken.contains(ip) && !reserved.contains(ip)
+        !beside && !taken.contains(*ip)
     };
     let found = match (network.subnet4, network.subnet6) {
         (Some(subnet), _) => hosts(subnet)
@@ -178,26 +175,34 @@ fn number(address: Ipv4Addr, subnet: Ipv4Net) -> u32 {
     u32::from(address).wrapping_sub(u32::from(subnet.network()))
 }
 
-/// Returns the candidates for automatic IPv6 addresses, from `ip_range` or else the whole subnet.
-/// The first candidate has the same position in its subnet as the slot's IPv4 address, so that
-/// users see which addresses belong together.
-fn range6(
+/// Returns the first free IPv4 address of a range.
+fn free4(taken: &AddressSet, range: std::ops::Range<u32>) -> Option<Ipv4Addr> {
+    let [first, last] = [range.start, range.last()?].map(|number| IpAddr::V4(number.into()));
+    match taken.first_free(first, last)? {
+        IpAddr::V4(free) => Some(free),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Returns a free IPv6 address from `ip_range` or else the whole subnet. If possible, it has the same position in its
+/// subnet as the slot's IPv4 address, so that users see which addresses belong together.
+fn free6(
+    taken: &AddressSet,
     network: &Network,
     subnet: Ipv6Net,
     beside: Option<u32>,
-) -> impl Iterator<Item = Ipv6Addr> {
+) -> Option<Ipv6Addr> {
     let range = ip_ranges(network)
         .find(|range: &Ipv6Net| subnet.contains(range))
         .unwrap_or(subnet);
     let beside = beside
         .map(|number| nth_v6(subnet, number))
-        .filter(move |ip| range.contains(ip));
-    let all = (0..u32::MAX)
-        .map(move |number| nth_v6(range, number))
-        .take_while(move |ip| range.contains(ip));
-    beside
-        .into_iter()
-        .chain(all.filter(move |ip| *ip != subnet.network()))
+        .filter(|ip| range.contains(ip) && !taken.contains(IpAddr::V6(*ip)));
+    let first = beside.unwrap_or_else(|| range.network().max(nth_v6(subnet, 1)));
+    match taken.first_free(first.into(), range.broadcast().into())? {
+        IpAddr::V6(free) => Some(free),
+        IpAddr::V4(_) => None,
+    }
 }
 
 /// Returns all addresses as numbers, without the network and broadcast addresses.
@@ -232,26 +237,6 @@ fn ip_ranges<N: FromStr>(network: &Network) -> impl Iterator<Item = N> {
         .iter()
         .flat_map(|ipam| &ipam.config);
     pools.filter_map(|pool| pool.ip_range.as_deref()?.parse().ok())
-}
-
-/// Returns addresses that are never chosen automatically: gateways, `aux_addresses` and fixed
-/// addresses.
-fn reserved(state: &State, network: &Network) -> BTreeSet<IpAddr> {
-    let name = &network.spec.name;
-    let places = state
-        .services_in(name)
-        .filter_map(|key| state.service(key)?.spec.networks.get(name));
-    let asked = places.flat_map(|place| [place.ipv4, place.ipv6]).flatten();
-    let pools = network
-        .spec
-        .compose
-        .ipam
-        .iter()
-        .flat_map(|ipam| &ipam.config);
-    let aux = pools
-        .flat_map(|pool| pool.aux_addresses.values())
-        .filter_map(|text| text.parse().ok());
-    aux.chain(asked).chain(network.gateways()).collect()
 }
 
 #[cfg(test)]

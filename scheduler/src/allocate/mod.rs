@@ -2,6 +2,7 @@
 //! of its service. A slot gets everything or nothing, and keeps what it has.
 
 mod address;
+mod pool;
 mod port;
 mod subnet;
 
@@ -11,6 +12,7 @@ use std::net::IpAddr;
 use cluster::view::PublishedPort;
 use cluster::{Addresses, ChangeKind, NetworkName, Service, ServiceKey, StackName};
 
+pub(crate) use self::pool::{Pool, check_limits};
 use crate::decide::Round;
 use crate::wait::WaitReason;
 
@@ -20,6 +22,8 @@ pub(crate) struct NewAllocations {
     addresses: BTreeMap<u32, BTreeMap<NetworkName, Addresses>>,
     vips: BTreeMap<NetworkName, IpAddr>,
     host_ports: BTreeMap<String, PublishedPort>,
+    /// The results of [`usable_network`], which are the same for all slots.
+    networks: BTreeMap<NetworkName, Result<cluster::Network, WaitReason>>,
 }
 
 /// Allocates subnets for the networks that a stack declares, if they do not exist or must be
@@ -63,7 +67,7 @@ impl NewAllocations {
     /// others. With `starts_later`, the new task starts after the old one has stopped, and ignores
     /// networks that are recreated then.
     pub(crate) fn for_slot(
-        &self,
+        &mut self,
         round: &mut Round<'_>,
         key: &ServiceKey,
         service: &Service,
@@ -76,24 +80,30 @@ impl NewAllocations {
             if starts_later && is_outdated(round, key, name) {
                 continue;
             }
-            let network = usable_network(round, key, name)?;
+            let network = self
+                .networks
+                .entry(name.clone())
+                .or_insert_with(|| usable_network(round, key, name));
+            let network = network.as_ref().map_err(Clone::clone)?;
+            let (state, reserved) = (round.state, &Pool::of(round, network).reserved);
             let current = service
                 .slots
                 .get(&slot)
                 .and_then(|slot| slot.addresses.get(name));
             let fits = |current: &Addresses| {
-                address::fits(&network, attachment, *current)
-                    && !address::is_fixed_elsewhere(round.state, name, (key, attachment), *current)
+                address::fits(network, attachment, *current)
+                    && !(current.each().any(|own| reserved.contains(&own))
+                        && address::is_fixed_elsewhere(state, name, (key, attachment), *current))
             };
             if is_beside || !current.is_some_and(fits) {
                 addresses.insert(
                     name.clone(),
-                    address::choose(round, &network, attachment, service)?,
+                    address::choose(round, network, attachment, service)?,
                 );
             }
             let has_vip = service.vips.contains_key(name) || self.vips.contains_key(name);
             if service.spec.wants_virtual_address() && !has_vip {
-                let vip = address::choose_virtual(round, &network, addresses.get(name))?;
+                let vip = address::choose_virtual(round, network, addresses.get(name))?;
                 new.vips.insert(name.clone(), vip);
             }
         }
@@ -104,16 +114,21 @@ impl NewAllocations {
         Ok(new)
     }
 
-    /// Reserves allocations, so that nothing else gets them in this round.
+    /// Reserves the allocations of a new task, so that nothing else gets them in this round.
     pub(crate) fn reserve(&mut self, round: &mut Round<'_>, new: NewAllocations) {
-        for (network, addresses) in new.addresses.values().flatten() {
-            round
-                .allocations
-                .addresses(network)
-                .extend(addresses.each());
-        }
-        for (network, address) in &new.vips {
-            round.allocations.addresses(network).insert(*address);
+        round.allocations.tasks += 1;
+        for name in self.networks.keys() {
+            let Some(pool) = round.allocations.pools.get_mut(name) else {
+                continue;
+            };
+            let own = new
+                .addresses
+                .values()
+                .filter_map(|slot| slot.get(name))
+                .flat_map(Addresses::each);
+            own.chain(new.vips.get(name).copied())
+                .for_each(|address| pool.take(address));
+            pool.endpoints += 1;
         }
         for port in new.host_ports.values() {
             round.allocations.reserve_port(port.clone());

@@ -18,17 +18,6 @@ pub(crate) fn choose(
     allocated: &BTreeMap<String, PublishedPort>,
 ) -> Result<BTreeMap<String, PublishedPort>, WaitReason> {
     let mut chosen: BTreeMap<String, PublishedPort> = BTreeMap::new();
-    // The former version, which still runs, passes its ports on to the current one.
-    let current = Service {
-        former: None,
-        ..service.clone()
-    }
-    .published_ports();
-    let former = if service.former.is_some() {
-        service.published_ports()
-    } else {
-        Vec::new()
-    };
     for (entry, port) in service.spec.compose.ports.iter().enumerate() {
         let (range, slot, what) = match port_choice(port) {
             PortChoice::Fixed(_) => continue,
@@ -39,6 +28,11 @@ pub(crate) fn choose(
         if service.host_ports.contains_key(&key) || allocated.contains_key(&key) {
             continue;
         }
+        // The former version, which still runs, passes its ports on to the current one.
+        let (former, current) = match service.former {
+            Some(_) => (service.published_ports(), service.declared_ports()),
+            None => Default::default(),
+        };
         let of_slot = (slot > 0).then_some(slot);
         let mut candidates =
             range.filter_map(|host_port| PublishedPort::of(port, host_port, of_slot));

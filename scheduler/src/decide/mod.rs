@@ -6,9 +6,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use cluster::view::{Blocked, Wait};
-use cluster::{
-    Availability, ChangeKind, NetworkName, ServiceKey, Stack, State, TaskId, Timestamp, Touched,
-};
+use cluster::{ChangeKind, NetworkName, ServiceKey, Stack, State, TaskId, Timestamp, Touched};
 
 use crate::allocations::Allocations;
 use crate::{allocate, reap, replicas, rollout};
@@ -42,26 +40,34 @@ pub(crate) struct Round<'a> {
 /// [`State::take_touched`] after each batch of applied changes, until it returns no changes.
 #[must_use]
 pub fn decide(state: &State, touched: &Touched, now: Timestamp) -> Decision {
+    decide_round(state, touched, now, true)
+}
+
+/// Decides like [`decide`] before the `wake_at` of any earlier decision has come. Updates and rollouts that were not
+/// touched cost nothing, so those earlier times stay valid beside the new one.
+#[must_use]
+pub fn decide_touched(state: &State, touched: &Touched, now: Timestamp) -> Decision {
+    decide_round(state, touched, now, false)
+}
+
+fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) -> Decision {
     let mut round = Round::new(state, now);
     let mut stacks = touched.stacks.clone();
     let mut services = touched.services.clone();
     if touched.capacity_freed {
         services.extend(state.services_short_of_tasks().cloned());
         stacks.extend(state.services_short_of_tasks().map(|key| key.stack.clone()));
-        // Successors of running tasks may have waited for the same ports, addresses or volumes. Services that run once on
-        // each node may get another one.
-        let replaced = state
-            .services()
-            .filter(|(_, service)| service.former.is_some() || service.spec.is_global());
-        services.extend(replaced.map(|(key, _)| key));
-        let drained = state.nodes.values();
-        let drained = drained.filter(|node| {
-            node.member.availability == Availability::Drained || node.state.is_down()
-        });
-        let leaving = drained.flat_map(|node| state.tasks_on(node.id));
+        // Successors of running tasks may have waited for the same ports, addresses or volumes.
+        services.extend(state.services_with_former().cloned());
+        let leaving = state.vacated_nodes().flat_map(|node| state.tasks_on(node));
         services.extend(leaving.map(|task| task.service.clone()));
     }
-    services.extend(state.services_updating().cloned());
+    if touched.nodes_changed {
+        services.extend(state.global_services().cloned());
+    }
+    if is_due || touched.capacity_freed {
+        services.extend(state.services_updating().cloned());
+    }
     // A stack may create its network once another stack's network of the same name is gone, or once
     // the last container has left an outdated one.
     let due = |name: &&NetworkName| {
@@ -87,7 +93,8 @@ pub fn decide(state: &State, touched: &Touched, now: Timestamp) -> Decision {
     reap::networks(&mut round, &touched.networks);
     reap::volumes(&mut round, &touched.volumes);
     reap::stacks(&mut round, &stacks);
-    rollout::finish(&mut round);
+    stacks.extend(round.blocked.keys().map(|key| key.stack.clone()));
+    rollout::finish(&mut round, |stack| is_due || stacks.contains(stack));
     Decision {
         changes: round.changes,
         wake_at: round.wake_at,

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
-use cluster::{Availability, Constraint, Node, NodeState, Service, ServiceKey, ServiceSpec};
+use cluster::{
+    Availability, Constraint, Demand, Node, NodeState, Service, ServiceKey, ServiceSpec, Usage,
+};
 
 use crate::decide::Round;
 use crate::place::needs::Needs;
 use crate::place::pins::{self, Cause, Pin};
-use crate::place::usage::{Demand, Usage};
 
 /// Why a node cannot run a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -198,11 +199,11 @@ fn architecture(name: &str) -> String {
     }
 }
 
-/// Checks whether a node can run one more task of a service.
+/// Checks whether a node can run one more task of a service, of which it has `replicas`.
 pub(crate) fn check(
     node: &Node,
     usage: &Usage,
-    key: &ServiceKey,
+    replicas: usize,
     requirements: &Requirements,
 ) -> Result<(), Reason> {
     match (node.state, node.member.availability) {
@@ -219,7 +220,7 @@ pub(crate) fn check(
     if let Some(pin) = requirements.pins.iter().find(|pin| pin.node != node.id) {
         return Err(Reason::Elsewhere(pin.cause.clone()));
     }
-    let here = u64::try_from(usage.tasks_of(key)).unwrap_or(u64::MAX);
+    let here = u64::try_from(replicas).unwrap_or(u64::MAX);
     if let Some(max) = requirements.per_node.filter(|max| here >= *max) {
         return Err(Reason::MaxReplicas(max));
     }

@@ -3,25 +3,64 @@
 
 mod explain;
 mod filter;
+mod load;
 mod needs;
 mod pins;
 mod rebalance;
 mod score;
 #[cfg(test)]
 mod tests;
-mod usage;
 
-use cluster::{NodeId, Service, ServiceKey, TaskId};
+use cluster::{Demand, NodeId, Service, ServiceKey, Task, TaskId};
 
 use crate::decide::Round;
 use crate::wait::WaitReason;
 
 pub(crate) use filter::Selector;
+pub(crate) use load::Load;
 pub(crate) use needs::Needs;
 pub(crate) use pins::{Pin, blocker, data_pins, must_leave};
-pub(crate) use rebalance::fits;
 pub use rebalance::rebalance;
-pub(crate) use usage::{Demand, Usage};
+
+/// The placement of one service's tasks. A round has one at a time, because it handles one service after the other.
+pub(crate) struct Placement<'a> {
+    key: ServiceKey,
+    requirements: filter::Requirements,
+    ranking: score::Ranking<'a>,
+    /// The reason why no node fitted the last task. It holds until a task is placed.
+    no_node: Option<WaitReason>,
+}
+
+/// Returns the placement of a service, with the load of the nodes.
+fn placement<'r, 'a>(
+    round: &'r mut Round<'a>,
+    key: &ServiceKey,
+    service: &Service,
+) -> (&'r mut Placement<'a>, &'r mut Load<'a>) {
+    let known = round
+        .allocations
+        .placement
+        .take()
+        .filter(|known| known.key == *key);
+    let placement = known.unwrap_or_else(|| {
+        Box::new(Placement {
+            key: key.clone(),
+            requirements: filter::Requirements::of(round, key, service),
+            ranking: score::Ranking::new(round.state, &round.allocations.load, key, service),
+            no_node: None,
+        })
+    });
+    (
+        round.allocations.placement.insert(placement),
+        &mut round.allocations.load,
+    )
+}
+
+/// Returns the task that a new one replaces, if that frees resources.
+fn replaced<'a>(round: &Round<'a>, id: Option<TaskId>) -> Option<&'a Task> {
+    let old = round.state.tasks.get(&id?)?;
+    round.state.is_counted(old).then_some(old)
+}
 
 /// Chooses a node for a new task in a slot of a service. `replaces` is the task that stops before the new one starts.
 pub(crate) fn choose(
@@ -30,46 +69,63 @@ pub(crate) fn choose(
     service: &Service,
     (slot, replaces): (u32, Option<TaskId>),
 ) -> Result<NodeId, WaitReason> {
-    let requirements = filter::Requirements::of(round, key, service);
-    if let Some(reason) = pins::blocker(round, requirements.pins()) {
+    let pins = placement(round, key, service)
+        .0
+        .requirements
+        .pins()
+        .to_vec();
+    if let Some(reason) = pins::blocker(round, &pins) {
         return Err(reason);
     }
+    let (state, old) = (round.state, replaced(round, replaces));
+    let (
+        Placement {
+            requirements,
+            ranking,
+            no_node,
+            ..
+        },
+        load,
+    ) = placement(round, key, service);
     if let Some(need) = &requirements.needs.unanswered {
         return Err(WaitReason::transient(format!(
             "asking the nodes for {need}"
         )));
     }
-    let state = round.state;
-    let old = replaces.and_then(|id| state.tasks.get(&id));
     if let Some(old) = old {
-        round.allocations.usage(old.node).remove(old);
+        ranking.count(load, old.node, &Demand::of(&old.spec), -1);
     }
-    let ranking = score::Ranking::new(round, key, service);
     let only = service.slots.get(&slot).and_then(|slot| slot.node);
     let only = only.filter(|_| service.spec.is_global());
-    let mut best = None;
-    let mut reasons = Vec::new();
-    for node in state.nodes.values() {
-        if only.is_some_and(|only| only != node.id) {
-            continue;
-        }
-        let usage = round.allocations.usage(node.id);
-        match filter::check(node, usage, key, &requirements) {
-            Ok(()) => {
-                let rank = ranking.of(node, usage);
-                if best.as_ref().is_none_or(|(best, _)| rank < *best) {
-                    best = Some((rank, node.id));
-                }
-            }
-            Err(reason) => reasons.push(reason),
-        }
-    }
+    let best = match only.or(pins.first().map(|pin| pin.node)) {
+        Some(node) => ranking.fits(load, node, requirements).then_some(node),
+        None => ranking.best(load, requirements),
+    };
+    let explain = |nodes: &mut dyn Iterator<Item = &cluster::Node>| {
+        let reasons = nodes.filter_map(|node| ranking.check(load, node, requirements).err());
+        explain::no_node(&Vec::from_iter(reasons), service.size().into())
+    };
+    let result = best.ok_or_else(|| match only {
+        Some(node) => explain(&mut state.nodes.get(&node).into_iter()),
+        None => no_node
+            .get_or_insert_with(|| explain(&mut state.nodes.values()))
+            .clone(),
+    });
     if let Some(old) = old {
-        let usage = round.allocations.usage(old.node);
-        usage.add(&old.service, &Demand::of(&old.spec));
+        ranking.count(load, old.node, &Demand::of(&old.spec), 1);
     }
-    best.map(|(_, node)| node)
-        .ok_or_else(|| explain::no_node(&reasons, service.size().into()))
+    result
+}
+
+/// Returns whether a node can run another task of a service.
+pub(crate) fn fits(
+    round: &mut Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    node: NodeId,
+) -> bool {
+    let (placement, load) = placement(round, key, service);
+    placement.ranking.fits(load, node, &placement.requirements)
 }
 
 /// Registers a new task on its node, together with its volumes.
@@ -79,12 +135,26 @@ pub(crate) fn commit(
     service: &Service,
     (node, replaces): (NodeId, Option<TaskId>),
 ) {
-    let old = replaces.and_then(|id| round.state.tasks.get(&id));
-    let usage = round.allocations.usage(node);
-    if let Some(old) = old.filter(|old| old.node == node) {
-        usage.remove(old);
+    if round.allocations.placed(key).is_none() {
+        let volumes = service.spec.volumes.values();
+        round.allocations.place(node, key, volumes);
+        // The first task can bind the others to its node.
+        placement(round, key, service).0.requirements =
+            filter::Requirements::of(round, key, service);
     }
-    usage.add(key, &Demand::of(&service.spec));
-    let volumes = service.spec.volumes.values();
-    round.allocations.place(node, key, volumes);
+    let old = replaced(round, replaces).filter(|old| old.node == node);
+    let (
+        Placement {
+            requirements,
+            ranking,
+            no_node,
+            ..
+        },
+        load,
+    ) = placement(round, key, service);
+    if let Some(old) = old {
+        ranking.count(load, node, &Demand::of(&old.spec), -1);
+    }
+    ranking.count(load, node, &requirements.demand, 1);
+    *no_node = None;
 }

@@ -1,9 +1,9 @@
 //! Finds the tasks that would be placed on another node if they were created now.
 
 use cluster::view::Move;
-use cluster::{NodeId, Service, ServiceKey, State, Task, Timestamp};
+use cluster::{Demand, NodeId, Service, ServiceKey, State, Task, Timestamp};
 
-use super::{Demand, choose, filter, pins};
+use super::{choose, pins, placement};
 use crate::decide::Round;
 
 /// Returns the moves that spread the tasks over the nodes again. Tasks that are bound to a node or to other services
@@ -24,7 +24,7 @@ pub fn rebalance(state: &State) -> Vec<Move> {
         // Each move changes which node is the fullest.
         while let Some(fullest) = (0..tasks.len()).max_by_key(|index| {
             let task = tasks[*index];
-            (load(&mut round, &key, task.node), task.slot)
+            (load(&mut round, &key, service, task.node), task.slot)
         }) {
             moves.extend(plan_move(&mut round, service, tasks.swap_remove(fullest)));
         }
@@ -33,16 +33,24 @@ pub fn rebalance(state: &State) -> Vec<Move> {
 }
 
 /// Returns the number of a service's tasks on a node, and that of all tasks.
-fn load(round: &mut Round<'_>, key: &ServiceKey, node: NodeId) -> (usize, usize) {
-    let usage = round.allocations.usage(node);
-    (usage.tasks_of(key), usage.tasks)
+fn load(
+    round: &mut Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    node: NodeId,
+) -> (usize, usize) {
+    let (placement, load) = placement(round, key, service);
+    (placement.ranking.replicas_on(node), load.of(node).tasks)
 }
 
 /// Plans to move a task, if its node has more work even without it than the best other node.
 fn plan_move(round: &mut Round<'_>, service: &Service, task: &Task) -> Option<Move> {
     let key = &task.service;
     let to = choose(round, key, service, (task.slot, Some(task.id))).ok()?;
-    let (here, there) = (load(round, key, task.node), load(round, key, to));
+    let (here, there) = (
+        load(round, key, service, task.node),
+        load(round, key, service, to),
+    );
     let (more, what, fewer) = if here.0 > there.0 + 1 {
         (here.0, format!("replicas of {}", key.service), there.0)
     } else if here.0 > there.0 && here.1 > there.1 + 1 {
@@ -50,11 +58,9 @@ fn plan_move(round: &mut Round<'_>, service: &Service, task: &Task) -> Option<Mo
     } else {
         return None;
     };
-    round.allocations.usage(task.node).remove(task);
-    round
-        .allocations
-        .usage(to)
-        .add(key, &Demand::of(&task.spec));
+    let ((placement, load), demand) = (placement(round, key, service), Demand::of(&task.spec));
+    placement.ranking.count(load, task.node, &demand, -1);
+    placement.ranking.count(load, to, &demand, 1);
     let fewer = if fewer == 0 {
         "none".to_owned()
     } else {
@@ -66,19 +72,5 @@ fn plan_move(round: &mut Round<'_>, service: &Service, task: &Task) -> Option<Mo
         task: task.id,
         to,
         reason,
-    })
-}
-
-/// Returns whether a node can run another task of a service.
-pub(crate) fn fits(
-    round: &mut Round<'_>,
-    key: &ServiceKey,
-    service: &Service,
-    node: NodeId,
-) -> bool {
-    let requirements = filter::Requirements::of(round, key, service);
-    let found = round.state.nodes.get(&node);
-    found.is_some_and(|found| {
-        filter::check(found, round.allocations.usage(node), key, &requirements).is_ok()
     })
 }

@@ -1,68 +1,196 @@
 //! Ranks the nodes that can run a task. The tasks of a service are spread over the values of its placement preferences,
 //! then over nodes. Nodes with fewer tasks come first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Node, NodeId, Service, ServiceKey};
+use cluster::{Demand, Node, NodeId, Service, ServiceKey, State};
 
-use super::filter::label;
-use super::usage::Usage;
-use crate::decide::Round;
+use super::filter::{self, Reason, Requirements, label};
+use super::load::{Load, Position};
 
-/// The data that the ranks of all nodes are based on.
+/// The sorted candidates for the tasks of one service. Nodes enter the list in the order of their load, and only until
+/// no further node can be better. They leave it when they do not fit, and return when their load changes.
 pub(super) struct Ranking<'a> {
-    key: &'a ServiceKey,
+    state: &'a State,
+    /// The number of the service's tasks on each node.
+    replicas: BTreeMap<NodeId, usize>,
     /// For each placement preference: its label, and the service's tasks by the label's value.
-    alike: Vec<(&'a str, BTreeMap<Option<&'a str>, usize>)>,
+    alike: Vec<(String, BTreeMap<Option<&'a str>, usize>)>,
     /// The node that comes first if it fits.
     preferred: Option<NodeId>,
+    /// The candidates, grouped by their values for the preferences.
+    groups: BTreeMap<Vec<Option<&'a str>>, BTreeSet<Rank>>,
+    /// The last node that has entered the list.
+    last: Option<Position>,
 }
 
-/// The rank of a node; the smallest is best. It consists of the service's tasks on nodes with the same value for each
-/// preference, whether another node is preferred, the service's tasks on this node, all tasks on this node, and the
-/// node's id.
-pub(super) type Rank = (Vec<usize>, bool, usize, usize, NodeId);
+/// The rank of a node in its group; the smallest is best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_second_choice: bool,
+    replicas: usize,
+    position: Position,
+}
 
 impl<'a> Ranking<'a> {
-    pub(super) fn new<'s: 'a>(
-        round: &mut Round<'s>,
-        key: &'a ServiceKey,
-        service: &'a Service,
+    pub(super) fn new(
+        state: &'a State,
+        load: &Load<'_>,
+        key: &ServiceKey,
+        service: &Service,
     ) -> Self {
-        let state = round.state;
-        let mut alike = Vec::new();
-        for spread in preferences(service) {
-            let mut tasks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
-            for node in state.nodes.values() {
-                let here = round.allocations.usage(node.id).tasks_of(key);
-                *tasks.entry(label(node, spread)).or_default() += here;
-            }
-            alike.push((spread, tasks));
-        }
         // The paths that a service writes to are probably on the node where the user started it.
-        let stack = state.stacks.get(&key.stack);
-        let preferred = stack
-            .and_then(|stack| stack.origin)
-            .filter(|_| service.spec.keeps_paths());
-        Self {
-            key,
-            alike,
-            preferred,
+        let origin = state.stacks.get(&key.stack).and_then(|stack| stack.origin);
+        let mut ranking = Self {
+            state,
+            replicas: BTreeMap::new(),
+            alike: preferences(service)
+                .map(|spread| (spread.to_owned(), BTreeMap::new()))
+                .collect(),
+            preferred: origin.filter(|_| service.spec.keeps_paths()),
+            groups: BTreeMap::new(),
+            last: None,
+        };
+        for task in state.tasks_of(key).filter(|task| state.is_counted(task)) {
+            ranking.count_replica(task.node, 1);
+        }
+        if let Some(node) = ranking.preferred {
+            ranking.enter((load.of(node).tasks, node));
+        }
+        ranking
+    }
+
+    /// Returns the number of the service's tasks on a node.
+    pub(super) fn replicas_on(&self, node: NodeId) -> usize {
+        self.replicas.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Adds a task of the service to a node (`step` is 1), or removes one (-1).
+    pub(super) fn count(
+        &mut self,
+        load: &mut Load<'_>,
+        node: NodeId,
+        demand: &Demand,
+        step: isize,
+    ) {
+        let (before, after) = load.change(node, |usage| match step > 0 {
+            true => usage.add(demand),
+            false => usage.remove(demand),
+        });
+        self.leave(self.rank((before, node)));
+        self.count_replica(node, step);
+        self.enter((after, node));
+    }
+
+    /// Checks whether a node can run one more task.
+    pub(super) fn check(
+        &self,
+        load: &Load<'_>,
+        node: &Node,
+        requirements: &Requirements,
+    ) -> Result<(), Reason> {
+        filter::check(
+            node,
+            load.of(node.id),
+            self.replicas_on(node.id),
+            requirements,
+        )
+    }
+
+    /// Returns whether a node exists and can run one more task.
+    pub(super) fn fits(&self, load: &Load<'_>, node: NodeId, requirements: &Requirements) -> bool {
+        let node = self.state.nodes.get(&node);
+        node.is_some_and(|node| self.check(load, node, requirements).is_ok())
+    }
+
+    /// Returns the best node that fits.
+    pub(super) fn best(
+        &mut self,
+        load: &mut Load<'_>,
+        requirements: &Requirements,
+    ) -> Option<NodeId> {
+        // With preferences, even the fullest node can be the best.
+        while !self.alike.is_empty()
+            && let Some(next) = load.after(self.last)
+        {
+            self.last = Some(next);
+            self.enter(next);
+        }
+        let best = loop {
+            let firsts = self
+                .groups
+                .iter()
+                .filter_map(|(values, group)| Some((self.tasks_alike(values), *group.first()?)));
+            let first = firsts.min().map(|(_, rank)| rank);
+            let is_unbeatable = |rank: Rank| rank.replicas == 0 && Some(rank.position) <= self.last;
+            if !first.is_some_and(is_unbeatable)
+                && let Some(next) = load.after(self.last)
+            {
+                self.last = Some(next);
+                self.enter(next);
+                continue;
+            }
+            match first {
+                Some(rank) if !self.fits(load, rank.position.1, requirements) => self.leave(rank),
+                _ => break first.map(|rank| rank.position.1),
+            }
+        };
+        debug_assert_eq!(best, self.best_of_all(load, requirements));
+        best
+    }
+
+    /// Finds the best node by looking at all nodes. Every test compares the result with that of the sorted list.
+    fn best_of_all(&self, load: &Load<'_>, requirements: &Requirements) -> Option<NodeId> {
+        let nodes = self.state.nodes.keys().copied();
+        nodes
+            .filter(|node| self.fits(load, *node, requirements))
+            .min_by_key(|node| {
+                let rank = self.rank((load.of(*node).tasks, *node));
+                (self.tasks_alike(&self.values(*node)), rank)
+            })
+    }
+
+    fn count_replica(&mut self, node: NodeId, step: isize) {
+        let add = |count: &mut usize| *count = count.saturating_add_signed(step);
+        add(self.replicas.entry(node).or_default());
+        for (value, (_, tasks)) in self.values(node).into_iter().zip(&mut self.alike) {
+            add(tasks.entry(value).or_default());
         }
     }
 
-    pub(super) fn of(&self, node: &Node, usage: &Usage) -> Rank {
-        let alike = self.alike.iter().map(|(spread, tasks)| {
-            let value = label(node, spread);
-            tasks.get(&value).copied().unwrap_or(0)
-        });
-        (
-            alike.collect(),
-            self.preferred.is_some_and(|preferred| preferred != node.id),
-            usage.tasks_of(self.key),
-            usage.tasks,
-            node.id,
-        )
+    fn enter(&mut self, position: Position) {
+        let (values, rank) = (self.values(position.1), self.rank(position));
+        self.groups.entry(values).or_default().insert(rank);
+    }
+
+    fn leave(&mut self, rank: Rank) {
+        if let Some(group) = self.groups.get_mut(&self.values(rank.position.1)) {
+            group.remove(&rank);
+        }
+    }
+
+    fn rank(&self, position: Position) -> Rank {
+        Rank {
+            is_second_choice: self.preferred != Some(position.1),
+            replicas: self.replicas_on(position.1),
+            position,
+        }
+    }
+
+    /// Returns a node's value for each preference.
+    fn values(&self, node: NodeId) -> Vec<Option<&'a str>> {
+        let (nodes, spreads) = (&self.state.nodes, self.alike.iter());
+        spreads
+            .map(|(spread, _)| label(nodes.get(&node)?, spread))
+            .collect()
+    }
+
+    /// Returns, for each preference, the number of the service's tasks on nodes with the same value.
+    fn tasks_alike(&self, values: &[Option<&'a str>]) -> Vec<usize> {
+        let pairs = values.iter().zip(&self.alike);
+        pairs
+            .map(|(value, (_, tasks))| tasks.get(value).copied().unwrap_or(0))
+            .collect()
     }
 }
 

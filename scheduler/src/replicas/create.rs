@@ -40,6 +40,9 @@ impl ServicePass<'_> {
             (slot, beside.is_some(), replaces.is_some()),
         );
         let placed = allocations.and_then(|allocations| {
+            if matches!(vacancy, Vacancy::Empty) {
+                crate::allocate::check_limits(round, self.service)?;
+            }
             let old = beside
                 .or(replaces)
                 .and_then(|id| round.state.tasks.get(&id));

@@ -51,12 +51,10 @@ pub(super) fn assign_slots(
         .filter(|node| is_suitable(node))
         .map(|node| node.id)
         .collect();
-    for node in &suitable {
-        if !nodes.values().any(|other| other == node) {
-            let free = (1..).find(|slot| !nodes.contains_key(slot));
-            nodes.insert(free.unwrap_or(u32::MAX), *node);
-        }
-    }
+    let with_slot: BTreeSet<NodeId> = nodes.values().copied().collect();
+    let free = (1..).filter(|slot| !nodes.contains_key(slot));
+    let new: Vec<_> = free.zip(suitable.difference(&with_slot).copied()).collect();
+    nodes.extend(new);
     let last = nodes.keys().copied().max().unwrap_or(1);
     let is_used = |slot: &u32| nodes.get(slot).is_some_and(|node| suitable.contains(node));
     let first_unused = if suitable.is_empty() { 2 } else { 1 };

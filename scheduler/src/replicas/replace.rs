@@ -32,7 +32,7 @@ impl ServicePass<'_> {
             unprepared.service.service
         );
         let successor = state
-            .tasks_of(&unprepared.service)
+            .tasks_in_slot(&unprepared.service, unprepared.slot)
             .find(|other| other.replaces == Some(unprepared.id));
         let reason = match successor.and_then(Task::problem) {
             Some(problem) => WaitReason::permanent(format!("{text}: {}", problem.message)),
@@ -63,7 +63,7 @@ impl ServicePass<'_> {
         // A task that serves requests keeps running until its successor may start.
         let successor_starts_later = round
             .state
-            .tasks_of(self.key)
+            .tasks_in_slot(self.key, task.slot)
             .any(|other| other.replaces == Some(task.id));
         if task.is_serving()
             && replacement != Replacement::Prepare
@@ -95,14 +95,14 @@ impl ServicePass<'_> {
 
     /// Returns the other task that holds the slot of this one.
     pub(super) fn other_in_slot<'s>(&self, round: &Round<'s>, task: &Task) -> Option<&'s Task> {
-        let mut tasks = round.state.tasks_of(self.key);
-        tasks.find(|other| other.id != task.id && other.slot == task.slot && other.holds_slot())
+        let mut tasks = round.state.tasks_in_slot(self.key, task.slot);
+        tasks.find(|other| other.id != task.id && other.holds_slot())
     }
 
     /// Returns whether the slot has another task that will stay.
     pub(super) fn has_successor(&self, round: &Round<'_>, task: &Task) -> bool {
-        let mut tasks = round.state.tasks_of(self.key);
-        tasks.any(|other| other.id != task.id && other.slot == task.slot && other.is_wanted())
+        let mut tasks = round.state.tasks_in_slot(self.key, task.slot);
+        tasks.any(|other| other.id != task.id && other.is_wanted())
     }
 }
 
@@ -139,7 +139,7 @@ fn can_leave(round: &Round<'_>, task: &Task) -> bool {
     let Some(service) = round.state.service(&task.service) else {
         return true;
     };
-    let mut others = round.state.tasks_of(&task.service);
+    let mut others = round.state.tasks_in_slot(&task.service, task.slot);
     !must_keep_running(service, task)
         || others.any(|other| {
             other.replaces == Some(task.id) && service.is_current(other) && other.is_prepared()

@@ -7,6 +7,7 @@ use cluster::compose_spec::{
 };
 use cluster::{NetworkName, NetworkSpec, ResourceAction, VolumeName, VolumeSpec};
 use proptest::prelude::*;
+use serde_json::json;
 
 pub(crate) const SERVICES: [&str; 4] = ["a", "b", "c", "d"];
 /// The name of a network and a volume that both stacks declare.
@@ -37,6 +38,8 @@ pub(crate) enum Event {
     },
     /// A user creates or removes a network or volume that both stacks use.
     Resource(u8),
+    /// The nodes become a cluster, in which each node publishes all ports.
+    CreateCluster,
     NodeUp(u8),
     NodeDown(u8),
     /// A user activates, cordons or drains a node.
@@ -71,7 +74,8 @@ pub(crate) struct ServiceShape {
     pub(crate) extra: bool,
     /// Selects its `update_config`, or that it runs once on each node.
     pub(crate) update: u8,
-    /// For each earlier service, selects the condition of a dependency on it, or none.
+    /// For each earlier service, selects the condition of a dependency on it, or none. The last value selects its
+    /// `placement`.
     pub(crate) depends: [u8; 4],
 }
 
@@ -111,6 +115,7 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
         1 => (0..3_u8).prop_map(Event::NodeUp),
         1 => (0..3_u8).prop_map(Event::NodeDown),
         1 => (0..3_u8, 0..3_u8).prop_map(|(node, kind)| Event::SetNode(node, kind)),
+        1 => Just(Event::CreateCluster),
         5 => Just(Event::AgentsWork),
         1 => (any::<u8>(), 0..2_i32).prop_map(|(which, code)| Event::Exit { which, code }),
         1 => any::<u8>().prop_map(|which| Event::BecomeUnhealthy { which }),
@@ -136,11 +141,16 @@ pub(crate) fn project(stack: u8, shapes: &[ServiceShape]) -> Project {
             0 => vec![port(None)],
             1 => vec![port(Some("7000-7002"))],
             2 => vec![port(Some(&format!("80{}", shape.image)))],
+            3 if shape.vip => vec![Port {
+                mode: Some("host".into()),
+                ..port(Some(&format!("9{stack}{index}")))
+            }],
             _ => vec![],
         };
         service.deploy = Some(Box::new(cluster::compose_spec::Deploy {
             endpoint_mode: shape.vip.then(|| "vip".into()),
             update_config: update_config(shape.update),
+            placement: serde_json::from_value(placement(shape.depends[3])).expect("a placement"),
             mode: (shape.update == 4).then(|| "global".into()),
             ..Default::default()
         }));
@@ -168,6 +178,14 @@ pub(crate) fn project(stack: u8, shapes: &[ServiceShape]) -> Project {
             .insert(SERVICES[index].into(), Box::new(service));
     }
     project
+}
+
+fn placement(kind: u8) -> serde_json::Value {
+    match kind {
+        3 => json!({"preferences": [{"spread": "node.labels.zone"}]}),
+        4 => json!({"max_replicas_per_node": 1}),
+        _ => json!(null),
+    }
 }
 
 fn data_mount() -> Mount {

@@ -3,6 +3,7 @@
 
 mod events;
 mod invariants;
+mod nodes;
 mod simulation;
 
 use cluster::State;

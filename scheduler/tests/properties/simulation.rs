@@ -7,16 +7,20 @@ use cluster::{
     MembershipAction, NodeDescription, NodeId, Phase, Refusal, RunAction, ServiceKey, StackName,
     StackSpec, State, StopOptions, TaskId, TaskStatus, Timestamp,
 };
-use scheduler::{decide, decide_all, simulated_reports};
+use scheduler::{decide, decide_all, decide_touched, simulated_reports};
 
 use crate::events::{Event, SERVICES, ServiceShape, project, resource_action};
 use crate::invariants::{check_allocations, check_gate};
+use crate::nodes::Nodes;
 
 pub(crate) struct Simulation {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
     /// Tasks whose gates must stay open.
     open_gates: BTreeSet<TaskId>,
+    nodes: Nodes,
+    /// The earliest time at which a decision asked for another one.
+    wake_at: Option<Timestamp>,
 }
 
 impl Simulation {
@@ -26,6 +30,8 @@ impl Simulation {
             state: State::new(),
             now: Timestamp(0),
             open_gates: BTreeSet::new(),
+            nodes: Nodes::default(),
+            wake_at: None,
         };
         simulation.handle(&Event::NodeUp(0));
         simulation.handle(&Event::NodeUp(1));
@@ -36,7 +42,6 @@ impl Simulation {
     fn apply(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         self.now = self.now.plus_ms(1);
         let before = self.state.clone();
-        let nodes_before = std::mem::take(&mut self.state.touched.nodes);
         let result = self.state.apply(Change {
             at: self.now,
             kind: kind.clone(),
@@ -47,17 +52,9 @@ impl Simulation {
                 "changed without an event: {kind:?} -> {result:?}"
             );
         }
-        for node in self.state.nodes.keys() {
-            let delta = before
-                .assignments(*node)
-                .delta(&self.state.assignments(*node));
-            let touched = self.state.touched.nodes.contains(node);
-            assert!(
-                delta.is_empty() || touched,
-                "{node} does not receive {kind:?}: {delta:?}"
-            );
-        }
-        self.state.touched.nodes.extend(nodes_before);
+        assert!(self.state.has_exact_lookup(), "after {kind:?}");
+        self.nodes
+            .follow(&mut self.state, result.as_deref().unwrap_or_default());
         result.map(|_| ())
     }
 
@@ -73,10 +70,14 @@ impl Simulation {
             Event::Resource(action) => {
                 let _ = self.apply(ChangeKind::SetResource(resource_action(*action)));
             }
+            Event::CreateCluster => self.create_cluster(),
             Event::NodeUp(number) => {
                 let description = NodeDescription {
                     name: number.to_string(),
                     os: "linux".into(),
+                    labels: [("zone".into(), (number % 2).to_string())].into(),
+                    control: Some(([10, 0, 0, *number], self.now.0 as u16).into()),
+                    data: Some(([10, 0, 0, *number], 4790).into()),
                     ..Default::default()
                 };
                 let node = NodeId(u64::from(*number));
@@ -118,6 +119,19 @@ impl Simulation {
             task.is_some_and(|task| task.gate == Gate::Open)
         };
         self.open_gates.retain(is_open);
+    }
+
+    fn create_cluster(&mut self) {
+        let cluster = serde_json::json!({
+            "id": "7c1f", "authority": {"certificate": "", "key": ""}, "tokens": {}, "created_at": 0,
+            "node_subnet": "10.99.0.0/22",
+        });
+        let _ = self.apply(ChangeKind::Membership(MembershipAction::Create {
+            cluster: serde_json::from_value(cluster).expect("a cluster"),
+            node: NodeId(0),
+            name: String::new(),
+            key: String::new(),
+        }));
     }
 
     fn up(&mut self, stack: u8, shape: &[ServiceShape], force: bool, orphans: bool) {
@@ -197,7 +211,10 @@ impl Simulation {
     fn decide_until_done(&mut self) {
         for _ in 0..100 {
             let touched = self.state.take_touched();
+            let is_due = self.wake_at.take_if(|at| *at <= self.now).is_some();
+            let decide = if is_due { decide } else { decide_touched };
             let decision = decide(&self.state, &touched, self.now);
+            self.wake_at = self.wake_at.into_iter().chain(decision.wake_at).min();
             assert_eq!(
                 decision,
                 decide(&self.state, &touched, self.now),

@@ -2,6 +2,7 @@
 
 mod group;
 mod membership;
+mod sessions;
 
 use cluster::{
     ApplyStack, FileDigests, NodeDescription, NodeId, ServiceKey, StackName, StackSpec, TaskStatus,
@@ -170,15 +171,19 @@ fn describe(output: &Output) -> String {
             result: Err(failure),
         } => format!("reply {} {failure:?}", id.0),
         Output::Assign { session, message } => {
-            let complete = message
-                .complete
+            let parts = message
+                .parts
                 .iter()
-                .map(|all| format!(" complete of {}", all.tasks.len()));
-            let delta = message
-                .delta
+                .map(|part| serde_json::from_slice(part).unwrap());
+            let parts: Vec<serde_json::Value> = parts.collect();
+            let is_complete = parts.iter().any(|part| part.get("start").is_some());
+            let kind = if is_complete { "complete" } else { "delta" };
+            let tasks = parts
                 .iter()
-                .map(|delta| format!(" delta of {}", delta.tasks.len()));
-            let parts: String = complete.chain(delta).collect();
+                .filter_map(|part| part["own"]["tasks"].as_object());
+            let parts: String = tasks
+                .map(|tasks| format!(" {kind} of {}", tasks.len()))
+                .collect();
             format!("assign {}{parts} ack {}", session.0, message.acknowledged)
         }
         Output::EndSession(session) => format!("end session {}", session.0),

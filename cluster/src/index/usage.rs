@@ -1,36 +1,36 @@
-//! Counts what the tasks of a node use. Each round counts every node once, so the cost of a placement does not depend
-//! on the number of tasks.
+//! Adds up what the tasks of a node use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use cluster::view::{PortChoice, PublishedPort, port_choice};
-use cluster::{NodeId, ServiceKey, ServiceSpec, State, Task, TaskId};
+use crate::ServiceSpec;
+use crate::view::{PortChoice, PublishedPort, port_choice};
 
 /// The resources that one task uses on its node.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Demand {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
     /// Billionths of a core that the task reserves.
-    pub(crate) cpu_nanos: u64,
+    pub cpu_nanos: u64,
     /// Bytes of memory that the task reserves.
-    pub(crate) memory_bytes: u64,
+    pub memory_bytes: u64,
     /// Amounts of generic resources, by name.
-    pub(crate) resources: BTreeMap<String, u64>,
+    pub resources: BTreeMap<String, u64>,
     /// Host ports with `mode: host`, which are bound only on the task's node and only once there.
-    pub(crate) host_ports: Vec<PublishedPort>,
+    pub host_ports: Vec<PublishedPort>,
 }
 
 /// The resources that all tasks of a node use together.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Usage {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
     /// The number of tasks.
-    pub(crate) tasks: usize,
+    pub tasks: usize,
     /// The sum of their demands.
-    pub(crate) total: Demand,
-    by_service: BTreeMap<ServiceKey, usize>,
+    pub total: Demand,
 }
 
 impl Demand {
-    pub(crate) fn of(spec: &ServiceSpec) -> Self {
+    /// Returns the demand of one task with this spec.
+    #[must_use]
+    pub fn of(spec: &ServiceSpec) -> Self {
         let deploy = spec.compose.deploy.as_ref();
         let resources = deploy.and_then(|deploy| deploy.resources.as_ref());
         let reserved = resources.and_then(|resources| resources.reservations.as_ref());
@@ -75,23 +75,9 @@ fn host_mode_ports(spec: &ServiceSpec) -> Vec<PublishedPort> {
 }
 
 impl Usage {
-    /// Counts the tasks of a node. Tasks that stop before their successors start there are left out, because they free
-    /// their resources.
-    pub(crate) fn of(state: &State, node: NodeId) -> Self {
-        let successors = state.tasks_on(node).filter(|task| task.is_successor());
-        let leaving: BTreeSet<TaskId> = successors.filter_map(|task| task.replaces).collect();
-        let mut usage = Self::default();
-        for task in state.tasks_on(node) {
-            if task.holds_slot() && !leaving.contains(&task.id) {
-                usage.add(&task.service, &Demand::of(&task.spec));
-            }
-        }
-        usage
-    }
-
-    pub(crate) fn add(&mut self, service: &ServiceKey, demand: &Demand) {
+    /// Adds a task.
+    pub fn add(&mut self, demand: &Demand) {
         self.tasks += 1;
-        *self.by_service.entry(service.clone()).or_default() += 1;
         let total = &mut self.total;
         total.cpu_nanos = total.cpu_nanos.saturating_add(demand.cpu_nanos);
         total.memory_bytes = total.memory_bytes.saturating_add(demand.memory_bytes);
@@ -100,15 +86,12 @@ impl Usage {
             *sum = sum.saturating_add(*amount);
         }
         total.host_ports.extend(demand.host_ports.iter().cloned());
+        total.host_ports.sort();
     }
 
     /// Removes a task that was counted.
-    pub(crate) fn remove(&mut self, task: &Task) {
-        let demand = Demand::of(&task.spec);
+    pub fn remove(&mut self, demand: &Demand) {
         self.tasks = self.tasks.saturating_sub(1);
-        if let Some(count) = self.by_service.get_mut(&task.service) {
-            *count = count.saturating_sub(1);
-        }
         let total = &mut self.total;
         total.cpu_nanos = total.cpu_nanos.saturating_sub(demand.cpu_nanos);
         total.memory_bytes = total.memory_bytes.saturating_sub(demand.memory_bytes);
@@ -117,15 +100,11 @@ impl Usage {
                 *sum = sum.saturating_sub(*amount);
             }
         }
+        total.resources.retain(|_, sum| *sum > 0);
         for port in &demand.host_ports {
             if let Some(index) = total.host_ports.iter().position(|other| other == port) {
-                total.host_ports.swap_remove(index);
+                total.host_ports.remove(index);
             }
         }
-    }
-
-    /// Returns the number of tasks of a service.
-    pub(crate) fn tasks_of(&self, service: &ServiceKey) -> usize {
-        self.by_service.get(service).copied().unwrap_or(0)
     }
 }

@@ -1,0 +1,17 @@
+#!/bin/bash
+# Measures a real manager with simulated agents: scale.sh [NODES]. The default is 10,000 nodes with 100,000 tasks, which
+# needs 3 GiB of memory. SCALE=path selects a build of manager/examples/scale; otherwise this script builds it.
+set -euo pipefail
+nodes=${1:-10000}
+if [ -z "${SCALE:-}" ]; then
+    cd "$(dirname "$0")/.."
+    cargo build --release -p manager --example scale
+    SCALE=target/$(rustc -vV | sed -n 's/^host: //p')/release/examples/scale
+fi
+# /tmp may be in memory, and the log needs a disk.
+work=$(mktemp -d /var/tmp/orc-bench.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+ulimit -n $((nodes + 1000))
+
+"$SCALE" place "$nodes"
+unshare --net -- sh -c 'ip link set lo up && exec "$@"' sh "$SCALE" agents "$nodes" "$work"

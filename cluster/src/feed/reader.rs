@@ -1,0 +1,189 @@
+//! Puts the parts of updates together on an agent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Entry, ListId, ListName, ListedService, OwnChanges, Part, replace};
+use crate::view::{Assignments, AssignmentsDelta, ServiceEndpoints};
+use crate::{NodeId, ServiceKey, ServiceSpec, SpecId, TaskId, Version};
+
+/// The lists and specs that an agent has got in one session.
+#[derive(Default)]
+pub struct Reader {
+    /// The agent's node; `None` until complete assignments have begun.
+    node: Option<NodeId>,
+    version: Version,
+    specs: BTreeMap<SpecId, Arc<ServiceSpec>>,
+    lists: BTreeMap<ListId, List>,
+}
+
+#[derive(Default)]
+struct List {
+    number: u64,
+    is_ports: bool,
+    services: BTreeMap<ServiceKey, ListedService>,
+    owners: BTreeMap<TaskId, ServiceKey>,
+}
+
+/// The content of an update.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Received {
+    /// All assignments, at the start of a session and on request.
+    Complete(Assignments),
+    /// The difference to the last assignments.
+    Delta(AssignmentsDelta),
+}
+
+/// The reason why an update is useless. The reader then accepts only complete assignments.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// A part is invalid.
+    #[error("cannot read assignments: {0}")]
+    Invalid(#[from] serde_json::Error),
+    /// The update is based on one that has not arrived.
+    #[error("cannot read assignments: an earlier change is missing")]
+    Gap,
+}
+
+impl Reader {
+    /// Reads an update: the bytes of all its parts.
+    ///
+    /// # Errors
+    /// The update is invalid, or does not follow the last one.
+    pub fn read(&mut self, update: &[u8]) -> Result<Received, ReadError> {
+        let (mut node, mut is_complete) = (self.node.take(), false);
+        let mut delta = AssignmentsDelta {
+            from: self.version,
+            ..AssignmentsDelta::default()
+        };
+        for part in serde_json::Deserializer::from_slice(update).into_iter() {
+            match part? {
+                Part::Start(own) => (*self, node, is_complete) = (Self::default(), Some(own), true),
+                Part::Own(changes) => self.read_own(*changes, &mut delta).ok_or(ReadError::Gap)?,
+                Part::Copy(id, number, name, entries) => {
+                    let list = self.lists.entry(id).or_default();
+                    list.is_ports = name == ListName::Ports;
+                    list.read(number, entries, &mut delta)?;
+                }
+                Part::Change(id, number, entries) => {
+                    let list = self
+                        .lists
+                        .get_mut(&id)
+                        .filter(|list| list.number + 1 == number);
+                    list.ok_or(ReadError::Gap)?
+                        .read(number, entries, &mut delta)?;
+                }
+                Part::Leave(id) => {
+                    let list = self.lists.remove(&id).ok_or(ReadError::Gap)?;
+                    delta
+                        .services
+                        .extend(list.services.into_keys().map(|key| (key, None)));
+                }
+            }
+        }
+        let node = *self.node.insert(node.ok_or(ReadError::Gap)?);
+        delta.version = self.version;
+        for (key, service) in &mut delta.services {
+            *service = self.service(node, key);
+        }
+        if !is_complete {
+            return Ok(Received::Delta(delta));
+        }
+        let mut all = Assignments {
+            version: delta.from,
+            ..Assignments::default()
+        };
+        all.apply_delta(delta).map_err(|_| ReadError::Gap)?;
+        Ok(Received::Complete(all))
+    }
+
+    /// Returns `None` if the spec of a task is unknown.
+    fn read_own(&mut self, changes: OwnChanges, delta: &mut AssignmentsDelta) -> Option<()> {
+        self.version = changes.version;
+        for (id, spec) in changes.specs {
+            replace(&mut self.specs, id, spec);
+        }
+        for (id, task) in changes.tasks {
+            let task = match task {
+                Some(task) => {
+                    let spec = self.specs.get(&task.spec)?.clone();
+                    Some(task.with_spec(spec))
+                }
+                None => None,
+            };
+            delta.tasks.insert(id, task);
+        }
+        (delta.networks, delta.volumes) = (changes.networks, changes.volumes);
+        Some(())
+    }
+
+    /// Returns the endpoints of a service. The list of ports is incomplete, so it comes last.
+    fn service(&self, node: NodeId, key: &ServiceKey) -> Option<ServiceEndpoints> {
+        let lists = self
+            .lists
+            .values()
+            .filter(|list| list.services.contains_key(key));
+        let listed = lists.min_by_key(|list| list.is_ports)?.services.get(key)?;
+        let mut endpoints = listed.endpoints.clone();
+        endpoints.bind_host_ports(node, &listed.host_mode);
+        Some(endpoints)
+    }
+}
+
+impl List {
+    fn read(
+        &mut self,
+        number: u64,
+        entries: Vec<Entry>,
+        delta: &mut AssignmentsDelta,
+    ) -> Result<(), ReadError> {
+        self.number = number;
+        let read = |entry| self.read_entry(entry, delta);
+        entries.into_iter().try_for_each(read).ok_or(ReadError::Gap)
+    }
+
+    /// Applies an entry, and marks its service in `delta`. Returns `None` if its service or task is unknown.
+    fn read_entry(&mut self, entry: Entry, delta: &mut AssignmentsDelta) -> Option<()> {
+        let key = match entry {
+            Entry::Node(id, addresses) => {
+                delta.nodes.insert(id, addresses);
+                return Some(());
+            }
+            Entry::Service(key, Some(mut new)) => {
+                if let Some(old) = self.services.remove(&key) {
+                    new.endpoints.tasks = old.endpoints.tasks;
+                }
+                self.services.insert(key.clone(), *new);
+                key
+            }
+            Entry::Service(key, None) => {
+                for id in self.services.remove(&key)?.endpoints.tasks.keys() {
+                    self.owners.remove(id);
+                }
+                key
+            }
+            Entry::Task(id, Some((key, endpoint))) => {
+                self.services
+                    .get_mut(&key)?
+                    .endpoints
+                    .tasks
+                    .insert(id, endpoint);
+                self.owners.insert(id, key.clone());
+                key
+            }
+            Entry::Task(id, None) => {
+                let key = self.owners.remove(&id)?;
+                self.services.get_mut(&key)?.endpoints.tasks.remove(&id);
+                key
+            }
+            Entry::State(id, running, ready) => {
+                let key = self.owners.get(&id)?;
+                let endpoint = self.services.get_mut(key)?.endpoints.tasks.get_mut(&id)?;
+                (endpoint.running, endpoint.ready) = (running, ready);
+                key.clone()
+            }
+        };
+        delta.services.insert(key, None);
+        Some(())
+    }
+}

@@ -1,0 +1,347 @@
+//! Lookup tables for frequent queries. `apply` updates them. They are never stored, but built again when a state is
+//! read from disk.
+
+mod addresses;
+mod nodes;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+pub use self::addresses::AddressSet;
+use self::addresses::AddressUsers;
+pub use self::usage::{Demand, Usage};
+use crate::specs::UsedSpecs;
+use crate::{
+    History, NetworkName, NodeId, Service, ServiceKey, StackName, State, Task, TaskId, Update,
+};
+
+/// Lookup tables over a [`State`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Index {
+    /// The tasks of each service, each after its slot.
+    by_service: BTreeMap<ServiceKey, BTreeSet<(u32, TaskId)>>,
+    by_node: BTreeMap<NodeId, BTreeSet<TaskId>>,
+    by_network: BTreeMap<NetworkName, BTreeSet<TaskId>>,
+    services: BTreeMap<NetworkName, BTreeSet<ServiceKey>>,
+    dependents: BTreeMap<ServiceKey, BTreeSet<ServiceKey>>,
+    /// The slots that should have a task and have none.
+    vacant: BTreeMap<ServiceKey, BTreeSet<u32>>,
+    with_former: BTreeSet<ServiceKey>,
+    global: BTreeSet<ServiceKey>,
+    addresses: BTreeMap<NetworkName, AddressUsers>,
+    /// See [`State::is_counted`].
+    uncounted: BTreeSet<TaskId>,
+    /// The tasks that wait for a registry.
+    pub(crate) pulling: BTreeMap<StackName, BTreeSet<TaskId>>,
+    pub(crate) nodes: nodes::Nodes,
+    pub(crate) specs: UsedSpecs,
+    updating: BTreeSet<ServiceKey>,
+    rolling_out: BTreeSet<StackName>,
+}
+
+impl Index {
+    /// Builds the tables for a state.
+    pub(crate) fn of(state: &State) -> Self {
+        let mut index = Self::default();
+        for task in state.tasks.values() {
+            index.add_task(task);
+        }
+        for task in state.tasks.values() {
+            index.update_task(task, &state.tasks);
+        }
+        for node in state.nodes.values() {
+            index.nodes.update(node.id, Some(node));
+        }
+        for (key, service) in state.services() {
+            index.add_service(&key, service);
+            index.update_service(&key, Some(service));
+        }
+        for (name, history) in &state.histories {
+            index.update_history(name, Some(history));
+        }
+        index
+    }
+
+    pub(crate) fn add_task(&mut self, task: &Task) {
+        insert(&mut self.by_service, &task.service, (task.slot, task.id));
+        insert(&mut self.by_node, &task.node, task.id);
+        for endpoint in &task.endpoints {
+            insert(&mut self.by_network, &endpoint.network, task.id);
+            self.add_addresses(&endpoint.network, endpoint.addresses().each());
+        }
+        remove(&mut self.vacant, &task.service, &task.slot);
+        self.nodes.count(task, Usage::add);
+        self.specs.add(task);
+    }
+
+    /// Removes a task. `is_slot_wanted` says whether its slot needs another one.
+    pub(crate) fn remove_task(&mut self, task: &Task, is_slot_wanted: bool) {
+        remove(&mut self.by_service, &task.service, &(task.slot, task.id));
+        remove(&mut self.by_node, &task.node, &task.id);
+        for endpoint in &task.endpoints {
+            remove(&mut self.by_network, &endpoint.network, &task.id);
+            self.remove_addresses(&endpoint.network, endpoint.addresses().each());
+        }
+        if is_slot_wanted
+            && self
+                .tasks_of_slot(&task.service, task.slot)
+                .next()
+                .is_none()
+        {
+            insert(&mut self.vacant, &task.service, task.slot);
+        }
+        if !self.uncounted.remove(&task.id) {
+            self.nodes.count(task, Usage::remove);
+        }
+        self.specs.remove(task);
+        remove(&mut self.pulling, &task.service.stack, &task.id);
+    }
+
+    /// Notes that a task was added or changed.
+    pub(crate) fn update_task(&mut self, task: &Task, tasks: &BTreeMap<TaskId, Task>) {
+        match task.status.is_pulling {
+            true => insert(&mut self.pulling, &task.service.stack, task.id),
+            false => remove(&mut self.pulling, &task.service.stack, &task.id),
+        }
+        self.recount_slot(task, tasks);
+    }
+
+    /// Updates which tasks in the slot of a changed task count in the totals of their nodes.
+    pub(crate) fn recount_slot(&mut self, changed: &Task, tasks: &BTreeMap<TaskId, Task>) {
+        // Only a successor affects another task.
+        if changed.replaces.is_none() && changed.holds_slot() {
+            return;
+        }
+        let ids = self.tasks_of_slot(&changed.service, changed.slot);
+        let slot: Vec<&Task> = ids.filter_map(|id| tasks.get(id)).collect();
+        for task in &slot {
+            let takes_over = |next: &&Task| {
+                next.replaces == Some(task.id) && next.node == task.node && next.is_successor()
+            };
+            let counts = task.holds_slot() && !slot.iter().any(takes_over);
+            if counts && self.uncounted.remove(&task.id) {
+                self.nodes.count(task, Usage::add);
+            } else if !counts && self.uncounted.insert(task.id) {
+                self.nodes.count(task, Usage::remove);
+            }
+        }
+    }
+
+    pub(crate) fn add_addresses(
+        &mut self,
+        network: &NetworkName,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) {
+        for address in addresses {
+            match self.addresses.get_mut(network) {
+                Some(users) => users.add(address),
+                None => self
+                    .addresses
+                    .entry(network.clone())
+                    .or_default()
+                    .add(address),
+            }
+        }
+    }
+
+    pub(crate) fn remove_addresses(
+        &mut self,
+        network: &NetworkName,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) {
+        if let Some(users) = self.addresses.get_mut(network) {
+            addresses
+                .into_iter()
+                .for_each(|address| users.remove(address));
+            if users.used().is_none() {
+                self.addresses.remove(network);
+            }
+        }
+    }
+
+    pub(crate) fn add_service(&mut self, key: &ServiceKey, service: &Service) {
+        for (network, address) in addresses_of(service) {
+            self.add_addresses(network, [address]);
+        }
+        for network in service.networks() {
+            insert(&mut self.services, network, key.clone());
+        }
+        for dependency in service.spec.compose.depends_on.keys() {
+            let dependency = ServiceKey::new(&key.stack, dependency);
+            insert(&mut self.dependents, &dependency, key.clone());
+        }
+    }
+
+    pub(crate) fn remove_service(&mut self, key: &ServiceKey, service: &Service) {
+        for (network, address) in addresses_of(service) {
+            self.remove_addresses(network, [address]);
+        }
+        for network in service.networks() {
+            remove(&mut self.services, network, key);
+        }
+        for dependency in service.spec.compose.depends_on.keys() {
+            remove(
+                &mut self.dependents,
+                &ServiceKey::new(&key.stack, dependency),
+                key,
+            );
+        }
+    }
+
+    /// Updates which slots of a service lack a task, and which sets the service belongs to.
+    pub(crate) fn update_service(&mut self, key: &ServiceKey, service: Option<&Service>) {
+        let mut vacant: BTreeSet<u32> = service
+            .into_iter()
+            .flat_map(Service::wanted_slots)
+            .collect();
+        for (slot, _) in self.by_service.get(key).into_iter().flatten() {
+            vacant.remove(slot);
+        }
+        match vacant.is_empty() {
+            true => self.vacant.remove(key),
+            false => self.vacant.insert(key.clone(), vacant),
+        };
+        let has_former = service.is_some_and(|service| service.former.is_some());
+        set(&mut self.with_former, key, has_former);
+        let is_global = service.is_some_and(|service| service.spec.is_global());
+        set(&mut self.global, key, is_global);
+        let updating = service
+            .and_then(|service| service.update.as_ref())
+            .is_some_and(Update::is_active);
+        set(&mut self.updating, key, updating);
+    }
+
+    /// Updates whether the newest revision of a stack is being applied.
+    pub(crate) fn update_history(&mut self, stack: &StackName, history: Option<&History>) {
+        if history.is_some_and(History::is_rolling_out) {
+            self.rolling_out.insert(stack.clone());
+        } else {
+            self.rolling_out.remove(stack);
+        }
+    }
+
+    pub(crate) fn tasks_of_service(&self, service: &ServiceKey) -> impl Iterator<Item = &TaskId> {
+        let tasks = self.by_service.get(service).into_iter().flatten();
+        tasks.map(|(_, id)| id)
+    }
+
+    fn tasks_of_slot(
+        &self,
+        service: &ServiceKey,
+        slot: u32,
+    ) -> impl Iterator<Item = &TaskId> + use<'_> {
+        let tasks = self.by_service.get(service).into_iter();
+        tasks
+            .flat_map(move |tasks| tasks.range((slot, TaskId(0))..=(slot, TaskId(u64::MAX))))
+            .map(|(_, id)| id)
+    }
+
+    pub(crate) fn tasks_of_node(&self, node: NodeId) -> impl Iterator<Item = &TaskId> {
+        self.by_node.get(&node).into_iter().flatten()
+    }
+
+    pub(crate) fn tasks_of_network(&self, network: &NetworkName) -> impl Iterator<Item = &TaskId> {
+        self.by_network.get(network).into_iter().flatten()
+    }
+
+    pub(crate) fn services_of_network(
+        &self,
+        network: &NetworkName,
+    ) -> impl Iterator<Item = &ServiceKey> {
+        self.services.get(network).into_iter().flatten()
+    }
+
+    pub(crate) fn dependents_of(&self, service: &ServiceKey) -> impl Iterator<Item = &ServiceKey> {
+        self.dependents.get(service).into_iter().flatten()
+    }
+
+    pub(crate) fn lacking_tasks(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.vacant.keys()
+    }
+
+    pub(crate) fn rolling_out(&self) -> impl Iterator<Item = &StackName> {
+        self.rolling_out.iter()
+    }
+
+    pub(crate) fn updating(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.updating.iter()
+    }
+}
+
+impl State {
+    /// Returns the tasks in the slot of a service.
+    pub fn tasks_in_slot(
+        &self,
+        service: &ServiceKey,
+        slot: u32,
+    ) -> impl Iterator<Item = &Task> + use<'_> {
+        let ids = self.lookup.tasks_of_slot(service, slot);
+        ids.filter_map(|id| self.tasks.get(id))
+    }
+
+    /// Returns the number of tasks with an interface in a network.
+    #[must_use]
+    pub fn endpoint_count(&self, network: &NetworkName) -> usize {
+        self.lookup.by_network.get(network).map_or(0, BTreeSet::len)
+    }
+
+    /// Returns the addresses that slots, tasks and services have in a network; `None` if there are none.
+    #[must_use]
+    pub fn used_addresses(&self, network: &NetworkName) -> Option<&AddressSet> {
+        self.lookup.addresses.get(network)?.used()
+    }
+
+    /// Returns the services whose old version runs until the new one is prepared.
+    pub fn services_with_former(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.lookup.with_former.iter()
+    }
+
+    /// Returns the services that run once on each node.
+    pub fn global_services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.lookup.global.iter()
+    }
+
+    /// Returns whether the lookup tables equal those that are built from the whole state. Tests check this.
+    #[must_use]
+    pub fn has_exact_lookup(&self) -> bool {
+        self.lookup == Index::of(self)
+    }
+}
+
+/// Returns the addresses of a service's slots, and its virtual addresses.
+fn addresses_of(service: &Service) -> impl Iterator<Item = (&NetworkName, IpAddr)> {
+    let slots = service.slots.values().flat_map(|slot| &slot.addresses);
+    let former = service.former.iter().flat_map(|former| &former.vips);
+    let vips = service.vips.iter().chain(former);
+    slots
+        .flat_map(|(network, both)| both.each().map(move |address| (network, address)))
+        .chain(vips.map(|(network, address)| (network, *address)))
+}
+
+/// Adds a value. Copies the key only if it is new.
+fn insert<K: Ord + Clone, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: V) {
+    match map.get_mut(key) {
+        Some(set) => set.insert(value),
+        None => map.entry(key.clone()).or_default().insert(value),
+    };
+}
+
+/// Adds or removes a key.
+fn set<K: Ord + Clone>(keys: &mut BTreeSet<K>, key: &K, is_member: bool) {
+    if is_member {
+        keys.insert(key.clone());
+    } else {
+        keys.remove(key);
+    }
+}
+
+/// Removes a value, and the key if no values remain.
+fn remove<K: Ord, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+    if let Some(set) = map.get_mut(key) {
+        set.remove(value);
+        if set.is_empty() {
+            map.remove(key);
+        }
+    }
+}
