@@ -123,6 +123,12 @@ impl Loop {
                 Event::Assigned(update) => {
                     self.store.save_assignments(&update);
                     self.peers.update(&update);
+                    // After a power cut without a manager, only tasks whose open gate was saved start again.
+                    let is_about_others =
+                        matches!(&update, Update::Delta(delta) if delta.tasks.is_empty());
+                    if self.peers.exist() && !is_about_others {
+                        self.store.flush();
+                    }
                     Input::Assigned(Box::new(update))
                 }
                 Event::Done(id, result) => Input::Done(id, result),

@@ -107,6 +107,8 @@ impl File {
 
 /// Something to write.
 enum Write {
+    /// Ends the delay of earlier writes.
+    Flush,
     /// Urgent, because the sender waits until it is durable.
     Record(TaskId, Option<Record>, oneshot::Sender<Result<(), String>>),
     /// Not urgent. `None` stands for removed objects.
@@ -162,6 +164,11 @@ impl Store {
             .send(Write::Record(task, record, done))
             .map_err(|_| gone())?;
         result.await.map_err(|_| gone())?
+    }
+
+    /// Saves the waiting assignments without further delay.
+    pub(crate) fn flush(&self) {
+        let _ = self.writes.send(Write::Flush);
     }
 
     /// Saves assignments, with a short delay.
@@ -304,7 +311,9 @@ fn write_all(file: &File, waiting: &Receiver<Write>) {
         let mut batch = vec![first];
         let deadline = Instant::now() + delay;
         loop {
-            let urgent = batch.iter().any(|write| matches!(write, Write::Record(..)));
+            let urgent = batch
+                .iter()
+                .any(|write| !matches!(write, Write::Assigned { .. }));
             let timeout = if urgent {
                 Duration::ZERO
             } else {
@@ -353,6 +362,7 @@ fn write_batch(transaction: &WriteTransaction, batch: &[Write]) -> Result<(), Er
             Write::Record(task, None, _) => {
                 records.remove(task.0).map_err(Error::of)?;
             }
+            Write::Flush => {}
             Write::Assigned { clear, entries } => write_entries(&mut assigned, *clear, entries)?,
         }
     }

@@ -18,7 +18,8 @@ pub(super) struct Own {
 struct SentTask {
     version: Version,
     spec: SpecId,
-    /// It leaves out the status, because the agent has reported that itself.
+    /// It leaves out the status, because the agent has reported that itself. It includes `ready_at`, so that the agent
+    /// stores a healthy status for its next start.
     fingerprint: u64,
 }
 
@@ -85,11 +86,10 @@ impl Own {
                         std::mem::take(&mut stored.status),
                         std::mem::take(&mut stored.version),
                     );
-                    let ready_at = stored.ready_at.take();
+
                     let (spec, fingerprint) = (stored.spec.clone(), fingerprint(&json(&stored)));
                     if old.is_none_or(|old| old.fingerprint != fingerprint) {
-                        (stored.status, stored.version, stored.ready_at) =
-                            (status, version, ready_at);
+                        (stored.status, stored.version) = (status, version);
                         changes.tasks.insert(task.id, Some(stored));
                     }
                     if !specs.contains(&spec) {

@@ -52,7 +52,6 @@ impl Nodes {
             // Agents know the status of their tasks themselves.
             for (task, new) in known.tasks.values_mut().zip(expected.tasks.values()) {
                 (task.status, task.version) = (new.status.clone(), new.version);
-                task.ready_at = new.ready_at;
             }
             let missing = known.delta(&expected);
             assert!(

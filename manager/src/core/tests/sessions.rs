@@ -99,6 +99,7 @@ fn resync(bench: &mut Bench) -> Vec<u8> {
 fn changes_of_endpoints_are_collected_and_encoded_once() {
     let nodes = COLLECT_ABOVE_NODES + 1;
     let mut bench = network_of(nodes);
+    assert_eq!(report(&mut bench, "healthy").len(), 1, "only its own node");
     assert_eq!(report(&mut bench, "starting"), []);
     assert_eq!(report(&mut bench, "healthy"), []);
     bench.now = bench.now.plus_ms(COLLECT_MS);
@@ -106,8 +107,8 @@ fn changes_of_endpoints_are_collected_and_encoded_once() {
     let sent = updates(&mut bench, Input::Wake);
     assert_eq!(sent.len(), nodes);
     for (_, parts) in &sent {
-        assert!(parts.len() == 2 && parts[1].len() < 70, "{parts:?}");
-        assert!(Arc::ptr_eq(&parts[1], &sent[0].1[1]));
+        assert!(parts.len() >= 2 && parts[1].len() < 70, "{parts:?}");
+        assert!(Arc::ptr_eq(parts.last().unwrap(), &sent[0].1[1]));
     }
 }
 
