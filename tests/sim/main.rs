@@ -6,6 +6,7 @@ mod agents;
 mod check;
 mod faults;
 mod git;
+mod group;
 mod machine;
 mod managers;
 mod rng;
@@ -34,7 +35,12 @@ fn seeds(count: u64) -> Vec<u64> {
 
 #[test]
 fn all_requests_are_fulfilled_despite_faults() {
-    let seeds = seeds(SEEDS);
+    run_seeds(SEEDS, |seed| World::new(seed, None).run().map(drop));
+}
+
+/// Runs the seeds that the environment selects, or else `count` of them, on all processors.
+fn run_seeds(count: u64, run: fn(u64) -> Result<(), String>) {
+    let seeds = seeds(count);
     let threads = std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(seeds.len());
@@ -43,12 +49,8 @@ fn all_requests_are_fulfilled_despite_faults() {
             .map(|part| {
                 let mine: Vec<u64> = seeds.iter().copied().skip(part).step_by(threads).collect();
                 scope.spawn(move || -> Vec<String> {
-                    let fails = |seed: u64| {
-                        World::new(seed, None)
-                            .run()
-                            .err()
-                            .map(|why| format!("seed {seed}: {why}"))
-                    };
+                    let fails =
+                        |seed: u64| run(seed).err().map(|why| format!("seed {seed}: {why}"));
                     mine.into_iter().filter_map(fails).collect()
                 })
             })

@@ -35,7 +35,7 @@ impl ManagerCore {
             }
             None => fail_requests(origins, &Failure::NotLeader, out),
         }
-        true
+        self.in_flight.is_some()
     }
 
     /// Runs the scheduler if objects were touched or the time has come.

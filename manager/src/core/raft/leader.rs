@@ -37,6 +37,10 @@ impl Group {
             && let Ok(members) = self.node.apply_conf_change(&conf_change(step))
         {
             self.node.mut_store().set_members(&members);
+            // A manager can win an election before it knows that it has lost its vote.
+            if self.is_leader() && !members.voters.contains(&self.id()) {
+                self.step_down();
+            }
         }
     }
 
