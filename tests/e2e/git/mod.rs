@@ -2,6 +2,7 @@
 
 mod checks;
 mod files;
+mod leaders;
 mod sources;
 mod stacks;
 mod updates;
