@@ -68,6 +68,8 @@ pub struct AgentConfig {
     pub oci_runtime: Option<PathBuf>,
     /// Docker's `config.json` with credentials for registries.
     pub docker_config: Option<PathBuf>,
+    /// Podman's files with credentials for registries.
+    pub podman_logins: Vec<PathBuf>,
     /// Docker's `certs.d` with certificates of registries.
     pub docker_certs: Option<PathBuf>,
     /// Docker's `daemon.json` with mirrors of Docker Hub.
@@ -222,6 +224,7 @@ fn net_config(config: &AgentConfig) -> overlay_net::NetConfig {
 fn credentials(config: &AgentConfig) -> images::Credentials {
     images::Credentials {
         docker_config: config.docker_config.clone(),
+        podman_logins: config.podman_logins.clone(),
         docker_certs: config.docker_certs.clone(),
         docker_daemon: config.docker_daemon.clone(),
     }
@@ -273,6 +276,7 @@ impl Agent {
             // A task that panicked has ended, too.
             let _ = task.await;
         }
+        build::flush(self.node.images).await;
     }
 
     /// Stops the agent. If no container is left, it also removes networks and firewall rules: the agent may have been
@@ -304,14 +308,4 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
 
 pub use overlay_net::{has_vxlan, overlay_device};
 
-/// Formats an error and its causes in one line.
-pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(source) = next {
-        text.push_str(": ");
-        text.push_str(&source.to_string());
-        next = source.source();
-    }
-    text
-}
+pub(crate) use images::chain;

@@ -108,3 +108,15 @@ pub const BUILD_CACHE_BYTES: u64 = 20 << 30;
 pub const BUILD_CACHE_DISK_PART: u64 = 10;
 /// How much output of a build is stored, in bytes.
 pub const BUILD_LOG_BYTES: u64 = 256 << 20;
+
+/// How long the results of a build may stay in memory only. Waiting for the disk would slow down the next build.
+pub const BUILD_FLUSH_DELAY_MS: u64 = 5_000;
+/// A disk with less free space counts as full, in bytes.
+pub const FULL_DISK_BYTES: u64 = 2 << 20;
+/// Shorter secrets are not hidden in the output of a step, because they appear there by chance.
+pub const SHORTEST_SECRET_BYTES: usize = 4;
+/// How many characters of a failed command an error repeats.
+pub const COMMAND_CHARS: usize = 60;
+
+/// How many sources of an image are checked for changes even if a busy host has no time left.
+pub const NEWER_FILES_AT_LEAST: usize = 100;

@@ -43,6 +43,8 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Request<P> {
     ///
     /// Fails as [`ImageStore::ensure`] does.
     pub(crate) async fn obtain(&self, policy: PullPolicy) -> Result<Image, Error> {
+        // A container must not outlive its image in a power failure.
+        crate::build::flush(self.images.clone()).await;
         if self.peers.exist() {
             obtain(self, &self.reference, policy).await
         } else {

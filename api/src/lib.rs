@@ -16,12 +16,14 @@ pub mod pki;
 pub mod refusal;
 pub mod relay;
 mod router;
+mod size;
 pub mod tls;
 pub mod token;
 pub mod unix;
 
 pub use identity::Identity;
 pub use router::Router;
+pub use size::size_text;
 
 /// The protocol version. Raise it when older clients or engines would misunderstand newer ones.
 pub const PROTOCOL: u32 = 1;

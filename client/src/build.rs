@@ -2,7 +2,7 @@
 
 mod context;
 mod files;
-mod newer;
+mod proxies;
 mod service;
 
 use std::collections::BTreeMap;
@@ -17,12 +17,12 @@ use tonic::Streaming;
 
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
-use crate::limits::FAILED_STEP_BYTES;
+use crate::limits::{FAILED_STEP_BYTES, FAILED_STEP_LINES};
 use crate::project::docker_config;
 use crate::report::Report;
 
-pub use context::is_remote;
-pub use newer::count_newer_files;
+pub use context::{absolute_context, is_remote};
+
 pub(crate) use service::name_images;
 pub use service::{agents, image_name, in_build_order};
 
@@ -55,9 +55,15 @@ pub struct BuildOptions {
     /// Size of `/dev/shm`. `None` means the default.
     pub shm_bytes: Option<u64>,
     pub limits: Vec<BuildLimit>,
-    /// `host` or `none`. `None` means a network of the build.
+    /// The memory of each command. `None` means no limit.
+    pub memory_bytes: Option<u64>,
+    /// `network.host` and `security.insecure`.
+    pub entitlements: Vec<String>,
+    /// Without any, the image is for this host.
+    pub platforms: Vec<String>,
+    /// `host`, `none` or the full name of a network. `None` means a network of the build.
     pub network: Option<String>,
-    /// Further contexts by name. Each is an absolute directory, a URL, or `docker-image://NAME`.
+    /// Further contexts by name. Each is an absolute directory, a URL, `docker-image://NAME` or `oci-layout://PATH`.
     pub contexts: BTreeMap<String, String>,
     /// Only look for mistakes.
     pub check: bool,
@@ -92,7 +98,7 @@ impl BuildOptions {
     /// Builds the image. Problems of the Dockerfile go to `report`.
     ///
     /// # Errors
-    /// The Dockerfile cannot be read, or a step fails.
+    /// The Dockerfile cannot be read, or a step fails. If `report` has received the reason, the failure has no message.
     pub async fn run(
         &self,
         client: &mut Client,
@@ -126,39 +132,61 @@ impl BuildOptions {
                     tail.drain(..excess);
                     observe(BuildEvent::Output(stage, &bytes));
                 }
-                Some(Kind::Finding(finding)) => findings.push((stage, finding)),
+                Some(Kind::Finding(finding)) => findings.push(self.diagnostic(finding, id)),
                 Some(Kind::Pull(pull)) => observe(BuildEvent::Pull(&pull)),
-                Some(Kind::Result(result)) => break Some(result),
+                Some(Kind::Result(result)) => break Some((stage, result)),
                 None => break None,
             }
         };
-        let diagnostics = findings.into_iter();
-        let diagnostics = diagnostics.map(|(_, finding)| self.diagnostic(finding, id));
-        let diagnostics: Vec<Diagnostic> = diagnostics.collect();
-        if !diagnostics.is_empty() {
-            report.diagnostics(&diagnostics, &sources);
-        }
-        let has_failed = diagnostics.iter().any(Diagnostic::is_error);
-        if let Some(state) = result.as_ref().filter(|_| has_failed) {
+        // An error replaces a warning that says the same.
+        let errors: Vec<_> = findings
+            .iter()
+            .filter(|found| found.is_error())
+            .cloned()
+            .collect();
+        findings.retain(|found| {
+            found.is_error()
+                || errors
+                    .iter()
+                    .all(|error| !found.message.starts_with(&error.message))
+        });
+        if let (Some((stage, state)), Some(error)) =
+            (&result, findings.iter_mut().find(|found| found.is_error()))
+        {
             observe(BuildEvent::Failed(&state.id));
+            self.describe_failed_command(error, &tails.remove(stage).unwrap_or_default());
         }
-        if let Some(result) = result.filter(|_| !has_failed) {
-            let warnings = diagnostics.len();
-            return Ok(Finished { result, warnings });
+        if !findings.is_empty() {
+            report.diagnostics(&findings, &sources);
         }
-        let tails = tails.values().map(|tail| String::from_utf8_lossy(tail));
-        let tails: Vec<_> = tails.filter(|tail| !tail.trim().is_empty()).collect();
-        for tail in &tails {
-            report.note(&format!("last output:\n{}", tail.trim_end()));
+        match result {
+            _ if !errors.is_empty() => Err(Failure::Exit(1)),
+            Some((_, result)) => Ok(Finished {
+                result,
+                warnings: findings.len(),
+            }),
+            None => Err(Failure::new(failed()).hint("see `orc engine logs`")),
         }
-        let failure = Failure::new(failed());
-        Err(match tails.is_empty() || self.places.is_empty() {
-            true => failure,
-            false => failure.hint(format!(
-                "`orc logs --build {0}` prints all output; `orc build --shell {0}` opens a shell there",
-                self.name
-            )),
-        })
+    }
+
+    /// Adds the image's name, the last output and the next steps to the error of a command.
+    fn describe_failed_command(&self, error: &mut Diagnostic, output: &[u8]) {
+        let name = &self.name;
+        error.message = format!("cannot build `{name}`: {}", error.message);
+        let output = String::from_utf8_lossy(output);
+        let lines = output
+            .split(['\n', '\r'])
+            .filter(|line| !line.trim().is_empty());
+        error.output = lines
+            .rev()
+            .take(FAILED_STEP_LINES)
+            .map(plain_line)
+            .collect();
+        error.output.reverse();
+        error.hint.get_or_insert_with(|| match self.places.is_empty() {
+true => "`--progress plain` prints all output".to_owned(),
+false => format!("`orc build --shell {name}` opens a shell in the state before this step; `orc logs --build {name}` prints all output"),
+});
     }
 
     /// Returns the options with directories instead of URLs.
@@ -194,7 +222,13 @@ impl BuildOptions {
             file: shown,
             ignore: self.read_ignore_file(file, files),
             target: self.target.clone().unwrap_or_default(),
-            args: self.args.clone().into_iter().collect(),
+            args: proxies::of_host(self.network.as_deref() == Some("host"))
+                .chain(self.args.clone())
+                .collect(),
+            context_ignores: self.read_context_ignore_files(files).collect(),
+            entitlements: self.entitlements.clone(),
+            platforms: self.platforms.clone(),
+            memory_bytes: self.memory_bytes.unwrap_or_default(),
             labels: self.labels.clone().into_iter().collect(),
             names: self.names.clone(),
             no_cache: self.no_cache,
@@ -222,17 +256,17 @@ impl BuildOptions {
         loaded
     }
 
-    /// Returns whether another build has the same result, apart from its names.
+    /// Returns a text that is equal for builds with the same result, apart from its names.
     #[must_use]
-    pub fn is_same_build(&self, other: &Self) -> bool {
-        let anonymous = |build: &Self| Self {
+    pub fn identity(&self) -> String {
+        let anonymous = Self {
             name: String::new(),
             names: Vec::new(),
             places: BTreeMap::new(),
             sources: Sources::default(),
-            ..build.clone()
+            ..self.clone()
         };
-        format!("{:?}", anonymous(self)) == format!("{:?}", anonymous(other))
+        format!("{anonymous:?}")
     }
 
     fn diagnostic(&self, finding: BuildFinding, file: FileId) -> Diagnostic {
@@ -255,4 +289,14 @@ impl BuildOptions {
             diagnostic.hint(finding.hint)
         }
     }
+}
+
+/// Returns a line of output without the escape sequences for colours and the cursor.
+#[must_use]
+pub fn plain_line(line: &str) -> String {
+    let mut parts = line.trim_end().split("\u{1b}[");
+    let first = parts.next();
+    let others =
+        parts.filter_map(|part| Some(part.split_once(|c: char| c.is_ascii_alphabetic())?.1));
+    first.into_iter().chain(others).collect()
 }

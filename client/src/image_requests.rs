@@ -1,8 +1,9 @@
 //! Requests about builds, registries and the space that images use.
 
 use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, ImageBytes, ImageProgress,
-    ImagePruneReply, ImagePruneRequest, ImagePushRequest, LoginReply, LoginRequest,
+    BuildCacheReply, BuildCacheRequest, BuildLogRequest, ImageBytes, ImageFromDockerRequest,
+    ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePushRequest, LoginReply, LoginRequest,
+    NewerFilesRequest,
 };
 use tonic::Streaming;
 
@@ -37,6 +38,32 @@ impl Client {
         Ok(reply
             .map_err(|status| refusal("cannot remove unused images", &status))?
             .into_inner())
+    }
+
+    /// Copies a missing image from a Docker daemon. Calls `begin` first, and returns true, if the daemon has the image.
+    pub async fn copy_from_docker(
+        &mut self,
+        request: ImageFromDockerRequest,
+        begin: impl FnOnce(),
+    ) -> Outcome<bool> {
+        let doing = format!("cannot copy `{}` from Docker", request.reference);
+        let failed = |status| refusal(&doing, &status);
+        let reply = self.node.image_from_docker(self.request(request)).await;
+        let mut stream = reply.map_err(failed)?.into_inner();
+        if stream.message().await.map_err(failed)?.is_none() {
+            return Ok(false);
+        }
+        begin();
+        stream.message().await.map(|_| true).map_err(failed)
+    }
+
+    /// Counts the sources of an image that changed after its last build.
+    pub async fn count_newer_files(&mut self, request: NewerFilesRequest) -> Outcome<u64> {
+        let reply = self.node.newer_files(self.request(request)).await;
+        Ok(reply
+            .map_err(|status| refusal("cannot look for changed sources", &status))?
+            .into_inner()
+            .count)
     }
 
     /// Returns the size of the build cache.

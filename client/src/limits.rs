@@ -28,6 +28,8 @@ pub const FAILED_STEP_BYTES: usize = 2048;
 pub(crate) const TAG_CHECK: Duration = Duration::from_secs(1);
 /// How long logs may be silent before their node is asked whether it still answers.
 pub const LOGS_CHECK: Duration = Duration::from_secs(1);
+/// Lines of a failed build step's output that are shown.
+pub const FAILED_STEP_LINES: usize = 20;
 /// How long a command waits for the managers to complete a change of their group.
 pub(crate) const CLUSTER_CHANGE: Duration = Duration::from_secs(10);
 /// The time between two looks at that group.

@@ -220,7 +220,14 @@ fn overlay(service: &str, overrides: &RunOverrides) -> String {
         |name: &str, tag: &str, value: Value| lines.push((name.to_owned(), tag.to_owned(), value));
     if let Some(image) = &overrides.image {
         set("image", "", json!(image));
-        for name in ["build", "volumes", "environment", "env_file", "healthcheck"] {
+        for name in [
+            "build",
+            "volumes",
+            "environment",
+            "env_file",
+            "healthcheck",
+            "read_only",
+        ] {
             set(name, "!reset ", Value::Null);
         }
     }
@@ -237,12 +244,13 @@ fn overlay(service: &str, overrides: &RunOverrides) -> String {
         ("container_name", &overrides.name),
     ];
     for (name, text) in texts {
-        if let Some(text) = text {
-            set(name, "", json!(text));
+        match text {
+            Some(text) => set(name, "", json!(text)),
+            None if overrides.image.is_some() || name == "container_name" => {
+                set(name, "!reset ", Value::Null)
+            }
+            None => {}
         }
-    }
-    if overrides.name.is_none() {
-        set("container_name", "!reset ", Value::Null);
     }
     let lists = [
         ("environment", &overrides.env),

@@ -226,3 +226,40 @@ pub fn docker_config() -> Option<PathBuf> {
         directory.or_else(|| variable("HOME").map(|home| PathBuf::from(home).join(".docker")));
     directory.map(|directory| directory.join("config.json"))
 }
+
+/// Returns the files in which Podman stores credentials, in the order in which it reads them.
+pub fn podman_logins() -> Vec<PathBuf> {
+    let below =
+        |name: &str, path: &str| variable(name).map(|directory| format!("{directory}/{path}"));
+    let files = [
+        variable("REGISTRY_AUTH_FILE"),
+        below("XDG_RUNTIME_DIR", "containers/auth.json"),
+        Some("/run/containers/0/auth.json".to_owned()),
+        below("HOME", ".config/containers/auth.json"),
+    ];
+    files.into_iter().flatten().map(PathBuf::from).collect()
+}
+
+/// Returns the socket of a Docker daemon on this host, if there is one.
+pub fn docker_socket() -> Option<String> {
+    let host = variable("DOCKER_HOST").unwrap_or_else(|| "unix:///var/run/docker.sock".to_owned());
+    let socket = host.strip_prefix("unix://")?;
+    std::fs::exists(socket).ok()?.then(|| socket.to_owned())
+}
+
+/// Names the attributes that are accepted but have no effect, in one line.
+pub fn mention_attributes_without_effect(loaded: &Loaded, output: &dyn Report) {
+    let all = loaded
+        .requirements
+        .iter()
+        .filter(|found| matches!(found.support, compose_spec::Support::NoEffect(_)));
+    let names: BTreeSet<&str> = all
+        .filter_map(|found| found.attribute.rsplit('.').next())
+        .collect();
+    if !names.is_empty() {
+        output.note(&format!(
+            "accepted without effect yet: `{}`",
+            Vec::from_iter(names).join("`, `")
+        ));
+    }
+}

@@ -284,6 +284,7 @@ fn build_project(
         .chain(&loaded.disabled)
         .cloned()
         .collect();
+    loaded.unselected = select::has_linked_builds(&project).then(|| project.clone());
     select::keep_services(
         &mut project,
         &loader.request.services,

@@ -84,6 +84,8 @@ pub struct Loaded {
     pub requirements: Vec<Requirement>,
     /// Errors that prevent containers from starting, and services that cannot run at the same time.
     pub unstartable: Vec<Diagnostic>,
+    /// The project before services were selected; `None` if no build refers to a service or network.
+    pub(crate) unselected: Option<Project>,
     /// The merged files, used only for their locations.
     pub(crate) places: Option<Node>,
     /// Whether defaults were added.
@@ -102,6 +104,13 @@ pub struct Variable {
 }
 
 impl Loaded {
+    /// Returns the project with all enabled services and their resources. A build may need those that were not selected.
+    #[must_use]
+    pub fn project_for_builds(&self) -> Option<&Project> {
+        let selected = self.project.as_ref()?;
+        Some(self.unselected.as_ref().unwrap_or(selected))
+    }
+
     /// Returns the JSON that `config --format json` prints: the project in canonical form, with each `$` doubled so
     /// that it can be loaded again. Without interpolation, returns the document. Returns `None` after an error.
     ///

@@ -255,6 +255,19 @@ impl State<'_> {
                         .hint("for example `80` or `53/udp`")
                 };
                 let (numbers, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
+                if numbers.contains(':') {
+                    let message = format!("`EXPOSE` ignores the host address and port in `{port}`");
+                    self.warnings.push(Diagnostic::warning(
+                        "ExposeInvalidFormat",
+                        location,
+                        message,
+                    ));
+                }
+                if protocol != protocol.to_ascii_lowercase() {
+                    let message = format!("write the protocol of `{port}` in lower case");
+                    self.warnings
+                        .push(Diagnostic::warning("ExposeProtoCasing", location, message));
+                }
                 let numbers = numbers.rsplit(':').next().unwrap_or_default();
                 let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
                 let number = |text: &str| text.parse::<u16>().map_err(|_| wrong());

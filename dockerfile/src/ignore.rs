@@ -60,6 +60,9 @@ impl IgnoreFile {
     /// the context and clean.
     #[must_use]
     pub fn excluded_by(&self, path: &str) -> Option<usize> {
+        if self.rules.is_empty() {
+            return None;
+        }
         let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
         let mut excluded = None;
         for rule in &self.rules {
@@ -86,21 +89,26 @@ impl IgnoreFile {
 impl Rule {
     /// Whether the pattern matches the path or one of its parents.
     fn matches(&self, names: &[&str]) -> bool {
-        (1..=names.len()).any(|length| matches(&self.parts, &names[..length]))
-    }
-}
-
-fn matches(parts: &[String], names: &[&str]) -> bool {
-    match parts.split_first() {
-        None => names.is_empty(),
-        Some((part, rest)) if part == "**" => {
-            // At the end it needs at least one name, as in `a/**`.
-            let least = usize::from(rest.is_empty());
-            (least..=names.len()).any(|skipped| matches(rest, &names[skipped..]))
+        let mut rest = names;
+        for (index, parts) in self.parts.split(|part| part == "**").enumerate() {
+            let fits = |start: &usize| {
+                let names = rest.get(*start..start + parts.len());
+                names.is_some_and(|names| {
+                    parts
+                        .iter()
+                        .zip(names)
+                        .all(|(part, name)| matches_name(part, name))
+                })
+            };
+            // The earliest match after a `**` leaves the most names for later parts, so no other one needs to be tried.
+            let latest = if index == 0 { 0 } else { rest.len() };
+            let Some(start) = (0..=latest).find(fits) else {
+                return false;
+            };
+            rest = &rest[start + parts.len()..];
         }
-        Some((part, rest)) => names
-            .split_first()
-            .is_some_and(|(name, names)| matches_name(part, name) && matches(rest, names)),
+        // At the end, `**` needs at least one name.
+        !rest.is_empty() || self.parts.last().is_some_and(|part| part != "**")
     }
 }
 
@@ -161,5 +169,14 @@ mod tests {
         assert!(file.may_include_below("a"));
         assert!(file.may_include_below("a/b"));
         assert!(!file.may_include_below("c"));
+    }
+
+    #[test]
+    fn many_double_stars_do_not_take_exponential_time() {
+        let (pattern, path) = ("**/a/".repeat(30) + "b", "a/".repeat(60));
+        assert_eq!(
+            excluded(&pattern, &[&path, &format!("{path}b")]),
+            [false, true]
+        );
     }
 }

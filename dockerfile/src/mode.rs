@@ -13,11 +13,17 @@ impl Mode {
         (is_octal || text.split(',').all(|change| parse_change(change).is_some())).then_some(mode)
     }
 
+    /// Returns the permissions if they are given as a number.
+    #[must_use]
+    pub fn octal(&self) -> Option<u32> {
+        Some(u32::from_str_radix(&self.0, 8).ok()? & 0o7777)
+    }
+
     /// Returns the permissions of a copy whose source has the permissions `old`.
     #[must_use]
     pub fn apply(&self, old: u32, is_directory: bool) -> u32 {
-        if let Ok(mode) = u32::from_str_radix(&self.0, 8) {
-            return mode & 0o7777;
+        if let Some(mode) = self.octal() {
+            return mode;
         }
         let changes = self.0.split(',').filter_map(parse_change);
         changes.fold(old, |mode, change| change.apply(mode, is_directory))

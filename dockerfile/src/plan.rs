@@ -25,6 +25,8 @@ pub struct Options {
     pub args: BTreeMap<String, String>,
     /// Names of additional contexts. They hide stages and images with the same name.
     pub contexts: BTreeSet<String>,
+    /// The ignore file of the context.
+    pub ignore: crate::IgnoreFile,
     /// The platform of this host.
     pub build_platform: Platform,
     /// The platform of the image.
@@ -128,6 +130,12 @@ impl Dockerfile {
 }
 
 impl Plan<'_> {
+    /// Returns the platform of stages that name none.
+    #[must_use]
+    pub fn target_platform(&self) -> &Platform {
+        &self.options.target_platform
+    }
+
     /// The name of a stage, or its number if it has none.
     #[must_use]
     pub fn stage_name(&self, stage: usize) -> String {
@@ -197,8 +205,8 @@ impl Plan<'_> {
                 "add `ARG {variable}=...` before the first `FROM`, or set `args:`"
             )));
         }
-        if self.options.contexts.contains(&name) {
-            return Ok(Base::NamedContext(name));
+        if let Some(context) = self.find_context(&name) {
+            return Ok(Base::NamedContext(context));
         }
         if let Some(stage) = self
             .file
@@ -220,6 +228,16 @@ impl Plan<'_> {
         Ok(Base::Image { name, platform })
     }
 
+    /// Returns the additional context that replaces a stage or an image.
+    fn find_context(&self, name: &str) -> Option<String> {
+        let short = |name: &str| name.trim_end_matches(":latest").to_lowercase();
+        self.options
+            .contexts
+            .iter()
+            .find(|context| short(context) == short(name))
+            .cloned()
+    }
+
     /// Finds the source of `--from=NAME` in a stage.
     pub(crate) fn source(
         &self,
@@ -233,8 +251,8 @@ impl Plan<'_> {
                 "add a stage with `FROM {name} AS NAME`, and use `--from=NAME`"
             )));
         }
-        if self.options.contexts.contains(name) {
-            return Ok(Source::NamedContext(name.to_owned()));
+        if let Some(context) = self.find_context(name) {
+            return Ok(Source::NamedContext(context));
         }
         if let Some(found) = self.file.find_stage(name, stage) {
             return Ok(Source::Stage(found));

@@ -11,6 +11,27 @@ pub struct Platform {
     pub variant: String,
 }
 
+impl Platform {
+    /// Reads `linux/arm/v7`, `linux/arm64` or `arm64`.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        let text = text.to_ascii_lowercase();
+        let (os, rest) = text.split_once('/').unwrap_or(("linux", &text));
+        let (architecture, variant) = rest.split_once('/').unwrap_or((rest, ""));
+        let architecture = match architecture {
+            "x86_64" | "x86-64" => "amd64",
+            "aarch64" => "arm64",
+            "i386" => "386",
+            other => other,
+        };
+        Self {
+            os: os.to_owned(),
+            architecture: architecture.to_owned(),
+            variant: variant.to_owned(),
+        }
+    }
+}
+
 impl Default for Platform {
     fn default() -> Self {
         Self {

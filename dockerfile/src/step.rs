@@ -68,6 +68,35 @@ pub enum Operation {
     Copy(Copy),
 }
 
+impl Operation {
+    /// Returns a text that differs for different work. Locations and proxies do not count. The text may change with a new
+    /// version of this crate, which only costs a rebuild.
+    #[must_use]
+    pub fn cache_text(&self) -> String {
+        let mut work = self.clone();
+        match &mut work {
+            Operation::Run(run) => {
+                run.proxies.clear();
+                for mount in &mut run.mounts {
+                    mount.location = Location::default();
+                    if let MountKind::Bind { source, .. } = &mut mount.kind {
+                        *source = Source::Context;
+                    }
+                }
+            }
+            Operation::Copy(copy) => {
+                // The content of a source counts, not its name or position.
+                copy.source = Source::Context;
+                for (_, location) in &mut copy.paths {
+                    *location = Location::default();
+                }
+            }
+            Operation::Configure | Operation::Workdir { .. } => {}
+        }
+        format!("{work:?}")
+    }
+}
+
 /// A `RUN`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {

@@ -34,6 +34,8 @@ pub struct NewConfig {
     pub name: String,
     /// Creation time (RFC 3339).
     pub created: String,
+    /// The processor that the image is for.
+    pub architecture: String,
     /// The `config` object of the OCI image specification.
     pub config: Map<String, Value>,
     /// All entries of the image's history.
@@ -41,6 +43,14 @@ pub struct NewConfig {
 }
 
 impl ImageFiles {
+    /// Returns the new layer alone, without the files of the image.
+    ///
+    /// # Errors
+    /// The directory cannot be opened.
+    pub fn top_layer(&self) -> Result<Tree> {
+        Tree::open(&self.upper)
+    }
+
     /// Creates an image with the changes as its top layer. Returns its id. The files move to the image, so this can be called
     /// only once. Blocking.
     ///
@@ -77,7 +87,8 @@ impl ImageStore {
             snapshots: Snapshots::open(self.data_dir())?,
             id: id.to_owned(),
         };
-        let overlay = snapshot.snapshots.prepare(&found, &[], id, None)?;
+        let mut overlay = snapshot.snapshots.prepare(&found, &[], id, None)?;
+        overlay.volatile = true;
         let upper = overlay.upper.clone();
         Ok(ImageFiles {
             tree: Tree::of(mount_detached(&without_mount_points(overlay)?)?),
@@ -137,13 +148,13 @@ impl ImageStore {
         })
     }
 
-    /// Returns the id of the image without files that `FROM scratch` starts from. Blocking.
+    /// Returns the id of the image without files that `FROM scratch` starts from, and gives it a name. Blocking.
     ///
     /// # Errors
     /// The store cannot be written.
-    pub fn empty_image(&self, architecture: &str) -> Result<String> {
+    pub fn empty_image(&self, name: &str) -> Result<String> {
         let config = json!({
-            "architecture": architecture,
+            "architecture": crate::ARCHITECTURE,
             "os": "linux",
             "config": {},
             "rootfs": {"type": "layers", "diff_ids": []},
@@ -152,7 +163,7 @@ impl ImageStore {
         let _ingest = self.begin_ingest();
         let id = self.blobs().write_step(config.to_string().as_bytes())?;
         if self.get(&id.to_string())?.is_none() {
-            self.add_step(&id, Vec::new(), None)?;
+            self.add_step(&id, Vec::new(), Some(&name.parse()?))?;
         }
         Ok(id.to_string())
     }
@@ -179,6 +190,7 @@ impl ImageStore {
         let (_, record) = self.record(files_of)?;
         if let Some(fields) = image.as_object_mut() {
             fields.insert("created".to_owned(), json!(new.created));
+            fields.insert("architecture".to_owned(), json!(new.architecture));
             fields.insert("config".to_owned(), json!(new.config));
             fields.insert("history".to_owned(), json!(new.history));
         }

@@ -105,7 +105,14 @@ impl ImageStore {
 /// Returns the digest that the layer's archive would have, and the total size of its files.
 fn hash_layer(upper: &Path) -> Result<(Digest, u64)> {
     let mut hasher = Hasher::default();
-    let packed = Tree::open(upper).and_then(|tree| tree.pack_layer(&mut hasher));
+    let packed = crate::copy::through_pipe(
+        |archive| Tree::open(upper)?.pack_layer(archive),
+        |archive| {
+            std::io::copy(archive, &mut hasher)
+                .map(drop)
+                .map_err(Error::io("cannot hash a layer"))
+        },
+    );
     let bytes = packed.map_err(unreadable)?;
     Ok((hasher.finish(), bytes))
 }

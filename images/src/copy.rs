@@ -3,6 +3,7 @@
 
 mod fingerprint;
 mod pack;
+mod pipe;
 mod select;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use crate::error::{Error, Result};
 use crate::{inside, unpack_over};
 pub use fingerprint::{FileDigests, Fingerprint};
 use pack::{Packer, stat};
+pub use pipe::through_pipe;
 pub use select::Selection;
 
 /// A directory tree that files are copied from or to.

@@ -93,10 +93,8 @@ fn create(
         blob: None,
     };
     store.add(&id, vec![layer], &[(reference.clone(), None)])?;
-    // Remove earlier versions of this image. No other image has layers without blobs.
-    store.remove_unnamed(&id, |record| {
-        record.layers.iter().all(|layer| layer.blob.is_none())
-    })
+    // Removes earlier versions of this image. Built images also have layers without blobs, but other files.
+    store.remove_unnamed(&id, |record| matches!(&record.layers[..], [layer] if layer.blob.is_none() && store.layers().tree(&layer.chain).join("bin/demo").exists()))
 }
 
 fn config(diff_id: &Digest) -> serde_json::Value {

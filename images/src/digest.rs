@@ -83,12 +83,7 @@ impl Hasher {
     }
 
     pub(crate) fn finish(self) -> Digest {
-        let hex = self
-            .0
-            .finalize()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let hex = format!("{:x}", self.0.finalize());
         Digest { hex }
     }
 }

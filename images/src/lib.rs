@@ -18,6 +18,7 @@ mod config;
 pub mod copy;
 mod demo;
 mod digest;
+mod docker;
 mod download;
 mod error;
 pub mod inside;
@@ -47,10 +48,13 @@ pub use clock::now_ms;
 pub use commit::CommitOptions;
 pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
+pub use docker::DockerExport;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use login::{Login, log_in, log_out};
 pub use reference::Reference;
+pub use registry::LOGIN_ADVICE;
+pub use registry::platform::ARCHITECTURE;
 pub use store::{CacheLimit, ImageStore, Removed, Trimmed};
 
 /// Reference of the built-in image, which is created from the program's own executable.
@@ -110,6 +114,8 @@ pub enum PullPolicy {
 pub struct Credentials {
     /// Docker's `config.json`, which may name credential helpers. If it is missing, access is anonymous.
     pub docker_config: Option<PathBuf>,
+    /// Podman's `auth.json` files, for registries that `docker_config` does not know.
+    pub podman_logins: Vec<PathBuf>,
     /// Docker's `certs.d`: one directory per registry with the certificates that are trusted for it.
     pub docker_certs: Option<PathBuf>,
     /// Docker's `daemon.json`, whose `registry-mirrors` are tried before Docker Hub. If it is missing, there are no

@@ -59,7 +59,13 @@ impl ImageStore {
         {
             return Ok(image);
         }
-        self.pull(&reference, credentials, &progress).await?;
+        self.pull(
+            (&reference, crate::ARCHITECTURE),
+            &reference,
+            credentials,
+            &progress,
+        )
+        .await?;
         self.named(&reference)?.ok_or_else(|| Error::NotFound {
             reference: reference.familiar(),
         })
@@ -94,9 +100,14 @@ impl ImageStore {
         Ok(reference.pinned(digest))
     }
 
-    async fn pull(
+    /// Pulls the image that a reference has for a processor, and stores it under `name`.
+    ///
+    /// # Errors
+    /// As [`ImageStore::ensure`].
+    pub async fn pull(
         &self,
-        reference: &Reference,
+        (reference, architecture): (&Reference, &str),
+        name: &Reference,
         credentials: &Credentials,
         progress: Progress<'_>,
     ) -> Result<()> {
@@ -104,9 +115,9 @@ impl ImageStore {
         let (target, settings) = (reference.clone(), credentials.clone());
         let sources = blocking(move || mirror::sources(target, &settings)).await?;
         let (registry, resolved) =
-            Registry::first_available(&sources, credentials, progress).await?;
+            Registry::first_available(&sources, architecture, credentials, progress).await?;
         let id = resolved.manifest.config.digest.clone();
-        let names = [(reference.clone(), Some(resolved.digest.clone()))];
+        let names = [(name.clone(), Some(resolved.digest.clone()))];
         if self.get(&id.to_string())?.is_some() {
             // The tag has not moved, or this is another name for a stored image.
             let (store, layers) = (self.clone(), self.record(&id.to_string())?.1.layers);

@@ -67,6 +67,21 @@ impl Net {
         self.worker.run(move |host| host.ensure_network(spec)).await
     }
 
+    /// Returns a network of this host with the addresses of its endpoints, or `None` if it does not exist.
+    pub async fn network(&self, id: &str) -> Result<Option<(NetworkSpec, Vec<IpAddr>)>> {
+        let id = id.to_owned();
+        let find = move |host: &mut Host| {
+            let endpoints = crate::plan::endpoints_of(&host.wanted, &id);
+            let addresses = endpoints.flat_map(|(_, endpoint)| endpoint.addresses());
+            Ok(host
+                .wanted
+                .networks
+                .get(&id)
+                .map(|spec| (spec.clone(), addresses.collect())))
+        };
+        self.worker.run(find).await
+    }
+
     /// Removes a network and its endpoints. Removing the last network also removes the tables and restores the sysctls.
     pub async fn remove_network(&self, id: &str) -> Result<()> {
         let id = id.to_owned();

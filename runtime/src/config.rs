@@ -46,6 +46,11 @@ pub struct ContainerConfig {
     pub args: Vec<String>,
     /// The complete environment. `HOME`, `PATH`, `HOSTNAME`, and `TERM` for a terminal, are added if missing.
     pub env: Vec<(String, String)>,
+    /// Further variables of the main process. They stay in memory, and do not reach images.
+    #[serde(skip)]
+    pub secret_env: Vec<(String, String)>,
+    /// The container starts only once, and its files need not survive a power failure.
+    pub volatile: bool,
     /// `None` means `/`. Created if the image lacks it.
     pub working_dir: Option<String>,
     /// User and optional group, each by name or number: `name`, `uid:gid`, `name:gid`, ... `None` means root.

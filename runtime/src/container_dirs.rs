@@ -104,6 +104,11 @@ impl ContainerDirs {
         parent.join(index.to_string())
     }
 
+    /// The variables that must stay in memory.
+    pub(crate) fn secret_env(&self) -> PathBuf {
+        self.read_only_files().join("env")
+    }
+
     /// The contents of read-only injected files. If the run directory is on a disk, a tmpfs is mounted here.
     pub(crate) fn read_only_files(&self) -> PathBuf {
         self.run.join("files")

@@ -233,6 +233,7 @@ mod tests {
             config,
             joined: Vec::new(),
             root: OverlayMount {
+                volatile: false,
                 lower: Vec::new(),
                 upper: "/u".into(),
                 work: "/w".into(),

@@ -1,7 +1,13 @@
 //! Images from Dockerfiles: `build:` in a Compose file, and `orc build`.
 
+mod cache;
+mod docker;
+mod faults;
+mod mistakes;
+mod steps;
+
 use crate::pushing::with_input;
-use crate::support::{Machine, Uploads, eventually};
+use crate::support::{Machine, Outcome, Uploads, eventually};
 
 const PROJECT: &str = "services: {web: {build: {context: ., args: {GREETING: hello}}}}\n";
 const DOCKERFILE: &str = r#"FROM orc/demo AS files
@@ -50,7 +56,9 @@ fn a_project_with_a_dockerfile_runs_without_further_steps() {
         .orc(&["run", "--rm", "-T", "web", "demo", "cat", "/srv/page"])
         .says("second");
     machine.orc(&["down", "-t", "1"]).ok();
-    machine.orc(&["image", "prune"]).says("cached build steps");
+    machine
+        .orc(&["image", "prune", "--cache"])
+        .says("cached build steps");
     machine
         .orc(&["up", "-d", "--build"])
         .says("built           5 steps");
@@ -74,135 +82,10 @@ fn a_failed_build_leaves_running_containers_alone() {
     machine.leaves_nothing();
 }
 
-/// Each mistake with the complete message.
-const MISTAKES: [(&str, &str); 16] = [
-    (
-        "RUNN make",
-        "error: unknown instruction `RUNN`\n  --> Dockerfile:2:1\n   |\n 2 | RUNN make\n   | ^^^^\nhint: did you mean `RUN`?",
-    ),
-    (
-        "COPY --chwon=1 a b",
-        "error: unknown flag `--chwon`\n  --> Dockerfile:2:6\n   |\n 2 | COPY --chwon=1 a b\n   |      ^^^^^^^^^\nhint: did you mean `--chown`?",
-    ),
-    (
-        "COPY packge.json .",
-        "error: `packge.json` does not exist in context `work`\n  --> Dockerfile:2:6\n   |\n 2 | COPY packge.json .\n   |      ^^^^^^^^^^^\nhint: did you mean `package.json`?",
-    ),
-    (
-        "COPY dist .",
-        "error: `dist` is excluded by `.dockerignore:1`\n  --> Dockerfile:2:6\n   |\n 2 | COPY dist .\n   |      ^^^^\nhint: add `!dist` after that line",
-    ),
-    (
-        "COPY ../lib .",
-        "error: `../lib` is outside context `work`\n  --> Dockerfile:2:6\n   |\n 2 | COPY ../lib .\n   |      ^^^^^^\nhint: use `context: ..` or `additional_contexts`",
-    ),
-    (
-        "FROM orc/demo AS build\nFROM orc/demo\nCOPY --from=bulid /a .",
-        "error: `bulid` is neither a stage nor an image\n  --> Dockerfile:4:1\n   |\n 4 | COPY --from=bulid /a .\n   | ^^^^^^^^^^^^^^^^^^^^^^\nhint: did you mean `build`?",
-    ),
-    (
-        "COPY --from=last /a .\nFROM orc/demo AS last\nCOPY --from=0 /a .",
-        "error: stage `last` comes later in the file\n  --> Dockerfile:2:6\n   |\n 2 | COPY --from=last /a .\n   |      ^^^^^^^^^^^\nhint: move it up: a stage can copy only from earlier ones",
-    ),
-    (
-        "FROM $BASE",
-        "error: `FROM` has no image: `BASE` is empty\n  --> Dockerfile:2:1\n   |\n 2 | FROM $BASE\n   | ^^^^^^^^^^\nhint: add `ARG BASE=...` before the first `FROM`, or set `args:`",
-    ),
-    (
-        "RUN <<EOF\ntrue",
-        "error: heredoc `EOF` is not closed\n  --> Dockerfile:2:5\n   |\n 2 | RUN <<EOF\n   |     ^^^^^\nhint: add a line with `EOF`",
-    ),
-    (
-        "RUN [\"demo\", \"exit\", \"3\"]",
-        "error: `3` exited with code 3\n  --> Dockerfile:2:1\n   |\n 2 | RUN [\"demo\", \"exit\", \"3\"]\n   | ^^^^^^^^^^^^^^^^^^^^^^^^^",
-    ),
-    (
-        "RUN true",
-        "error: the image has no `/bin/sh`\n  --> Dockerfile:2:1\n   |\n 2 | RUN true\n   | ^^^^^^^^\nhint: use `RUN [\"PROGRAM\"]`, or run the command in an earlier stage",
-    ),
-    (
-        "FROM --platform=linux/s390x orc/demo",
-        "error: cannot build for `linux/s390x`",
-    ),
-    (
-        "RUN --mount=type=secret,id=token,required [\"demo\"]",
-        "error: secret `token` is not defined\n  --> Dockerfile:2:5\n   |\n 2 | RUN --mount=type=secret,id=token,required [\"demo\"]\n   |     ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^\nhint: use `--secret id=token,src=FILE`, or add it to `secrets:`",
-    ),
-    (
-        "RUN --mount=type=ssh,required [\"demo\"]",
-        "error: SSH agent `default` is not defined\n  --> Dockerfile:2:5\n   |\n 2 | RUN --mount=type=ssh,required [\"demo\"]\n   |     ^^^^^^^^^^^^^^^^^^^^^^^^^\nhint: use `--ssh default`, or add it to `ssh:` in the `build` section",
-    ),
-    (
-        "ADD --checksum=sha256:0 http://127.0.0.1:1/a /",
-        "error: invalid digest `sha256:0`",
-    ),
-    (
-        "ADD http://127.0.0.1:1/a /",
-        "error: cannot download `http://127.0.0.1:1/a`: Connection refused\n  --> Dockerfile:2:5\n   |\n 2 | ADD http://127.0.0.1:1/a /\n   |     ^^^^^^^^^^^^^^^^^^^^",
-    ),
-];
-
-#[test]
-fn mistakes_in_a_dockerfile_are_shown_with_their_place() {
-    let machine = Machine::new("build-mistakes");
-    machine.compose("services: {web: {build: .}}\n");
-    machine.file("package.json", "{}");
-    machine.file("dist", "x").file(".dockerignore", "dist\n");
-    for (line, message) in MISTAKES {
-        machine.file("Dockerfile", &format!("FROM orc/demo\n{line}\n"));
-        machine.orc(&["build"]).exits(1).says(message);
-    }
-    for (text, message) in [
-        (
-            "RUN true\nFROM orc/demo\n",
-            "error: `RUN` needs a `FROM` before it\n  --> Dockerfile:1:1\n   |\n 1 | RUN true\n   | ^^^^^^^^\nhint: add `FROM IMAGE`",
-        ),
-        (
-            "",
-            "error: `Dockerfile` has no `FROM`\n  --> Dockerfile:1:1\nhint: add `FROM IMAGE`",
-        ),
-        (
-            "# syntax=acme/build\nFROM orc/demo\n",
-            "error: frontend `acme/build` is not supported\n  --> Dockerfile:1:1\n   |\n 1 | # syntax=acme/build\n   | ^^^^^^^^^^^^^^^^^^^\nhint: remove the line, or build elsewhere and run `orc image load`",
-        ),
-    ] {
-        machine.file("Dockerfile", text);
-        machine.orc(&["build"]).exits(1).says(message);
-    }
-    machine.leaves_nothing();
-}
-
-#[test]
-fn mistakes_in_a_build_section_point_to_the_compose_file() {
-    let machine = Machine::new("build-section");
-    let dockerfile = "FROM orc/demo AS deps\nARG VERSION\nFROM deps AS build\n";
-    machine.file("api/Containerfile", dockerfile);
-    for (build, code, message) in [
-        (
-            "context: api",
-            1,
-            "error: cannot build `web`: `Dockerfile` does not exist\n  --> compose.yaml:4:7\n   |\n 4 |       context: api\n   |       ^\nhint: set `dockerfile: Containerfile`, which does",
-        ),
-        (
-            "context: missing",
-            1,
-            "directory\n  --> compose.yaml:4:16\n   |\n 4 |       context: missing\n   |                ^^^^^^^",
-        ),
-        (
-            "{context: api, dockerfile: Containerfile, target: prod}",
-            1,
-            "error: `api/Containerfile` has no stage `prod`\n  --> compose.yaml:4:57\n   |\n 4 |       {context: api, dockerfile: Containerfile, target: prod}\n   |                                                         ^^^^\nhint: defined stages are `deps` and `build`",
-        ),
-        (
-            "{context: api, dockerfile: Containerfile, args: {VERSON: x}}",
-            0,
-            "warning: no `ARG` uses build argument `VERSON` (UnusedBuildArg)\n  --> compose.yaml:4:64\n   |\n 4 |       {context: api, dockerfile: Containerfile, args: {VERSON: x}}\n   |                                                                ^\nhint: did you mean `VERSION`?",
-        ),
-    ] {
-        machine.compose(&format!("services:\n  web:\n    build:\n      {build}\n"));
-        machine.orc(&["build"]).exits(code).says(message);
-    }
-    machine.leaves_nothing();
+/// Returns everything that a command printed after its progress.
+pub(crate) fn message(outcome: &Outcome) -> String {
+    let lines = outcome.stderr.split_inclusive('\n');
+    lines.skip_while(|line| line.starts_with(' ')).collect()
 }
 
 #[test]
@@ -215,7 +98,7 @@ fn a_build_can_be_checked_planned_and_read_again() {
     machine.file("Dockerfile", dockerfile);
     machine
         .orc(&["build", "--dry-run"])
-        .says("0 1/3  RUN [\"demo\", \"cat\", \"/etc/passwd\"]   would run")
+        .says("web  1/3 RUN [\"demo\", \"cat\", \"/etc/passwd\"]   would run")
         .ok();
     machine.orc(&["up", "-d"]).never_says("newer").ok();
     machine
@@ -224,13 +107,13 @@ fn a_build_can_be_checked_planned_and_read_again() {
         .ok();
     machine.file("src/b", "3");
     let plan = machine.orc(&["build", "--dry-run"]);
-    plan.says("1/3  RUN [\"demo\", \"cat\", \"/etc/passwd\"]   unchanged");
-    plan.says("2/3  COPY src /src   would run: src/b changed");
-    plan.says("3/3  WORKDIR /x   would run: an earlier step runs")
+    plan.says("1/3 RUN [\"demo\", \"cat\", \"/etc/passwd\"]   unchanged");
+    plan.says("2/3 COPY src /src   would run: src/b changed");
+    plan.says("3/3 WORKDIR /x   would run: an earlier step runs")
         .ok();
     machine
         .orc(&["up", "-d"])
-        .says("`web`: 1 file is newer than its image; run `orc up --build` to use them")
+        .says("`web`: 1 file is newer than its image; run `orc up --build` to use it")
         .ok();
     machine
         .orc(&["build", "--check"])
@@ -316,33 +199,6 @@ CMD [\"demo\", \"sleep\"]
 }
 
 #[test]
-fn an_interrupted_step_ends_when_the_engine_starts_again() {
-    let machine = Machine::new("build-killed");
-    machine.compose("services: {web: {build: .}}\n");
-    machine.file(
-        "Dockerfile",
-        "FROM orc/demo\nWORKDIR /x\nRUN [\"demo\", \"sleep\"]\n",
-    );
-    // The machine finds only processes whose parents have exited, or belong to it.
-    machine.orc(&["ps"]).ok();
-    let mut build = machine
-        .orc_command(&["build"])
-        .spawn()
-        .expect("nsenter is installed");
-    let steps = || machine.pids_of("demo sleep").len();
-    eventually("the step runs", || steps() > 0);
-    machine.kill_engine();
-    assert!(!build.wait().expect("it was started").success());
-    machine.orc(&["ps"]).ok();
-    assert_eq!(steps(), 0);
-    machine
-        .orc(&["build", "--dry-run"])
-        .says("1/2  WORKDIR /x   unchanged")
-        .ok();
-    machine.leaves_nothing();
-}
-
-#[test]
 fn a_shell_opens_where_a_build_failed() {
     let Some(machine) = Machine::with_images("build-shell") else {
         return;
@@ -414,6 +270,7 @@ fn all_options_of_a_build_apply() {
       secrets: [{source: token, target: api}]
       cache_from: [shop/old]
       cache_to: [shop/new]
+    develop: {watch: [{action: rebuild, path: app}]}
   inline: {build: {dockerfile_inline: 'FROM orc/demo'}, command: demo sleep}
 secrets: {token: {environment: TOKEN}}
 ",
@@ -427,7 +284,10 @@ RUN [\"demo\", \"exit\", \"1\"]
 ";
     machine.file("app/Made", dockerfile);
     machine.file(".env", "TOKEN=from-the-environment\n");
-    machine.orc(&["up", "-d"]).ok();
+    machine
+        .orc(&["up", "-d"])
+        .says("accepted without effect yet: `cache_from`, `cache_to`, `develop`\n")
+        .ok();
     machine
         .orc(&["exec", "web", "demo", "env", "GREETING"])
         .says("hello");
@@ -437,7 +297,7 @@ RUN [\"demo\", \"exit\", \"1\"]
 
     // The output of a failed step shows what it was given.
     for (path, content) in [
-        ("/run/secrets/api", "from-the-environment"),
+        ("/run/secrets/api", "****"),
         ("/etc/hosts", "192.0.2.7\tregistry.test"),
         ("/proc/self/limits", "99                   199"),
         ("/proc/mounts", "size=32768k"),
@@ -461,7 +321,6 @@ fn a_build_can_use_other_directories_and_the_images_of_services() {
     build:
       context: api
       additional_contexts: {shared: ./shared, base: 'service:base'}
-    depends_on: [base]
   base: {build: {dockerfile_inline: \"FROM orc/demo\\nWORKDIR /of-base\\n\"}, command: demo sleep}
 ",
     );
@@ -471,7 +330,9 @@ COPY --from=shared note .
 CMD [\"demo\", \"sleep\"]
 ";
     machine.file("api/Dockerfile", dockerfile);
-    machine.orc(&["up", "-d"]).ok();
+    machine.orc(&["up", "-d", "api"]).ok();
+    assert_eq!(machine.ps().len(), 1, "`base` is built, but not started");
+    machine.orc(&["build", "--pull", "api"]).ok();
     machine
         .orc(&["exec", "api", "demo", "cat", "/of-base/note"])
         .says("from the other directory");
@@ -502,5 +363,37 @@ services:
         .orc(&["image", "ls"])
         .never_says("shop-web")
         .says("shop/api");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn an_oci_layout_can_be_a_context() {
+    let machine = Machine::new("build-layout");
+    machine
+        .file("base/Dockerfile", "FROM scratch\nCOPY note /\n")
+        .file("base/note", "from a layout");
+    machine
+        .orc(&["image", "build", "-t", "base:1", "base"])
+        .ok();
+    machine
+        .orc(&["image", "save", "-o", "base.tar", "base:1"])
+        .ok();
+    machine.orc(&["image", "prune", "--all", "--cache"]).ok();
+    machine
+        .shell("mkdir layout && tar -C layout -xf base.tar --exclude manifest.json")
+        .ok();
+    let project =
+        "services: {web: {build: {additional_contexts: {base: 'oci-layout://./layout:1'}}}}";
+    machine
+        .compose(project)
+        .file("Dockerfile", "FROM orc/demo\nCOPY --from=base /note /\n");
+    machine
+        .orc(&["run", "--rm", "web", "demo", "cat", "/note"])
+        .says("from a layout");
+    machine.compose(&project.replace(":1", ":2"));
+    machine
+        .orc(&["build"])
+        .exits(1)
+        .says("no image has the tag `2`");
     machine.leaves_nothing();
 }

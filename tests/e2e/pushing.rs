@@ -40,10 +40,10 @@ fn images_are_pushed_after_a_login_and_only_once() {
     machine.file("Dockerfile", "FROM scratch\nCOPY page /\nENV A=b\n");
     machine.orc(&["build"]).ok();
     let denied = machine.orc(&["push"]);
-    denied
-        .exits(1)
-        .says("cannot push `127.0.0.1:5081/shop/web:1`: access denied");
-    denied.says("orc login");
+    assert_eq!(
+        crate::building::message(denied.exits(1)),
+        "error: cannot push `127.0.0.1:5081/shop/web:1`: access denied\nhint: run `orc login 127.0.0.1:5081`\n"
+    );
     assert_eq!(registry.count(), 0);
 
     log_in(&machine, "wrong")
@@ -83,7 +83,10 @@ fn images_are_pushed_after_a_login_and_only_once() {
     machine
         .orc(&["image", "rm", "127.0.0.1:5081/shop/web:1"])
         .ok();
-    machine.orc(&["image", "prune", "--all"]).says("freed").ok();
+    machine
+        .orc(&["image", "prune", "--all", "--cache"])
+        .says("freed")
+        .ok();
     machine.orc(&["image", "pull", &by_digest]).ok();
     assert_eq!(id(&by_digest), before);
 
@@ -92,5 +95,9 @@ fn images_are_pushed_after_a_login_and_only_once() {
         .says("removed the credentials")
         .ok();
     machine.orc(&["push"]).exits(1);
+    // Podman stores its logins in another file.
+    let login = r#"{"auths": {"127.0.0.1:5081": {"auth": "dXNlcjpwYXNz"}}}"#;
+    machine.file("../.config/containers/auth.json", login);
+    machine.orc(&["build", "--push"]).says("pushed").ok();
     machine.leaves_nothing();
 }

@@ -1,23 +1,29 @@
 //! The build cache: images named after the digest of everything that a step depends on.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use api::node::{BuildCacheReply, ImagePruneReply, ImagePruneRequest};
-use images::{CacheLimit, Trimmed};
+use images::{CacheLimit, ImageStore, Trimmed};
 use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
 use super::{Build, Builder, locked};
 use crate::chain;
-use crate::limits::{BUILD_CACHE_BYTES, BUILD_CACHE_DISK_PART, BUILD_CACHE_STEPS};
+use crate::limits::{
+    BUILD_CACHE_BYTES, BUILD_CACHE_DISK_PART, BUILD_CACHE_STEPS, BUILD_FLUSH_DELAY_MS,
+};
 
 /// Repository of the images that the build cache consists of. Their tags are the keys of the steps.
 pub(crate) const CACHE: &str = "localhost/orc-build-cache";
 
 /// Locks by name. Unused locks are removed.
 #[derive(Default)]
-pub(super) struct Locks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
+pub(super) struct Locks(Mutex<BTreeMap<String, Lock>>);
+
+pub(super) type Lock = Arc<tokio::sync::Mutex<()>>;
 
 /// Holds a lock until it is dropped.
 pub(super) type Turn = OwnedMutexGuard<()>;
@@ -31,7 +37,13 @@ impl Locks {
         self.get(name).try_lock_owned().ok()
     }
 
-    fn get(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+    /// Takes a lock unless another task holds its result of [`Locks::get`].
+    pub(super) fn lock_if_unused(&self, name: &str) -> Option<Turn> {
+        self.try_lock(name)
+            .filter(|turn| Arc::strong_count(Turn::mutex(turn)) == 2)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Lock {
         let mut all = locked(&self.0);
         all.retain(|_, lock| Arc::strong_count(lock) > 1);
         all.entry(name.to_owned()).or_default().clone()
@@ -46,56 +58,106 @@ impl Build {
         locked(&self.used).push(name);
         Some(image.id)
     }
+
+    /// Records which steps this build used, and makes room for those that it added. `image` is its result.
+    pub(super) fn update_cache(&self, image: &str, has_grown: bool) {
+        let builder = &self.builder;
+        let mut result = builder.images.touch(&locked(&self.used));
+        if has_grown {
+            // The new image and the engine's other files should fit below the limit, too.
+            let size = builder
+                .images
+                .get(image)
+                .ok()
+                .flatten()
+                .map_or(0, |image| image.size);
+            let limit = builder.cache_limit();
+            let room = limit - (size + limit / 10).min(limit / 2);
+            result = tokio::task::block_in_place(|| builder.trim(room)).and(result);
+        }
+        if let Err(error) = result {
+            tracing::warn!("cannot update the build cache: {}", chain(&error));
+        }
+    }
 }
 
 impl Builder {
-    /// Returns how many bytes the cache may use.
+    /// Returns the size of the disk and its free space, in bytes.
+    pub(super) fn disk_space(&self) -> (u64, u64) {
+        // The builder's own directory does not exist before the first build.
+        let disk = rustix::fs::statvfs(self.directory.parent().unwrap_or(&self.directory));
+        disk.map_or((0, 0), |disk| {
+            (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize)
+        })
+    }
+
     fn cache_limit(&self) -> u64 {
-        let disk =
-            rustix::fs::statvfs(&self.directory).map_or(0, |disk| disk.f_blocks * disk.f_frsize);
-        BUILD_CACHE_BYTES.min(disk / BUILD_CACHE_DISK_PART)
+        BUILD_CACHE_BYTES.min(self.disk_space().0 / BUILD_CACHE_DISK_PART)
     }
 
-    /// Removes the least recently used steps if the cache is too large. `used` are names of steps that were used now.
-    pub(super) fn trim(&self, used: &[String], bytes: u64) -> images::Result<Trimmed> {
-        let limit = CacheLimit {
+    /// Removes the least recently used steps and cache mounts that exceed a size. Mounts get at most half of the space.
+    fn trim(&self, bytes: u64) -> images::Result<Trimmed> {
+        let mounts = self.trim_cache_mounts(bytes / 2);
+        let mut trimmed = self.images.trim_cache(CacheLimit {
             prefix: &format!("{CACHE}:"),
-            bytes,
+            bytes: bytes.saturating_sub(mounts),
             names: if bytes == 0 { 0 } else { BUILD_CACHE_STEPS },
-        };
-        self.images.trim_cache(limit, used)
-    }
-
-    /// Removes the steps that the cache has no space for.
-    pub(super) fn keep_below_limit(&self, used: &[String]) -> images::Result<()> {
-        self.trim(used, self.cache_limit()).map(drop)
+        })?;
+        trimmed.bytes += mounts;
+        Ok(trimmed)
     }
 
     /// Returns the size of the cache and its limit.
     pub(crate) fn usage(&self) -> Result<BuildCacheReply, Status> {
         let limit_bytes = self.cache_limit();
-        let trimmed = self.trim(&[], limit_bytes);
-        Ok(BuildCacheReply {
-            bytes: trimmed.map_err(|error| internal(&error))?.bytes,
-            limit_bytes,
+        let bytes = self
+            .trim(limit_bytes)
+            .map_err(|error| internal(&error))?
+            .bytes;
+        Ok(BuildCacheReply { bytes, limit_bytes })
+    }
+
+    /// Removes unused images and cached steps.
+    pub(crate) fn prune(&self, request: &ImagePruneRequest) -> Result<ImagePruneReply, Status> {
+        let failed = |error: images::Error| internal(&error);
+        let size = || self.images.bytes() + self.trim_cache_mounts(u64::MAX);
+        let before = size();
+        let is_removed = |names: &[String]| {
+            names.is_empty() || request.all && names.iter().any(|name| !name.starts_with(CACHE))
+        };
+        let images = self.images.remove_unused(is_removed).map_err(failed)?;
+        let steps = match request.cache {
+            true => self.trim(request.keep_bytes).map_err(failed)?.removed,
+            false => 0,
+        };
+        Ok(ImagePruneReply {
+            steps: steps.try_into().unwrap_or(u32::MAX),
+            images: images.try_into().unwrap_or(u32::MAX),
+            freed_bytes: before.saturating_sub(size()),
         })
     }
 
-    /// Removes cached steps and unused images.
-    pub(crate) fn prune(&self, request: &ImagePruneRequest) -> Result<ImagePruneReply, Status> {
-        let failed = |error: images::Error| internal(&error);
-        let before = self.images.bytes();
-        let trimmed = self.trim(&[], request.keep_bytes).map_err(failed)?;
-        let is_removed = |names: &[String]| names.is_empty() || request.all;
-        let images = match request.cache {
-            true => 0,
-            false => self.images.remove_unused(is_removed).map_err(failed)?,
-        };
-        Ok(ImagePruneReply {
-            steps: trimmed.removed.try_into().unwrap_or(u32::MAX),
-            images: images.try_into().unwrap_or(u32::MAX),
-            freed_bytes: before.saturating_sub(self.images.bytes()),
-        })
+    /// Writes the results of builds to the disk, unless another step begins soon, whose build then does that.
+    pub(super) async fn store_when_idle(self: Arc<Self>) {
+        if let Err(error) = tokio::task::block_in_place(|| self.digests.save()) {
+            tracing::warn!("cannot store the digests of files: {error}");
+        }
+        // A stopped agent must release its store.
+        let (count, builder) = (self.count.load(Ordering::Relaxed), Arc::downgrade(&self));
+        drop(self);
+        tokio::time::sleep(Duration::from_millis(BUILD_FLUSH_DELAY_MS)).await;
+        if let Some(builder) = builder.upgrade()
+            && builder.count.load(Ordering::Relaxed) == count
+        {
+            flush(builder.images.clone()).await;
+        }
+    }
+}
+
+/// Waits until the disk has stored all built images.
+pub(crate) async fn flush(images: ImageStore) {
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || images.flush_builds()).await {
+        tracing::warn!("cannot store the built images: {}", chain(&error));
     }
 }
 

@@ -1,15 +1,105 @@
 //! `RUN --mount=type=cache`: directories that outlive the build.
 
 use std::fs::Permissions;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use dockerfile::{Diagnostic, MountKind, Run, Step};
 use images::Digest;
 use images::copy::Tree;
 
+use super::cache::Lock;
 use super::mounts::{Held, copy_all};
-use super::{Build, failed};
+use super::{Build, Builder, failed};
+
+/// A cache that a step uses. It is not removed as long as this exists.
+pub(super) struct CacheMount {
+    directory: PathBuf,
+    _in_use: Lock,
+}
+
+impl Drop for CacheMount {
+    fn drop(&mut self) {
+        // The cache is measured again after the build. The file is missing if no build has ended yet.
+        let _ = std::fs::remove_file(self.directory.with_extension(SIZE));
+    }
+}
+
+/// Extension of the file with the size of a cache. Its time is that of the last use.
+const SIZE: &str = "size";
+
+impl Builder {
+    pub(super) async fn use_cache_mount(&self, directory: &Path) -> CacheMount {
+        let in_use = self.locks.get(&directory.to_string_lossy());
+        // Waits for a removal that has begun.
+        drop(in_use.lock().await);
+        CacheMount {
+            directory: directory.to_owned(),
+            _in_use: in_use,
+        }
+    }
+
+    /// Removes the least recently used caches until the others have at most `limit` bytes. Returns their size. Blocking.
+    pub(super) fn trim_cache_mounts(&self, limit: u64) -> u64 {
+        let entries = std::fs::read_dir(self.directory.join("mounts"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let directories = entries
+            .map(|entry| entry.path())
+            .filter(|path| path.is_dir());
+        let mut caches: Vec<_> = directories
+            .map(|path| (last_use_and_size(&path), path))
+            .collect();
+        caches.sort();
+        let mut total = 0;
+        for ((_, bytes), directory) in caches.into_iter().rev() {
+            if total + bytes >= limit
+                && let Some(_turn) = self.locks.lock_if_unused(&directory.to_string_lossy())
+                && std::fs::remove_dir_all(&directory).is_ok()
+            {
+                // The file is missing on a full disk.
+                let _ = std::fs::remove_file(directory.with_extension(SIZE));
+            } else {
+                total += bytes;
+            }
+        }
+        total
+    }
+}
+
+fn last_use_and_size(directory: &Path) -> (SystemTime, u64) {
+    let file = directory.with_extension(SIZE);
+    let stored = || {
+        Some((
+            file.metadata().ok()?.modified().ok()?,
+            std::fs::read_to_string(&file).ok()?.parse().ok()?,
+        ))
+    };
+    stored().unwrap_or_else(|| {
+        let bytes = disk_usage(directory);
+        // Without the file, the cache is measured again.
+        let _ = std::fs::write(&file, bytes.to_string());
+        (SystemTime::now(), bytes)
+    })
+}
+
+fn disk_usage(directory: &Path) -> u64 {
+    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            bytes += found.blocks() * 512;
+            if found.is_dir() {
+                directories.push(entry.path());
+            }
+        }
+    }
+    bytes
+}
 
 impl Build {
     /// Returns the directory of a cache, and reserves it if the step must not share it.
@@ -39,12 +129,12 @@ impl Build {
     /// Fills new cache directories, and gives them to the user of the step.
     pub(super) async fn prepare_caches(
         &self,
-        id: &str,
+        image: &str,
         step: &Step,
         run: &Run,
         held: &Held,
     ) -> Result<(), Diagnostic> {
-        for (position, directory) in &held.caches {
+        for (position, CacheMount { directory, .. }) in &held.caches {
             let Some(MountKind::Cache {
                 source,
                 uid,
@@ -55,20 +145,22 @@ impl Build {
             else {
                 continue;
             };
-            if directory.exists() {
-                continue;
-            }
+
             let user = match run.user.as_str() {
                 "" => (0, 0),
                 user => {
-                    let files = self.builder.runtime.files(id).await;
+                    let files = self
+                        .builder
+                        .images
+                        .open_files(image, &self.builder.new_id());
                     let files = files.map_err(|error| failed(step, &error))?;
                     runtime::find_owner(&files.tree, user)
                         .map_err(|error| Diagnostic::error(step.location, error))?
                 }
             };
+            let is_new = !directory.exists();
             std::fs::create_dir_all(directory).map_err(|error| failed(step, &error))?;
-            if let Some((source, path)) = source {
+            if is_new && let Some((source, path)) = source {
                 let origin = self.origin(source, step.location).await?;
                 let target = Tree::open(directory).map_err(|error| failed(step, &error))?;
                 let copy = copy_all(path);
@@ -76,6 +168,10 @@ impl Build {
                 copied.map_err(|error| Diagnostic::error(step.location, error))?;
             }
             let owner = (uid.unwrap_or(user.0), gid.unwrap_or(user.1));
+            // Root can write anyway, and must not take the cache from a user who shares it.
+            if !is_new && owner == (0, 0) {
+                continue;
+            }
             set_owner_and_mode(directory, owner, mode.unwrap_or(0o755))
                 .map_err(|error| failed(step, &error))?;
         }

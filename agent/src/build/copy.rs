@@ -1,10 +1,11 @@
 //! `COPY` and `ADD`: finds the source files, and writes them into the files of a step.
 
-use std::io::Read;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use dockerfile::{Copy, Diagnostic, IgnoreFile, Location, Pattern};
-use images::copy::{FileDigests, Fingerprint, Selection, Tree};
+use images::copy::{FileDigests, Fingerprint, Selection, Tree, through_pipe};
 
 use super::search::{expand, is_part, missing};
 use crate::chain;
@@ -99,7 +100,8 @@ impl<'a> Sources<'a> {
             Some(parent) if !into_directory => parent,
             _ => destination,
         };
-        to.create_directories(directory, owner.unwrap_or((0, 0)))
+        let mode = step.mode.as_ref().and_then(dockerfile::Mode::octal);
+        to.create_directories(directory, owner.unwrap_or((0, 0)), mode.unwrap_or(0o755))
             .map_err(|error| chain(&error))?;
         let mut files = Vec::new();
         for (path, kept) in self.paths.iter().zip(&self.kept) {
@@ -124,8 +126,12 @@ impl<'a> Sources<'a> {
             files.push((source.to_owned(), name));
         }
         self.select(&files, owner, |selection| {
-            transfer(tree, selection, to, directory)
-        })?;
+            through_pipe(
+                |archive| tree.pack_selected(selection, archive),
+                |archive| to.unpack(directory, true, None, archive),
+            )
+        })
+        .map_err(|error| chain(&error))?;
         Ok(true)
     }
 
@@ -137,7 +143,7 @@ impl<'a> Sources<'a> {
         directory: &Path,
         owner: Option<(u32, u32)>,
     ) -> Result<bool, String> {
-        let created = to.create_directories(directory, owner.unwrap_or((0, 0)));
+        let created = to.create_directories(directory, owner.unwrap_or((0, 0)), 0o755);
         created
             .and_then(|()| self.origin.tree.unpack_archive(archive, to, directory))
             .map_err(|error| chain(&error))
@@ -193,15 +199,19 @@ impl<'a> Sources<'a> {
             Some(!is_source && self.exclude.excluded_by(name).is_some())
         };
         is_part(self.origin.tree, self.origin.ignore, text)
-            && !self
-                .paths
-                .iter()
-                .any(|source| is_excluded(source) == Some(true))
+            && (self.step.exclude.is_empty()
+                || !self
+                    .paths
+                    .iter()
+                    .any(|source| is_excluded(source) == Some(true)))
     }
 }
 
 /// Fails if a directory would replace a symbolic link, such as `/bin` in many images.
 fn refuse_links(from: &Tree, source: &Path, to: &Tree, target: &Path) -> Result<(), String> {
+    if to.is_directory(target).is_none() {
+        return Ok(());
+    }
     for name in from.names(source) {
         let (source, target) = (source.join(&name), target.join(&name));
         if from.is_link(&source) || from.is_directory(&source) != Some(true) {
@@ -224,7 +234,9 @@ pub(super) fn write_inline_files(step: &Copy, to: &Tree, directory: &Path) -> Re
     let is_single = step.inline.len() + step.paths.len() == 1 && !step.into_directory;
     let mut paths = Vec::new();
     for file in &step.inline {
-        std::fs::write(directory.join(&file.name), &file.content).map_err(failed)?;
+        let path = directory.join(&file.name);
+        std::fs::write(&path, &file.content).map_err(failed)?;
+        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).map_err(failed)?;
         paths.push((file.name.clone(), Location::default()));
     }
     let tree = Tree::open(directory).map_err(|error| chain(&error))?;
@@ -243,30 +255,6 @@ pub(super) fn write_inline_files(step: &Copy, to: &Tree, directory: &Path) -> Re
     };
     let sources = Sources::find(&copy, origin).map_err(|problem| problem.message)?;
     sources.copy(to).map(drop)
-}
-
-/// Packs the files in one thread and unpacks them in another, so that no archive is stored.
-fn transfer(
-    from: &Tree,
-    selection: &Selection<'_>,
-    to: &Tree,
-    directory: &Path,
-) -> Result<(), String> {
-    let (mut reader, writer) = std::io::pipe().map_err(|error| error.to_string())?;
-    std::thread::scope(|scope| {
-        let packing = scope.spawn(move || from.pack_selected(selection, writer));
-        let unpacked = to.unpack(directory, true, None, reader.by_ref());
-        if unpacked.is_ok() {
-            // An archive ends with zeros, which the packer still has to write.
-            let _ = std::io::copy(&mut reader, &mut std::io::sink());
-        }
-        drop(reader);
-        let packed = packing
-            .join()
-            .map_err(|_| "cannot pack the files".to_owned())?;
-        unpacked.map_err(|error| chain(&error))?;
-        packed.map_err(|error| chain(&error))
-    })
 }
 
 #[cfg(test)]

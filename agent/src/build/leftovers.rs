@@ -6,6 +6,7 @@ use overlay_net::Net;
 use runtime::Runtime;
 
 use super::Builder;
+use super::network::NETWORK;
 use crate::chain;
 
 /// Directory with one empty file per running container or network namespace, named after it.
@@ -50,6 +51,13 @@ pub(crate) async fn remove_leftovers(directory: &Path, runtime: &Runtime, net: &
         if step.is_ok() && network.is_ok() {
             drop(Running(entry.path()));
         }
+    }
+    let has_network = net
+        .inventory()
+        .await
+        .is_ok_and(|found| found.networks.iter().any(|id| id == NETWORK));
+    if has_network && let Err(error) = net.remove_network(NETWORK).await {
+        tracing::warn!("cannot remove the network of builds: {}", chain(&error));
     }
     let temporary = directory.join("tmp");
     if temporary.exists()

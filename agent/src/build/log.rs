@@ -23,11 +23,20 @@ impl BuildLog {
     /// Creates the log of the image with these names. An image without a name has no log.
     pub(super) fn create(directory: &Path, names: &[String]) -> BuildLog {
         let create = |name: &String| {
-            let path = path(directory, name);
+            let path = record_path(directory, "logs", name);
             std::fs::create_dir_all(path.parent()?).ok()?;
             // A command that still reads the old log keeps it.
             let _ = std::fs::remove_file(&path);
-            File::create(&path).ok()
+            let file = File::create(&path).ok()?;
+            for other in names
+                .iter()
+                .map(|name| record_path(directory, "logs", name))
+                .filter(|other| *other != path)
+            {
+                let _ = std::fs::remove_file(&other);
+                std::fs::hard_link(&path, other).ok()?;
+            }
+            Some(file)
         };
         BuildLog {
             file: names.first().and_then(create),
@@ -57,7 +66,8 @@ impl Builder {
         name: &str,
     ) -> Result<ReceiverStream<Result<ImageBytes, Status>>, Status> {
         let missing = || Status::not_found(format!("`{name}` was not built on this host"));
-        let mut file = File::open(path(&self.directory, name)).map_err(|_| missing())?;
+        let mut file =
+            File::open(record_path(&self.directory, "logs", name)).map_err(|_| missing())?;
         let (parts, stream) = mpsc::channel(STREAM_PARTS);
         tokio::task::spawn_blocking(move || {
             loop {
@@ -79,10 +89,9 @@ impl Builder {
     }
 }
 
-fn path(directory: &Path, name: &str) -> PathBuf {
+/// Returns the file in which the builder keeps one kind of data about an image.
+pub(super) fn record_path(directory: &Path, kind: &str, name: &str) -> PathBuf {
     let full = name.parse::<Reference>().map(|name| name.to_string());
     let full = full.unwrap_or_else(|_| name.to_owned());
-    directory
-        .join("logs")
-        .join(Digest::of(full.as_bytes()).hex())
+    directory.join(kind).join(Digest::of(full.as_bytes()).hex())
 }

@@ -6,16 +6,21 @@
 //!
 //! Stages are built at the same time, unless one needs the other.
 
+mod base;
 mod cache;
 mod cache_mounts;
 mod config;
 mod context;
 mod copy;
+mod failure;
 mod leftovers;
 mod log;
+mod mask;
 mod mounts;
 mod network;
+mod newer;
 mod origin;
+mod platform;
 mod remote;
 mod report;
 mod run;
@@ -24,7 +29,7 @@ mod ssh;
 mod stage;
 mod step;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,12 +49,12 @@ use tonic::Status;
 
 use self::cache::Locks;
 use self::log::BuildLog;
-use self::network::Connection;
+use self::network::{Addresses, Connection};
 use crate::chain;
 use crate::limits::STREAM_PARTS;
 use crate::pull_tracker::PullTracker;
 
-pub(crate) use self::cache::CACHE;
+pub(crate) use self::cache::{CACHE, flush};
 pub(crate) use self::leftovers::remove_leftovers;
 
 /// Runs builds. All of them share the cache.
@@ -65,6 +70,7 @@ pub(crate) struct Builder {
     digests: FileDigests,
     /// Steps and cache mounts that only one step may use at a time.
     locks: Locks,
+    addresses: tokio::sync::Mutex<Addresses>,
 }
 
 /// The result of a stage, which is built once.
@@ -73,11 +79,15 @@ type StageResult = OnceCell<Result<Built, Findings>>;
 /// One running build.
 struct Build {
     builder: Arc<Builder>,
-    number: u64,
+
     request: ImageBuildRequest,
     credentials: Credentials,
     progress: mpsc::Sender<Result<BuildProgress, Status>>,
     ignore: IgnoreFile,
+    /// The ignore files of additional contexts.
+    context_ignores: BTreeMap<String, IgnoreFile>,
+    /// The paths and patterns that steps read from the context.
+    read: Mutex<BTreeSet<String>>,
     stages: Mutex<BTreeMap<usize, Arc<StageResult>>>,
     /// The network namespaces of stages that have used the network.
     connections: tokio::sync::Mutex<BTreeMap<usize, Connection>>,
@@ -86,10 +96,10 @@ struct Build {
     /// Names of the cached steps that this build used.
     used: Mutex<Vec<String>>,
     log: Mutex<BuildLog>,
-    /// The image with the files and variables that a failed command had.
-    failed_state: Mutex<Option<String>>,
-    /// Becomes true when a stage fails, which stops the others.
-    failed: watch::Sender<bool>,
+    /// The stage of a failed command, and the image with the files and variables that it had.
+    failed_state: Mutex<Option<(usize, String)>>,
+    /// The reason why the first stage failed, which stops the others.
+    failed: watch::Sender<Option<Findings>>,
 }
 
 /// A finished stage, or the image that a stage builds on.
@@ -97,8 +107,9 @@ struct Build {
 struct Built {
     /// The image with the files.
     files: String,
-    /// The digest of everything that the files depend on.
-    key: String,
+    /// The image that the first stage builds on, for messages.
+    base: String,
+    architecture: String,
     config: ImageConfig,
     /// `ARG`s that stages on top of this one inherit. `None` for an image.
     args: Option<BTreeMap<String, String>>,
@@ -107,7 +118,7 @@ struct Built {
     unknown: Option<String>,
 }
 
-/// Mistakes and failures. A stage that was stopped has none.
+/// Mistakes and failures.
 type Findings = Vec<Diagnostic>;
 
 impl Builder {
@@ -127,6 +138,7 @@ impl Builder {
             directory,
             count: AtomicU64::default(),
             locks: Locks::default(),
+            addresses: tokio::sync::Mutex::default(),
         })
     }
 
@@ -145,8 +157,14 @@ impl Builder {
         };
         let build = Build {
             builder: self.clone(),
-            number: self.count.fetch_add(1, Ordering::Relaxed),
+
             ignore: IgnoreFile::parse(&request.ignore),
+            context_ignores: request
+                .context_ignores
+                .iter()
+                .map(|(name, text)| (name.clone(), IgnoreFile::parse(text)))
+                .collect(),
+            read: Mutex::default(),
             log: Mutex::new(BuildLog::create(&self.directory, names)),
             request,
             credentials,
@@ -157,34 +175,9 @@ impl Builder {
             cached: AtomicU32::default(),
             used: Mutex::default(),
             failed_state: Mutex::default(),
-            failed: watch::Sender::new(false),
+            failed: watch::Sender::new(None),
         };
-        tokio::spawn(async move {
-            let result = build.finish().await;
-            build.disconnect().await;
-            if let Err(error) = build.builder.digests.save() {
-                tracing::warn!("cannot store the digests of files: {error}");
-            }
-            match result {
-                Ok(id) => {
-                    let count = |number: &AtomicU32| number.load(Ordering::Relaxed);
-                    let (steps, cached) = (count(&build.steps), count(&build.cached));
-                    let result = BuildResult { id, steps, cached };
-                    build.send(0, Kind::Result(result)).await;
-                }
-                Err(findings) => {
-                    build.report(findings).await;
-                    let state = locked(&build.failed_state).take();
-                    if let Some(id) = state {
-                        let result = BuildResult {
-                            id,
-                            ..BuildResult::default()
-                        };
-                        build.send(0, Kind::Result(result)).await;
-                    }
-                }
-            }
-        });
+        tokio::spawn(build.run_to_end());
         ReceiverStream::new(stream)
     }
 
@@ -196,20 +189,47 @@ impl Builder {
 }
 
 impl Build {
+    /// Builds the image, reports the result, and cleans up.
+    async fn run_to_end(self) {
+        let started = std::time::SystemTime::now();
+        let result = self.finish().await;
+        self.disconnect().await;
+        let count = |number: &AtomicU32| number.load(Ordering::Relaxed);
+        let (steps, cached) = (count(&self.steps), count(&self.cached));
+        self.update_cache(result.as_deref().unwrap_or_default(), steps > cached);
+        let last = match result {
+            Ok(id) => {
+                self.remember_sources(&id, started);
+                Some((0, id))
+            }
+            Err(findings) => {
+                self.report(findings).await;
+                locked(&self.failed_state).take()
+            }
+        };
+        if let Some((stage, id)) = last {
+            self.send(stage, Kind::Result(BuildResult { id, steps, cached }))
+                .await;
+        }
+        let builder = self.builder.clone();
+        // This ends the stream, so that the caller does not wait for the rest.
+        drop(self);
+        builder.remove_unused_network().await;
+        builder.store_when_idle().await;
+    }
+
     /// Builds the target and gives it its configuration and names.
     async fn finish(&self) -> Result<String, Findings> {
         let request = &self.request;
         let (file, warnings) = dockerfile::parse(&request.dockerfile)?;
-        let platform = Platform {
-            architecture: architecture().to_owned(),
-            ..Platform::default()
-        };
+        let platform = platform::target(&request.platforms).map_err(|problem| vec![problem])?;
         let options = Options {
             file: request.file.clone(),
             target: Some(request.target.clone()).filter(|target| !target.is_empty()),
             args: request.args.clone().into_iter().collect(),
             contexts: request.contexts.keys().cloned().collect(),
-            build_platform: platform.clone(),
+            ignore: self.ignore.clone(),
+            build_platform: Platform::parse(images::ARCHITECTURE),
             target_platform: platform,
         };
         let mut plan = file.plan(&options).map_err(|problem| vec![problem])?;
@@ -230,7 +250,8 @@ impl Build {
         built.config.labels.extend(self.request.labels.clone());
         let config = config::to_json(&built.config);
         let key = key(&[
-            &built.key,
+            &built.files,
+            &built.architecture,
             &json!(config).to_string(),
             &history_text(&built.history),
         ]);
@@ -240,6 +261,7 @@ impl Build {
                 let new = NewConfig {
                     name: format!("{CACHE}:{key}"),
                     created: self.request.created.clone(),
+                    architecture: built.architecture,
                     config,
                     history: built.history,
                 };
@@ -249,18 +271,21 @@ impl Build {
         };
         let (builder, names, image) =
             (self.builder.clone(), self.request.names.clone(), id.clone());
-        let used = std::mem::take(&mut *locked(&self.used));
-        blocking(move || {
-            builder.images.tag_build(&image, &names)?;
-            builder.keep_below_limit(&used)
-        })
-        .await?;
+        blocking(move || builder.images.tag_build(&image, &names)).await?;
         Ok(id)
     }
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Writes a file that only improves later messages or saves work, so a failure does not matter.
+fn write_record(path: &std::path::Path, content: &[u8]) {
+    let _ = path.parent().map(std::fs::create_dir_all);
+    // Some file systems write a truncated file to the disk at once.
+    let _ = std::fs::remove_file(path);
+    let _ = std::fs::write(path, content);
 }
 
 fn history_text(history: &[Value]) -> String {
@@ -274,14 +299,6 @@ fn key(parts: &[&str]) -> String {
     Digest::of(json!(parts).to_string().as_bytes())
         .hex()
         .to_owned()
-}
-
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 fn failed(step: &Step, error: &(dyn std::error::Error + 'static)) -> Diagnostic {

@@ -6,9 +6,10 @@ use dockerfile::{Copy, Diagnostic, Location, Mount as StepMount, MountKind, Run,
 use runtime::{ContainerConfig, InjectedFile, Mount, MountSource, Propagation, Recursive, Tmpfs};
 
 use super::cache::Turn;
+use super::cache_mounts::CacheMount;
 use super::run::file;
 use super::ssh::AgentSocket;
-use super::{Build, CACHE, architecture, key};
+use super::{Build, CACHE, key};
 use crate::chain;
 
 /// Things that a step needs while it runs.
@@ -17,8 +18,9 @@ pub(super) struct Held {
     pub(super) agents: Vec<AgentSocket>,
     /// Cache mounts that no other step may use.
     pub(super) turns: Vec<Turn>,
-    /// The directories of cache mounts, by the position of the mount.
-    pub(super) caches: Vec<(usize, PathBuf)>,
+    /// The cache mounts, by the position of the mount.
+    pub(super) caches: Vec<(usize, CacheMount)>,
+    pub(super) secrets: Vec<Vec<u8>>,
 }
 
 impl Build {
@@ -33,14 +35,15 @@ impl Build {
             MountKind::Bind { source, path } => self.bind_source(mount, source, path).await?,
             MountKind::Cache { id, sharing, .. } => {
                 let directory = self.reserve_cache(id, sharing, held).await;
-                held.caches.push((position, directory.clone()));
+                held.caches
+                    .push((position, self.builder.use_cache_mount(&directory).await));
                 bind(directory, true)
             }
             MountKind::Tmpfs { size } => MountSource::Tmpfs(Tmpfs {
                 size_bytes: Some(*size).filter(|size| *size > 0),
                 ..Tmpfs::default()
             }),
-            MountKind::Secret { .. } => return self.add_secret(mount, config),
+            MountKind::Secret { .. } => return self.add_secret(mount, config, held),
             MountKind::Ssh { .. } => match self.agent_socket(mount)? {
                 Some(socket) => {
                     let path = socket.path.clone();
@@ -75,13 +78,18 @@ impl Build {
                 Diagnostic::error(mount.location, message)
             };
             let host_path = self.path_in_context(source, path).ok_or_else(missing)?;
-            let hides_files =
-                *source == Source::Context && self.ignore != dockerfile::IgnoreFile::EMPTY;
-            if mount.read_only && (!hides_files || host_path.is_file()) {
+            let ignore = match source {
+                Source::NamedContext(name) => self.context_ignores.get(name),
+                _ => Some(&self.ignore),
+            };
+            let hides_files = ignore.is_some_and(|ignore| *ignore != dockerfile::IgnoreFile::EMPTY);
+            // Only the top directory is mounted in place: a part of a longer path could become a link before the step starts.
+            if mount.read_only && !hides_files && dockerfile::Pattern::new(path).as_str().is_empty()
+            {
                 return Ok(bind(host_path, false));
             }
-            let image = self.copied(mount, source, path).await?;
-            let name = host_path.file_name().filter(|_| host_path.is_file());
+            let image = self.copy_to_image(source, path, mount.location).await?;
+            let name = Path::new(path).file_name().filter(|_| host_path.is_file());
             let subpath = name.map(|name| name.to_string_lossy().into_owned());
             return Ok(MountSource::Image { image, subpath });
         }
@@ -91,20 +99,12 @@ impl Build {
         Ok(MountSource::Image { image, subpath })
     }
 
-    /// Returns whether the files are in a directory of this host.
-    fn is_directory(&self, source: &Source) -> bool {
-        match source {
-            Source::Context => true,
-            Source::NamedContext(name) => self.context_image_name(name).is_none(),
-            _ => false,
-        }
-    }
-
     /// Adds a secret as a file, a variable or both.
     fn add_secret(
         &self,
         mount: &StepMount,
         config: &mut ContainerConfig,
+        held: &mut Held,
     ) -> Result<(), Diagnostic> {
         let MountKind::Secret {
             id,
@@ -128,9 +128,10 @@ impl Build {
                 Ok(())
             };
         };
+        held.secrets.push(content.clone());
         if let Some(name) = env {
             let text = String::from_utf8_lossy(content).into_owned();
-            config.env.push((name.clone(), text));
+            config.secret_env.push((name.clone(), text));
         }
         if *as_file {
             config.files.push(InjectedFile {
@@ -172,15 +173,15 @@ impl Build {
 
     /// Copies files of a context to an image, so that a step can write to them without changing them, and does not see
     /// ignored ones.
-    async fn copied(
+    pub(super) async fn copy_to_image(
         &self,
-        mount: &StepMount,
         source: &Source,
         path: &str,
+        location: Location,
     ) -> Result<String, Diagnostic> {
-        let failed = |error: &images::Error| Diagnostic::error(mount.location, chain(error));
-        let text = |error: String| Diagnostic::error(mount.location, error);
-        let (copy, origin) = (copy_all(path), self.origin(source, mount.location).await?);
+        let failed = |error: &images::Error| Diagnostic::error(location, chain(error));
+        let text = |error: String| Diagnostic::error(location, error);
+        let (copy, origin) = (copy_all(path), self.origin(source, location).await?);
         tokio::task::block_in_place(|| {
             let sources = self.sources(&copy, &origin)?;
             let digests = sources.fingerprint(&self.builder.digests).map_err(text)?;
@@ -189,9 +190,7 @@ impl Build {
                 return Ok(known);
             }
             let images = &self.builder.images;
-            let empty = images
-                .empty_image(architecture())
-                .map_err(|error| failed(&error))?;
+            let empty = self.empty_image(location)?;
             let files = images
                 .open_files(&empty, &self.builder.new_id())
                 .map_err(|error| failed(&error))?;
@@ -211,11 +210,13 @@ impl Build {
                 continue;
             };
             input += &match source {
-                Source::Stage(stage) => self.finished(*stage).unwrap_or_default().key,
                 source if self.is_directory(source) => {
                     let copy = copy_all(path);
                     let origin = self.origin(source, mount.location).await?;
-                    let sources = self.sources(&copy, &origin)?;
+                    let sources = self.sources(&copy, &origin).map_err(|problem| Diagnostic {
+                        location: mount.location,
+                        ..problem
+                    })?;
                     let digests = &self.builder.digests;
                     let found = tokio::task::block_in_place(|| sources.fingerprint(digests));
                     let found = found.map_err(|error| Diagnostic::error(mount.location, error))?;

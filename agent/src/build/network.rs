@@ -1,18 +1,27 @@
-//! The network of a build: its steps reach what this host reaches, and nothing reaches them.
+//! The network of builds: steps reach what this host reaches, and nothing reaches them. With `build.network`, they get a
+//! second interface in a network of a stack.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
+use dockerfile::{Diagnostic, Network, Run, Step};
 use ipnet::Ipv4Net;
 use overlay_net::{DnsView, EndpointSpec, GatewayMode, NetworkSpec, NetworkV4};
+use runtime::{ContainerConfig, InjectedFile};
 
-use super::Build;
 use super::leftovers::Running;
+use super::run::file;
+use super::{Build, Builder, failed};
 use crate::chain;
+use crate::core::translate::files::NAMESERVER;
 
-/// Builds that can use the network at the same time.
-const NETWORKS: u64 = 256;
+/// The network that all builds share. Names of the networks of users begin with a letter or a digit.
+pub(super) const NETWORK: &str = "_builds";
+
+/// The addresses that stages use in [`NETWORK`]; `None` while it does not exist.
+pub(super) type Addresses = Option<BTreeSet<Ipv4Addr>>;
 
 /// The network namespace that the steps of a stage use one after another.
 pub(super) struct Connection {
@@ -23,81 +32,203 @@ pub(super) struct Connection {
 }
 
 impl Build {
-    /// Returns the path of a stage's network namespace, and its address. Creates them for the first step.
-    pub(super) async fn connect(
+    /// Gives a container its network, and the files with which programs resolve names.
+    pub(super) async fn add_network(
         &self,
-        stage: usize,
-    ) -> Result<(PathBuf, Ipv4Addr), Box<dyn std::error::Error + Send + Sync>> {
-        let (number, net) = (self.third_byte(), self.builder.net.clone());
-        let mut connections = self.connections.lock().await;
-        if let Some(known) = connections.get(&stage) {
-            return Ok((known.netns.clone(), known.address));
-        }
-        if connections.is_empty() {
-            net.ensure_network(&spec(self.network(), number)?).await?;
-        }
-        // The first address belongs to the gateway.
-        let host = u8::try_from(connections.len() + 2)?;
-        let address = Ipv4Addr::new(198, 18, number, host);
-        let id = self.builder.new_id();
-        let running = self.builder.record(&id)?;
-        let netns = net.create_netns(&id).await?;
-        let connection = Connection {
-            id: id.clone(),
-            netns: netns.clone(),
-            address,
-            _running: running,
-        };
-        // If the rest fails, the end of the build removes the namespace.
-        connections.insert(stage, connection);
-        let endpoint = EndpointSpec {
-            network: self.network(),
-            interface: "eth0".to_owned(),
-            addr4: Some(address),
-            addr6: None,
-            mac: None,
-            gateway_priority: 0,
-            sysctls: BTreeMap::new(),
-            link_local: BTreeSet::new(),
-            open_ports: BTreeSet::new(),
-        };
-        net.attach(&id, &[endpoint]).await?;
-        net.set_view(&id, Some(DnsView::default()));
-        net.serve_dns(&id).await?;
-        Ok((netns, address))
-    }
-
-    /// Removes the network if a step has used it.
-    pub(super) async fn disconnect(&self) {
-        let connections = std::mem::take(&mut *self.connections.lock().await);
-        let (net, is_used) = (&self.builder.net, !connections.is_empty());
-        for connection in connections.into_values() {
-            if let Err(error) = net.remove_netns(&connection.id).await {
-                tracing::warn!("cannot remove the network of a stage: {}", chain(&error));
+        (step, stage): (&Step, usize),
+        run: &Run,
+        config: &mut ContainerConfig,
+    ) -> Result<(), Diagnostic> {
+        let (mut gateway, mut resolver) = (Ipv4Addr::LOCALHOST, String::new());
+        match (run.network, self.request.network.as_str()) {
+            (Network::None, _) | (Network::Default, "none") => {}
+            (_, "host") => config.host_network = true,
+            (Network::Host, _) => {
+                self.require("network.host", "--network=host", step)?;
+                config.host_network = true;
+            }
+            (Network::Default, _) => {
+                config.netns = Some(self.connect(step, stage).await?);
+                gateway = self.builder.subnet().gateway;
+                resolver = format!("nameserver {NAMESERVER}\noptions ndots:0\n");
             }
         }
-        if is_used && let Err(error) = net.remove_network(&self.network()).await {
-            tracing::warn!("cannot remove the network of a build: {}", chain(&error));
+        let mut hosts = format!("127.0.0.1\tlocalhost {}\n::1\tlocalhost\n", config.hostname);
+        for (name, address) in self
+            .request
+            .extra_hosts
+            .iter()
+            .filter_map(|line| line.split_once(['=', ':']))
+        {
+            let address = address
+                .trim_matches(['[', ']'])
+                .replace("host-gateway", &gateway.to_string());
+            hosts += &format!("{address}\t{name}\n");
         }
+        for (path, text) in [("/etc/hosts", hosts), ("/etc/resolv.conf", resolver)] {
+            config.files.push(InjectedFile {
+                begins_with: config.host_network.then(|| path.into()),
+                writable: true,
+                ..file(path, text.into_bytes(), 0o644)
+            });
+        }
+        Ok(())
     }
 
-    fn network(&self) -> String {
-        format!("build-{}", self.third_byte())
+    /// Returns the path of a stage's network namespace. Creates it for the first step.
+    async fn connect(&self, step: &Step, stage: usize) -> Result<PathBuf, Diagnostic> {
+        let (net, subnet) = (&self.builder.net, self.builder.subnet());
+        let broken = |error: overlay_net::Error| failed(step, &error);
+        let mut connections = self.connections.lock().await;
+        if let Some(known) = connections.get(&stage) {
+            return Ok(known.netns.clone());
+        }
+        let mut addresses = self.builder.addresses.lock().await;
+        let in_stack = self.stack_endpoint(step).await?;
+        let addresses = addresses.get_or_insert_default();
+        if addresses.is_empty() {
+            net.ensure_network(&spec(subnet)).await.map_err(broken)?;
+        }
+        // The first address belongs to the gateway.
+        let address = subnet
+            .subnet
+            .hosts()
+            .skip(1)
+            .find(|address| !addresses.contains(address));
+        let address = address.ok_or_else(|| {
+            Diagnostic::error(
+                step.location,
+                "too many stages use the network at the same time",
+            )
+        })?;
+        let id = self.builder.new_id();
+        let running = self
+            .builder
+            .record(&id)
+            .map_err(|error| failed(step, &error))?;
+        let netns = net.create_netns(&id).await.map_err(broken)?;
+        // If the rest fails, the end of the build removes the namespace.
+        addresses.insert(address);
+        connections.insert(
+            stage,
+            Connection {
+                id: id.clone(),
+                netns: netns.clone(),
+                address,
+                _running: running,
+            },
+        );
+        let networks = in_stack
+            .iter()
+            .map(|endpoint| endpoint.network.clone())
+            .collect();
+        let endpoints: Vec<_> = [endpoint(NETWORK, "eth0", address)]
+            .into_iter()
+            .chain(in_stack)
+            .collect();
+        net.attach(&id, &endpoints).await.map_err(broken)?;
+        net.set_view(
+            &id,
+            Some(DnsView {
+                networks,
+                ..DnsView::default()
+            }),
+        );
+        net.serve_dns(&id).await.map_err(broken)?;
+        Ok(netns)
     }
 
-    fn third_byte(&self) -> u8 {
-        u8::try_from(self.number % NETWORKS).unwrap_or_default()
+    /// Returns the interface for `build.network`, if that names a network.
+    async fn stack_endpoint(&self, step: &Step) -> Result<Option<EndpointSpec>, Diagnostic> {
+        let name = &self.request.network;
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let problem = |text: &str| {
+            Diagnostic::error(step.location, format!("network `{name}` {text}")).option("network")
+        };
+        let found = self
+            .builder
+            .net
+            .network(name)
+            .await
+            .map_err(|error| failed(step, &error))?;
+        let (network, taken) = found.ok_or_else(|| {
+            problem("does not exist on this host")
+                .hint("first start the service that the build uses: `orc up -d SERVICE`")
+        })?;
+        let address = network.v4.and_then(|v4| spare_address(v4, &taken));
+        let address = address
+            .ok_or_else(|| problem("has no free IPv4 address").hint("give it a larger `subnet`"))?;
+        Ok(Some(endpoint(name, "eth1", address)))
+    }
+
+    /// Removes the network namespaces of all stages.
+    pub(super) async fn disconnect(&self) {
+        let connections = std::mem::take(&mut *self.connections.lock().await);
+        for connection in connections.into_values() {
+            if let Err(error) = self.builder.net.remove_netns(&connection.id).await {
+                tracing::warn!("cannot remove the network of a stage: {}", chain(&error));
+            }
+            if let Some(addresses) = &mut *self.builder.addresses.lock().await {
+                addresses.remove(&connection.address);
+            }
+        }
     }
 }
 
-/// Addresses from RFC 2544, which are reserved for tests of network devices: neither the stacks' networks nor other
-/// programs use them.
-fn spec(id: String, number: u8) -> Result<NetworkSpec, ipnet::PrefixLenError> {
-    let subnet = Ipv4Net::new(Ipv4Addr::new(198, 18, number, 0), 24)?;
-    let gateway = Ipv4Addr::new(198, 18, number, 1);
-    Ok(NetworkSpec {
-        id,
-        v4: Some(NetworkV4 { subnet, gateway }),
+impl Builder {
+    pub(super) async fn remove_unused_network(&self) {
+        let mut addresses = self.addresses.lock().await;
+        if addresses.take_if(|used| used.is_empty()).is_some()
+            && let Err(error) = self.net.remove_network(NETWORK).await
+        {
+            tracing::warn!("cannot remove the network of builds: {}", chain(&error));
+        }
+    }
+
+    /// Returns a part of 198.18.0.0/15, which RFC 2544 reserves for tests of network devices. The part depends on the data
+    /// directory, because several engines may run on one host.
+    fn subnet(&self) -> NetworkV4 {
+        let [high, low, ..] = BuildHasherDefault::<DefaultHasher>::new()
+            .hash_one(&self.directory)
+            .to_le_bytes();
+        let gateway = Ipv4Addr::new(198, 18 + high % 2, low, 1);
+        NetworkV4 {
+            subnet: Ipv4Net::new_assert(gateway, 24).trunc(),
+            gateway,
+        }
+    }
+}
+
+/// Returns a free address that the scheduler would choose last: it gives the first ones to tasks, the last ones to
+/// virtual addresses.
+fn spare_address(network: NetworkV4, taken: &[IpAddr]) -> Option<Ipv4Addr> {
+    let hosts = network.subnet.hosts();
+    hosts
+        .rev()
+        .skip(hosts.count() / 4)
+        .find(|address| *address != network.gateway && !taken.contains(&IpAddr::V4(*address)))
+}
+
+fn endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
+    EndpointSpec {
+        network: network.to_owned(),
+        interface: interface.to_owned(),
+        addr4: Some(address),
+        addr6: None,
+        mac: None,
+        gateway_priority: 0,
+        sysctls: BTreeMap::new(),
+        link_local: BTreeSet::new(),
+        open_ports: BTreeSet::new(),
+    }
+}
+
+fn spec(addresses: NetworkV4) -> NetworkSpec {
+    NetworkSpec {
+        id: NETWORK.to_owned(),
+        v4: Some(addresses),
         v6: None,
         internal: false,
         mtu: None,
@@ -106,5 +237,5 @@ fn spec(id: String, number: u8) -> Result<NetworkSpec, ipnet::PrefixLenError> {
         reach4: GatewayMode::default(),
         reach6: GatewayMode::default(),
         further_subnets: Vec::new(),
-    })
+    }
 }

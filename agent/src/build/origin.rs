@@ -25,7 +25,7 @@ pub(super) struct Part {
 /// The files that a step copies from.
 pub(super) enum OpenOrigin {
     Context(Tree),
-    NamedContext(Tree),
+    NamedContext(String, Tree),
     /// An image or a stage.
     Image(ImageFiles),
     /// A URL or a repository, whose files are fetched only if the step runs.
@@ -66,9 +66,10 @@ impl Build {
             let pinned = self
                 .builder
                 .pin(source, checksum, keep, self.agent("default"));
-            let pinned = pinned
-                .await
-                .map_err(|error| Diagnostic::error(*location, error))?;
+            let pinned = pinned.await.map_err(|error| {
+                Diagnostic::error(*location, error)
+                    .hint("check the URL, and that this host can reach it")
+            })?;
             let copy = Copy {
                 paths: vec![(name, *location)],
                 inline: Vec::new(),
@@ -126,9 +127,9 @@ impl Build {
         let directory = |path: &str| Tree::open(Path::new(path)).map_err(error);
         let image = match source {
             Source::Context => return directory(&self.request.context).map(OpenOrigin::Context),
-            Source::NamedContext(name) if self.context_image_name(name).is_none() => {
+            Source::NamedContext(name) if self.is_directory(source) => {
                 let path = self.request.contexts.get(name).map_or("", String::as_str);
-                return directory(path).map(OpenOrigin::NamedContext);
+                return directory(path).map(|tree| OpenOrigin::NamedContext(name.clone(), tree));
             }
             other => self.image_of(other, location).await?,
         };
@@ -150,11 +151,11 @@ impl Build {
                 Some(built) => Ok(built.files),
                 None => Err(Diagnostic::error(location, "this stage is not built")),
             },
-            Source::NamedContext(name) => {
-                let image = self.context_image_name(name);
-                self.image(image.as_deref().unwrap_or(name), location).await
+            Source::NamedContext(name) => self.context_image(name, location).await,
+            Source::Image(name) => {
+                self.image_for_target(name, self.request.pull, location)
+                    .await
             }
-            Source::Image(name) => self.image(name, location).await,
             Source::Context => Err(Diagnostic::error(location, "the context is not an image")),
         }
     }
@@ -164,6 +165,9 @@ impl Build {
         copy: &'a Copy,
         origin: &'a OpenOrigin,
     ) -> Result<Sources<'a>, Diagnostic> {
+        if let OpenOrigin::Context(_) = origin {
+            super::locked(&self.read).extend(copy.paths.iter().map(|(path, _)| path.clone()));
+        }
         let origin = match origin {
             OpenOrigin::Context(tree) => Origin {
                 tree,
@@ -171,10 +175,10 @@ impl Build {
                 ignore: &self.ignore,
                 owner: Some((0, 0)),
             },
-            OpenOrigin::NamedContext(tree) => Origin {
+            OpenOrigin::NamedContext(name, tree) => Origin {
                 tree,
-                name: "the additional context".to_owned(),
-                ignore: NOTHING_IGNORED,
+                name: format!("context `{name}`"),
+                ignore: self.context_ignores.get(name).unwrap_or(NOTHING_IGNORED),
                 owner: Some((0, 0)),
             },
             OpenOrigin::Image(files) => Origin {
@@ -219,14 +223,19 @@ impl Build {
         step: &Step,
         image: &str,
         name: &str,
-        change: impl FnOnce(&Tree) -> Result<bool, Diagnostic>,
+        change: impl FnOnce(&ImageFiles) -> Result<bool, Diagnostic>,
     ) -> Result<String, Diagnostic> {
         tokio::task::block_in_place(|| {
             let images = &self.builder.images;
-            let files = images
-                .open_files(image, &self.builder.new_id())
+            let id = self.builder.new_id();
+            let _running = self
+                .builder
+                .record(&id)
                 .map_err(|error| failed(step, &error))?;
-            if !change(&files.tree)? {
+            let files = images
+                .open_files(image, &id)
+                .map_err(|error| failed(step, &error))?;
+            if !change(&files)? {
                 images
                     .tag_step(image, name)
                     .map_err(|error| failed(step, &error))?;

@@ -153,9 +153,7 @@ impl Builder {
         };
         if let Some(tag) = &new.tag {
             let text = json!({"tag": tag, "digest": new.digest}).to_string();
-            // Without this record, the next build downloads the file again.
-            let _ = std::fs::create_dir_all(self.directory.join("urls"))
-                .and_then(|()| std::fs::write(&record, text));
+            super::write_record(&record, text.as_bytes());
         }
         Ok(Pinned::File {
             url,

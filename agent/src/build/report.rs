@@ -62,9 +62,16 @@ impl Build {
         let _ = self.progress.send(Ok(BuildProgress { stage, kind })).await;
     }
 
+    /// Stops all stages. Returns the first failure, because later ones only follow from it.
+    pub(super) fn fail(&self, findings: Findings) -> Findings {
+        self.failed
+            .send_modify(|first| _ = first.get_or_insert(findings));
+        self.failed.borrow().clone().unwrap_or_default()
+    }
+
     /// Returns whether the caller has gone, or another stage has failed.
     pub(super) fn is_stopped(&self) -> bool {
-        self.progress.is_closed() || *self.failed.borrow()
+        self.progress.is_closed() || self.failed.borrow().is_some()
     }
 
     /// Waits until [`Build::is_stopped`] returns true.
@@ -73,7 +80,7 @@ impl Build {
         tokio::select! {
             () = self.progress.closed() => {}
             // The sender lives as long as the build.
-            _ = failed.wait_for(|failed| *failed) => {}
+            _ = failed.wait_for(Option::is_some) => {}
         }
     }
 }

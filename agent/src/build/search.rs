@@ -66,7 +66,7 @@ fn directories(tree: &Tree, top: &str, ignore: &IgnoreFile) -> Vec<String> {
     found
 }
 
-fn join(parent: &str, name: &str) -> String {
+pub(super) fn join(parent: &str, name: &str) -> String {
     match parent {
         "" => name.to_owned(),
         parent => format!("{parent}/{name}"),
@@ -102,6 +102,6 @@ pub(super) fn missing(
         .to_string_lossy();
     match did_you_mean(&wanted, names.iter().map(String::as_str)) {
         Some(hint) => problem.hint(hint),
-        None => problem,
+        None => problem.hint(format!("paths start at the top of {}", origin.name)),
     }
 }

@@ -3,6 +3,7 @@
 //! The user's socket itself would only be accessible to its owner.
 
 use std::fs::Permissions;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,9 @@ impl AgentSocket {
         mode: u32,
     ) -> std::io::Result<AgentSocket> {
         let path = directory.path().join("agent");
-        let listener = UnixListener::bind(&path)?;
+        // The path itself may be too long for the address of a socket.
+        let parent = std::fs::File::open(directory.path())?;
+        let listener = UnixListener::bind(format!("/proc/self/fd/{}/agent", parent.as_raw_fd()))?;
         chown(&path, Some(owner.0), Some(owner.1))?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         let agent = agent.to_owned();

@@ -14,6 +14,8 @@ use super::copy;
 use super::origin::{OpenOrigin, Part};
 use super::{Build, Built, CACHE, cancelled, failed, key};
 
+const IGNORE_IT: &str = "add it to `.dockerignore`";
+
 /// Where a step is.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
@@ -48,42 +50,11 @@ impl Build {
         }
         let layers = self.count_layers(&built.files);
         if step.operation != Operation::Configure {
-            let mut parts = match &step.operation {
-                Operation::Copy(copy) => {
-                    let parts = self.parts(copy, step).await;
-                    parts.map_err(|problem| misspelt(plan, step, problem))?
-                }
-                _ => Vec::new(),
-            };
-            let input = self.input(step, &mut parts).await;
-            let input = input.map_err(|problem| misspelt(plan, step, problem))?;
-            built.key = key(&[&built.key, &step_text(&step.operation), &input.digest]);
-            // Another build may run the same step now.
-            let _turn = self.builder.locks.lock(&built.key).await;
-            let stage = plan.stage_name(position.stage);
-            let is_allowed =
-                !self.request.no_cache && !self.request.no_cache_stages.contains(&stage);
-            let found = self.find_cached(&built.key).filter(|_| is_allowed);
-            let reason = match found {
-                Some(_) => String::new(),
-                None if !is_allowed => "the cache is not used".to_owned(),
-                None => self.difference(plan, position, step, &input),
-            };
-            self.announce(plan, position, step, found.is_some(), &reason)
-                .await;
-            if found.is_none() && self.request.dry_run {
+            let Some(files) = self.files_after(plan, position, step, built).await? else {
                 built.unknown = Some("an earlier step runs".to_owned());
                 return Ok(());
-            }
-            built.files = match found {
-                Some(id) => id,
-                None => {
-                    let name = format!("{CACHE}:{}", built.key);
-                    let id = self.carry_out(step, position, built, parts, &name).await?;
-                    self.remember(plan, position, step, &input);
-                    id
-                }
             };
+            built.files = files;
         }
         let is_empty = self.count_layers(&built.files) == layers;
         let mut entry = json!({"created": self.request.created, "created_by": step.history});
@@ -92,6 +63,71 @@ impl Build {
         }
         built.history.push(entry);
         Ok(())
+    }
+
+    /// Returns the image with the files after a step, or `None` if a dry run would have to run it.
+    async fn files_after(
+        &self,
+        plan: &Plan<'_>,
+        position: Position,
+        step: &Step,
+        built: &Built,
+    ) -> Result<Option<String>, Diagnostic> {
+        let misspelt = |problem| misspelt(plan, step, problem);
+        let stage = plan.stage_name(position.stage);
+        let is_allowed = !self.request.no_cache && !self.request.no_cache_stages.contains(&stage);
+        let text = step.operation.cache_text();
+        // The same source image has the same files, so a second key saves reading them.
+        let source = self.source_image(step).await.map_err(misspelt)?;
+        let shortcut = source.map(|image| key(&[&built.files, &text, &image]));
+        if is_allowed && let Some(id) = shortcut.as_ref().and_then(|key| self.find_cached(key)) {
+            self.announce(plan, position, step, true, "").await;
+            return Ok(Some(id));
+        }
+        let mut parts = match &step.operation {
+            Operation::Copy(copy) => self.parts(copy, step).await?,
+            _ => Vec::new(),
+        };
+        let input = self.input(step, &mut parts).await.map_err(misspelt)?;
+        let key = key(&[&built.files, &text, &input.digest]);
+        // Another build may run the same step now.
+        let _turn = self.builder.locks.lock(&key).await;
+        let found = self.find_cached(&key).filter(|_| is_allowed);
+        let reason = match found {
+            None if !is_allowed => "the cache is not used".to_owned(),
+            None if self.request.dry_run => self.difference(plan, position, step, &input),
+            _ => String::new(),
+        };
+        self.announce(plan, position, step, found.is_some(), &reason)
+            .await;
+        let id = match found {
+            _ if self.request.dry_run => return Ok(found),
+            Some(id) => id,
+            None => {
+                let (name, (_, free)) = (format!("{CACHE}:{key}"), self.builder.disk_space());
+                let done = self.carry_out(step, position, built, parts, &name).await;
+                let id = done.map_err(|problem| self.explain_full_disk(problem, free))?;
+                self.remember(plan, position, step, &input);
+                id
+            }
+        };
+        if let Some(key) = shortcut {
+            self.builder
+                .images
+                .tag_step(&id, &format!("{CACHE}:{key}"))
+                .map_err(|error| failed(step, &error))?;
+        }
+        Ok(Some(id))
+    }
+
+    /// Returns the image that a `COPY --from` reads.
+    async fn source_image(&self, step: &Step) -> Result<Option<String>, Diagnostic> {
+        match &step.operation {
+            Operation::Copy(copy) if !self.is_directory(&copy.source) => {
+                self.image_of(&copy.source, step.location).await.map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Reports a step that is not run. Finds files that do not exist.
@@ -151,16 +187,17 @@ impl Build {
         name: &str,
     ) -> Result<String, Diagnostic> {
         match &step.operation {
-            Operation::Run(run) => {
-                self.run(step, position.stage, run, &built.files, name)
-                    .await
-            }
+            Operation::Run(run) => self.run(step, position.stage, run, built, name).await,
             Operation::Copy(copy) => {
                 let mut fetched = Vec::new();
                 for part in parts {
                     fetched.push(self.fetch(part).await?);
                 }
                 self.change_files(step, &built.files, name, |files| {
+                    // With `--link`, the files below do not matter, unless they must explain the name of an owner.
+                    let alone = (copy.link && copy.owner.is_none()).then(|| files.top_layer());
+                    let alone = alone.transpose().map_err(|error| failed(step, &error))?;
+                    let files = alone.as_ref().unwrap_or(&files.tree);
                     let mut is_changed = false;
                     for part in &fetched {
                         is_changed |= self.copy_part(step, part, files)?;
@@ -176,14 +213,14 @@ impl Build {
             }
             Operation::Workdir { path, user } => {
                 self.change_files(step, &built.files, name, |files| {
-                    let path = Path::new(path);
+                    let (files, path) = (&files.tree, Path::new(path));
                     if files.is_directory(path) == Some(true) {
                         return Ok(false);
                     }
                     let user = if user.is_empty() { "0" } else { user };
                     let owner = runtime::find_owner(files, user)
                         .map_err(|error| Diagnostic::error(step.location, error))?;
-                    let created = files.create_directories(path, owner);
+                    let created = files.create_directories(path, owner, 0o755);
                     created.map(|()| true).map_err(|error| failed(step, &error))
                 })
             }
@@ -197,7 +234,7 @@ impl Build {
         let sources = self.sources(&part.copy, &part.origin)?;
         if !matches!(
             part.origin,
-            OpenOrigin::Context(_) | OpenOrigin::NamedContext(_)
+            OpenOrigin::Context(_) | OpenOrigin::NamedContext(..)
         ) {
             return sources.copy(to).map_err(error);
         }
@@ -206,10 +243,11 @@ impl Build {
         let after = sources.fingerprint(&self.builder.digests).map_err(error)?;
         match &part.files {
             Some(before) if before.digest != after.digest => {
-                let change = after.difference(before);
-                let change = change.unwrap_or_else(|| "a file changed".to_owned());
-                let problem = error(format!("cannot copy the files: {change} meanwhile"));
-                Err(problem.hint("add files that change during builds to `.dockerignore`"))
+                let path = after.difference(before).map_or(".", |(path, _)| path);
+                Err(error(format!(
+                    "cannot copy `{path}`: it changed while it was read"
+                ))
+                .hint(IGNORE_IT))
             }
             _ => Ok(copied),
         }
@@ -243,7 +281,8 @@ impl Build {
             let sources = self.sources(&part.copy, &part.origin)?;
             let digests = &self.builder.digests;
             let found = tokio::task::block_in_place(|| sources.fingerprint(digests));
-            let found = found.map_err(|error| Diagnostic::error(step.location, error))?;
+            let found =
+                found.map_err(|error| Diagnostic::error(step.location, error).hint(IGNORE_IT))?;
             input.digest += &found.digest;
             part.files = Some(found.clone());
             input.files = Some(found);
@@ -251,16 +290,19 @@ impl Build {
         Ok(input)
     }
 
-    /// Returns why a step must run although an earlier build ran it, or an empty text.
+    /// Returns why a step must run .
     fn difference(&self, plan: &Plan<'_>, at: Position, step: &Step, input: &Input) -> String {
         let earlier = self.memory(plan, at, step).and_then(|path| {
             serde_json::from_slice::<Fingerprint>(&std::fs::read(path).ok()?).ok()
         });
         let files = input.files.as_ref();
-        let difference = files
-            .zip(earlier)
-            .map(|(now, earlier)| now.difference(&earlier));
-        difference.flatten().unwrap_or_default()
+        match files
+            .zip(earlier.as_ref())
+            .and_then(|(now, earlier)| now.difference(earlier))
+        {
+            Some((path, change)) => format!("{path} {change}"),
+            None => "it is not in the cache".to_owned(),
+        }
     }
 
     /// Stores the digests of the files that a step copied, so that the next build can say which of them changed.
@@ -268,9 +310,7 @@ impl Build {
         if let (Some(path), Some(files)) = (self.memory(plan, at, step), &input.files)
             && let Ok(text) = serde_json::to_vec(files)
         {
-            // Without this file, the next build gives no reason.
-            let _ = path.parent().map(std::fs::create_dir_all);
-            let _ = std::fs::write(path, text);
+            super::write_record(&path, &text);
         }
     }
 
@@ -290,16 +330,4 @@ fn misspelt(plan: &Plan<'_>, step: &Step, problem: Diagnostic) -> Diagnostic {
     });
     let similar = names.into_iter().find(|unknown| unknown.hint.is_some());
     similar.unwrap_or(problem)
-}
-
-/// Returns the text of a step for its cache key. It may change with a new version of orc, which only costs a rebuild.
-fn step_text(operation: &Operation) -> String {
-    match operation {
-        Operation::Run(run) => {
-            let mut run = run.clone();
-            run.proxies.clear();
-            format!("{run:?}")
-        }
-        other => format!("{other:?}"),
-    }
 }

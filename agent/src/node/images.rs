@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use api::chunks::{ChunkReader, ChunkWriter};
 use api::node::{
-    Image, ImageBytes, ImageListReply, ImageListRequest, ImageProgress, ImagePullRequest,
-    ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
+    Image, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress,
+    ImagePullRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
 };
 use images::{Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference};
 use tokio::sync::mpsc;
@@ -66,6 +66,27 @@ pub(super) fn pull(
     Box::pin(ReceiverStream::new(stream))
 }
 
+/// Copies an image from Docker if only Docker has it.
+pub(super) fn copy_from_docker(
+    images: ImageStore,
+    request: ImageFromDockerRequest,
+) -> Answers<ImageProgress> {
+    let (answers, stream) = mpsc::channel(STREAM_PARTS);
+    tokio::spawn(async move {
+        let ImageFromDockerRequest { reference, socket } = request;
+        if let Ok(None) = images.get(&reference)
+            && let Some(export) = images::DockerExport::find(socket.as_ref(), &reference).await
+        {
+            // The client may have disconnected.
+            let _ = answers.send(Ok(ImageProgress::default())).await;
+            if let Err(error) = export.copy_to(images).await {
+                let _ = answers.send(Err(status(&error))).await;
+            }
+        }
+    });
+    Box::pin(ReceiverStream::new(stream))
+}
+
 /// Asks the registry for the current digest of a reference.
 pub(super) async fn resolve(
     images: ImageStore,
@@ -111,16 +132,6 @@ pub(super) async fn list(
     request: ImageListRequest,
 ) -> Result<ImageListReply, Status> {
     blocking(move || {
-        if request.reference.as_deref() == Some(crate::build::CACHE) {
-            return Ok(ImageListReply {
-                images: images
-                    .list()?
-                    .into_iter()
-                    .filter_map(only_cache)
-                    .map(message)
-                    .collect(),
-            });
-        }
         let all = images.list()?.into_iter().filter_map(without_cache);
         let Some(reference) = &request.reference else {
             return Ok(ImageListReply {
@@ -228,14 +239,6 @@ fn without_cache(mut image: ImageSummary) -> Option<ImageSummary> {
     (!is_hidden).then_some(image)
 }
 
-/// Returns an image with only its names in the build cache, if it has any.
-fn only_cache(mut image: ImageSummary) -> Option<ImageSummary> {
-    image
-        .references
-        .retain(|name| name.starts_with(crate::build::CACHE));
-    (!image.references.is_empty()).then_some(image)
-}
-
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Status> {
@@ -246,6 +249,17 @@ async fn blocking<T: Send + 'static>(
 
 pub(super) fn status(error: &Error) -> Status {
     let message = chain(error);
+    let hint = match error {
+        Error::Push { reference, .. } => reference
+            .parse::<Reference>()
+            .ok()
+            .map(|name| format!("run `orc login {}`", name.registry())),
+        Error::Login { .. } => Some("check the name of the user and the password".to_owned()),
+        _ => None,
+    };
+    if let (Some(hint), Some(refusal)) = (hint, message.strip_suffix(images::LOGIN_ADVICE)) {
+        return api::refusal::status(tonic::Code::FailedPrecondition, refusal, Some(&hint));
+    }
     match error {
         Error::NotFound { .. } | Error::NotPresent { .. } => Status::not_found(message),
         Error::Reference { .. } | Error::Digest { .. } | Error::Ambiguous { .. } => {
@@ -286,21 +300,11 @@ fn familiar(reference: &str) -> String {
 
 /// Converts a UTC time such as `2026-01-02T03:04:05.678Z` to milliseconds since 1970.
 fn unix_ms(text: &str) -> Option<u64> {
-    let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u64>().ok();
-    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
-    let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
-    if year < 1970 || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    // These are days since March 1 of year 0, in a calendar whose years begin in March.
-    let (year, month) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 1;
-    let days = days.checked_sub(719_468)?;
-    Some((((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000)
+    text.parse::<jiff::Timestamp>()
+        .ok()?
+        .as_millisecond()
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]
@@ -311,7 +315,7 @@ mod tests {
     fn dates_of_images() {
         for (text, expected) in [
             ("1970-01-01T00:00:00Z", Some(0)),
-            ("2000-02-29T12:00:00.5Z", Some(951_825_600_000)),
+            ("2000-02-29T12:00:00.5Z", Some(951_825_600_500)),
             ("2026-11-20T23:36:00Z", Some(1_795_217_760_000)),
             ("0001-01-01T00:00:00Z", None),
             ("2026-13-01T00:00:00Z", None),

@@ -19,11 +19,12 @@ use api::node::node_server::Node;
 use api::node::{
     BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckPortsReply,
     CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done, ExecInput,
-    ExecOutput, ImageBuildRequest, ImageBytes, ImageListReply, ImageListRequest, ImageProgress,
-    ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest,
-    ImageResolveReply, ImageResolveRequest, ImageSaveRequest, LogLine, LoginReply, LoginRequest,
-    LogsRequest, OpenContextRequest, OpenedContext, PauseRequest, PortOwner, RunningPulls,
-    SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, WatchPullsRequest,
+    ExecOutput, ImageBuildRequest, ImageBytes, ImageFromDockerRequest, ImageListReply,
+    ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest,
+    ImagePushRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
+    LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest,
+    OpenContextRequest, OpenedContext, PauseRequest, PortOwner, RunningPulls, SignalRequest,
+    StatsReply, StatsRequest, TaskRequest, TopReply, WatchPullsRequest,
 };
 use cluster::view::StackView;
 use futures_util::Stream;
@@ -39,6 +40,7 @@ use crate::peers::Peers;
 use crate::pull_tracker::PullTracker;
 use crate::run::Event;
 
+type Answer<T> = Result<Response<T>, Status>;
 /// A stream of answers.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -89,95 +91,75 @@ impl Node for NodeService {
     type OpenContextStream = Answers<OpenedContext>;
     type ImagePushStream = Answers<ImageProgress>;
     type ImagePullStream = Answers<ImageProgress>;
+    type ImageFromDockerStream = Answers<ImageProgress>;
     type WatchPullsStream = Answers<RunningPulls>;
     type ImageSaveStream = Answers<ImageBytes>;
     type CopyOutStream = Answers<ImageBytes>;
     type ExportStream = Answers<ImageBytes>;
 
-    async fn logs(
-        &self,
-        request: Request<LogsRequest>,
-    ) -> Result<Response<Self::LogsStream>, Status> {
+    async fn logs(&self, request: Request<LogsRequest>) -> Answer<Self::LogsStream> {
         Ok(Response::new(logs::read(
             &self.runtime,
             &request.into_inner(),
         )?))
     }
 
-    async fn exec(
-        &self,
-        request: Request<Streaming<ExecInput>>,
-    ) -> Result<Response<Self::ExecStream>, Status> {
+    async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::ExecStream> {
         Ok(Response::new(
             command::exec(self.runtime.clone(), request.into_inner()).await?,
         ))
     }
 
-    async fn attach(
-        &self,
-        request: Request<Streaming<ExecInput>>,
-    ) -> Result<Response<Self::AttachStream>, Status> {
+    async fn attach(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::AttachStream> {
         Ok(Response::new(
             command::attach(self.runtime.clone(), request.into_inner()).await?,
         ))
     }
 
-    async fn signal(&self, request: Request<SignalRequest>) -> Result<Response<Done>, Status> {
+    async fn signal(&self, request: Request<SignalRequest>) -> Answer<Done> {
         Ok(Response::new(
             processes::signal(&*self.runtime, &self.events, &request.into_inner()).await?,
         ))
     }
 
-    async fn pause(&self, request: Request<PauseRequest>) -> Result<Response<Done>, Status> {
+    async fn pause(&self, request: Request<PauseRequest>) -> Answer<Done> {
         let request = request.into_inner();
         Ok(Response::new(
             processes::pause(&*self.runtime, &self.events, &request).await?,
         ))
     }
 
-    async fn top(&self, request: Request<TaskRequest>) -> Result<Response<TopReply>, Status> {
+    async fn top(&self, request: Request<TaskRequest>) -> Answer<TopReply> {
         Ok(Response::new(
             processes::top(&*self.runtime, &request.into_inner()).await?,
         ))
     }
 
-    async fn stats(&self, request: Request<StatsRequest>) -> Result<Response<StatsReply>, Status> {
+    async fn stats(&self, request: Request<StatsRequest>) -> Answer<StatsReply> {
         Ok(Response::new(
             processes::stats(&*self.runtime, &request.into_inner()).await?,
         ))
     }
 
-    async fn copy_out(
-        &self,
-        request: Request<CopyRequest>,
-    ) -> Result<Response<Self::CopyOutStream>, Status> {
+    async fn copy_out(&self, request: Request<CopyRequest>) -> Answer<Self::CopyOutStream> {
         Ok(Response::new(
             files::copy_out(&*self.runtime, request.into_inner()).await?,
         ))
     }
 
-    async fn copy_in(
-        &self,
-        request: Request<Streaming<CopyPart>>,
-    ) -> Result<Response<Done>, Status> {
+    async fn copy_in(&self, request: Request<Streaming<CopyPart>>) -> Answer<Done> {
         Ok(Response::new(
             files::copy_in(&*self.runtime, request.into_inner()).await?,
         ))
     }
 
-    async fn export(
-        &self,
-        request: Request<TaskRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
+    async fn export(&self, request: Request<TaskRequest>) -> Answer<Self::ExportStream> {
         Ok(Response::new(
             files::export(&*self.runtime, &request.into_inner()).await?,
         ))
     }
 
-    async fn commit(
-        &self,
-        request: Request<CommitRequest>,
-    ) -> Result<Response<CommitReply>, Status> {
+    async fn commit(&self, request: Request<CommitRequest>) -> Answer<CommitReply> {
         Ok(Response::new(
             files::commit(&*self.runtime, request.into_inner()).await?,
         ))
@@ -186,7 +168,7 @@ impl Node for NodeService {
     async fn image_pull(
         &self,
         request: Request<ImagePullRequest>,
-    ) -> Result<Response<Self::ImagePullStream>, Status> {
+    ) -> Answer<Self::ImagePullStream> {
         let images = self.images.clone();
         Ok(Response::new(images::pull(
             images,
@@ -197,17 +179,14 @@ impl Node for NodeService {
         )))
     }
 
-    async fn watch_pulls(
-        &self,
-        _: Request<WatchPullsRequest>,
-    ) -> Result<Response<Self::WatchPullsStream>, Status> {
+    async fn watch_pulls(&self, _: Request<WatchPullsRequest>) -> Answer<Self::WatchPullsStream> {
         Ok(Response::new(Box::pin(self.tracker.watch())))
     }
 
     async fn image_resolve(
         &self,
         request: Request<ImageResolveRequest>,
-    ) -> Result<Response<ImageResolveReply>, Status> {
+    ) -> Answer<ImageResolveReply> {
         let (images, credentials) = (self.images.clone(), self.credentials.clone());
         Ok(Response::new(
             images::resolve(images, credentials, request.into_inner()).await?,
@@ -217,7 +196,7 @@ impl Node for NodeService {
     async fn image_build(
         &self,
         request: Request<ImageBuildRequest>,
-    ) -> Result<Response<Self::ImageBuildStream>, Status> {
+    ) -> Answer<Self::ImageBuildStream> {
         let request = request.into_inner();
         let credentials =
             images::with_config(self.credentials.clone(), request.docker_config.clone());
@@ -226,18 +205,31 @@ impl Node for NodeService {
         )))
     }
 
-    async fn build_log(
-        &self,
-        request: Request<BuildLogRequest>,
-    ) -> Result<Response<Self::BuildLogStream>, Status> {
+    async fn build_log(&self, request: Request<BuildLogRequest>) -> Answer<Self::BuildLogStream> {
         let log = self.builder.log(&request.into_inner().name)?;
         Ok(Response::new(Box::pin(log)))
+    }
+
+    async fn image_from_docker(
+        &self,
+        request: Request<ImageFromDockerRequest>,
+    ) -> Answer<Self::ImageFromDockerStream> {
+        Ok(Response::new(images::copy_from_docker(
+            self.images.clone(),
+            request.into_inner(),
+        )))
+    }
+
+    async fn newer_files(&self, request: Request<NewerFilesRequest>) -> Answer<NewerFilesReply> {
+        let count =
+            tokio::task::block_in_place(|| self.builder.count_newer_files(request.get_ref()));
+        Ok(Response::new(NewerFilesReply { count }))
     }
 
     async fn open_context(
         &self,
         request: Request<OpenContextRequest>,
-    ) -> Result<Response<Self::OpenContextStream>, Status> {
+    ) -> Answer<Self::OpenContextStream> {
         let opened = self.builder.open_context(request.into_inner()).await?;
         Ok(Response::new(Box::pin(opened)))
     }
@@ -245,37 +237,31 @@ impl Node for NodeService {
     async fn image_push(
         &self,
         request: Request<ImagePushRequest>,
-    ) -> Result<Response<Self::ImagePushStream>, Status> {
+    ) -> Answer<Self::ImagePushStream> {
         let (images, credentials) = (self.images.clone(), self.credentials.clone());
         let request = request.into_inner();
         Ok(Response::new(registry::push(images, credentials, request)))
     }
 
-    async fn login(&self, request: Request<LoginRequest>) -> Result<Response<LoginReply>, Status> {
+    async fn login(&self, request: Request<LoginRequest>) -> Answer<LoginReply> {
         let done = registry::log_in(self.credentials.clone(), request.into_inner());
         Ok(Response::new(done.await?))
     }
 
-    async fn image_prune(
-        &self,
-        request: Request<ImagePruneRequest>,
-    ) -> Result<Response<ImagePruneReply>, Status> {
+    async fn image_prune(&self, request: Request<ImagePruneRequest>) -> Answer<ImagePruneReply> {
         let request = request.into_inner();
         let pruned = tokio::task::block_in_place(|| self.builder.prune(&request));
         pruned.map(Response::new)
     }
 
-    async fn build_cache(
-        &self,
-        _: Request<BuildCacheRequest>,
-    ) -> Result<Response<BuildCacheReply>, Status> {
+    async fn build_cache(&self, _: Request<BuildCacheRequest>) -> Answer<BuildCacheReply> {
         tokio::task::block_in_place(|| self.builder.usage()).map(Response::new)
     }
 
     async fn image_list(
         &self,
         request: Request<ImageListRequest>,
-    ) -> Result<Response<ImageListReply>, Status> {
+    ) -> Answer<ImageListReply> {
         let reference = request.get_ref().reference.as_slice();
         self.check_access(request.extensions(), reference).await?;
         let images = self.images.clone();
@@ -284,10 +270,7 @@ impl Node for NodeService {
         ))
     }
 
-    async fn image_load(
-        &self,
-        request: Request<Streaming<ImageBytes>>,
-    ) -> Result<Response<ImageListReply>, Status> {
+    async fn image_load(&self, request: Request<Streaming<ImageBytes>>) -> Answer<ImageListReply> {
         let images = self.images.clone();
         Ok(Response::new(
             images::load(images, request.into_inner()).await?,
@@ -297,27 +280,21 @@ impl Node for NodeService {
     async fn image_save(
         &self,
         request: Request<ImageSaveRequest>,
-    ) -> Result<Response<Self::ImageSaveStream>, Status> {
+    ) -> Answer<Self::ImageSaveStream> {
         let references = &request.get_ref().references;
         self.check_access(request.extensions(), references).await?;
         let images = self.images.clone();
         Ok(Response::new(images::save(images, request.into_inner())))
     }
 
-    async fn image_remove(
-        &self,
-        request: Request<ImageRemoveRequest>,
-    ) -> Result<Response<ImageListReply>, Status> {
+    async fn image_remove(&self, request: Request<ImageRemoveRequest>) -> Answer<ImageListReply> {
         let images = self.images.clone();
         Ok(Response::new(
             images::remove(images, request.into_inner()).await?,
         ))
     }
 
-    async fn check_ports(
-        &self,
-        request: Request<CheckPortsRequest>,
-    ) -> Result<Response<CheckPortsReply>, Status> {
+    async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {
         let ports = request.into_inner().ports;
         if ports.len() > PORTS {
             return Err(Status::invalid_argument(format!(

@@ -276,6 +276,13 @@ pub struct ImagePullRequest {
     pub docker_config: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageFromDockerRequest {
+    #[prost(string, tag = "1")]
+    pub reference: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub socket: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageProgress {
     #[prost(string, tag = "1")]
     pub message: ::prost::alloc::string::String,
@@ -374,10 +381,10 @@ pub struct ImageBuildRequest {
     pub shm_bytes: u64,
     #[prost(message, repeated, tag = "16")]
     pub limits: ::prost::alloc::vec::Vec<BuildLimit>,
-    /// `host` or `none`; empty: a network of the build
+    /// `host`, `none` or the full name of a network; empty: a network of the build
     #[prost(string, tag = "17")]
     pub network: ::prost::alloc::string::String,
-    /// by name: an absolute directory, or `docker-image://NAME`
+    /// by name: an absolute directory, `docker-image://NAME` or `oci-layout://PATH`
     #[prost(map = "string, string", tag = "18")]
     pub contexts: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -397,6 +404,21 @@ pub struct ImageBuildRequest {
     pub dry_run: bool,
     #[prost(string, repeated, tag = "22")]
     pub no_cache_stages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `network.host`, `security.insecure`
+    #[prost(string, repeated, tag = "23")]
+    pub entitlements: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// empty: that of this host
+    #[prost(string, repeated, tag = "24")]
+    pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// of each command; 0: no limit
+    #[prost(uint64, tag = "25")]
+    pub memory_bytes: u64,
+    /// texts of the ignore files of `contexts`
+    #[prost(map = "string, string", tag = "26")]
+    pub context_ignores: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BuildLimit {
@@ -489,6 +511,24 @@ pub struct BuildLogRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewerFilesRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub context: ::prost::alloc::string::String,
+    /// an absolute path
+    #[prost(string, tag = "3")]
+    pub dockerfile: ::prost::alloc::string::String,
+    /// the count ends after this time
+    #[prost(uint64, tag = "4")]
+    pub patience_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewerFilesReply {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenContextRequest {
     /// URL of a repository or an archive, or the absolute path of an archive on this host
@@ -536,7 +576,7 @@ pub struct LoginReply {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImagePruneRequest {
-    /// removes only cached build steps
+    /// also removes the build cache
     #[prost(bool, tag = "1")]
     pub cache: bool,
     /// also removes unused images with a name
@@ -975,6 +1015,31 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ImagePull"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Copies a missing image from a Docker daemon on this host. The only message says that the copy begins.
+        pub async fn image_from_docker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImageFromDockerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ImageProgress>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/ImageFromDocker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "ImageFromDocker"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Returns the digest that a name has in its registry now. Pulls nothing.
         pub async fn image_resolve(
             &mut self,
@@ -1073,6 +1138,31 @@ pub mod node_client {
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "BuildLog"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Counts the sources of a built image that changed after its last build.
+        pub async fn newer_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NewerFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NewerFilesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/NewerFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "NewerFiles"));
+            self.inner.unary(req, path, codec).await
         }
         /// Downloads or unpacks the files for a build. The only message has their directory, which exists until the client closes
         /// the stream.
@@ -1410,6 +1500,20 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::ImagePullRequest>,
         ) -> std::result::Result<tonic::Response<Self::ImagePullStream>, tonic::Status>;
+        /// Server streaming response type for the ImageFromDocker method.
+        type ImageFromDockerStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ImageProgress, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Copies a missing image from a Docker daemon on this host. The only message says that the copy begins.
+        async fn image_from_docker(
+            &self,
+            request: tonic::Request<super::ImageFromDockerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ImageFromDockerStream>,
+            tonic::Status,
+        >;
         /// Returns the digest that a name has in its registry now. Pulls nothing.
         async fn image_resolve(
             &self,
@@ -1451,6 +1555,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::BuildLogRequest>,
         ) -> std::result::Result<tonic::Response<Self::BuildLogStream>, tonic::Status>;
+        /// Counts the sources of a built image that changed after its last build.
+        async fn newer_files(
+            &self,
+            request: tonic::Request<super::NewerFilesRequest>,
+        ) -> std::result::Result<tonic::Response<super::NewerFilesReply>, tonic::Status>;
         /// Server streaming response type for the OpenContext method.
         type OpenContextStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::OpenedContext, tonic::Status>,
@@ -2125,6 +2234,53 @@ pub mod node_server {
                     };
                     Box::pin(fut)
                 }
+                "/orc.node.v1.Node/ImageFromDocker" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImageFromDockerSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<
+                        super::ImageFromDockerRequest,
+                    > for ImageFromDockerSvc<T> {
+                        type Response = super::ImageProgress;
+                        type ResponseStream = T::ImageFromDockerStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImageFromDockerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::image_from_docker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImageFromDockerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/orc.node.v1.Node/ImageResolve" => {
                     #[allow(non_camel_case_types)]
                     struct ImageResolveSvc<T: Node>(pub Arc<T>);
@@ -2302,6 +2458,49 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/NewerFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct NewerFilesSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::NewerFilesRequest>
+                    for NewerFilesSvc<T> {
+                        type Response = super::NewerFilesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NewerFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::newer_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = NewerFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

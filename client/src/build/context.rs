@@ -1,7 +1,7 @@
 //! Contexts that are not directories on this host.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use api::node::{OpenContextRequest, OpenedContext};
 use tonic::Streaming;
@@ -9,10 +9,24 @@ use tonic::Streaming;
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
 
+const LAYOUT: &str = "oci-layout://";
+
+/// Returns a context as the engine expects it. Relative paths start at `directory`.
+#[must_use]
+pub fn absolute_context(context: &str, directory: &Path) -> String {
+    match context.strip_prefix(LAYOUT) {
+        Some(path) => format!("{LAYOUT}{}", directory.join(path).display()),
+        None if context.contains("://") || is_remote(context) => context.to_owned(),
+        None => directory.join(context).display().to_string(),
+    }
+}
+
 /// Returns whether a context is a URL. `docker-image://NAME` is an image of the engine.
 #[must_use]
 pub fn is_remote(context: &str) -> bool {
-    let is_address = context.contains("://") && !context.starts_with("docker-image://");
+    let is_address = context.contains("://")
+        && !context.starts_with("docker-image://")
+        && !context.starts_with(LAYOUT);
     // The short form of SSH addresses.
     let is_short = || {
         let parts = context

@@ -31,7 +31,12 @@ impl BuildOptions {
         if !files.is_dir(&self.context) {
             let context = self.context.display();
             let message = cannot(format!("context `{context}` is not a directory"));
-            return Err(self.mistake("context", message, None, report));
+            return Err(self.mistake(
+                "context",
+                message,
+                "a relative path starts at the directory of the Compose file".to_owned(),
+                report,
+            ));
         }
         let name = self
             .dockerfile
@@ -43,6 +48,9 @@ impl BuildOptions {
                 .into_iter()
                 .find(|name| files.is_file(&self.context.join(name)));
             let hint = found.map(|name| format!("set `dockerfile: {name}`, which does"));
+            let hint = hint.unwrap_or_else(|| {
+                "create it, or set `dockerfile:` to a path in the context".to_owned()
+            });
             let message = cannot(format!("`{}` does not exist", name.display()));
             return Err(self.mistake("dockerfile", message, hint, report));
         }
@@ -52,24 +60,11 @@ impl BuildOptions {
     }
 
     /// Returns an error about an option, and shows its place if it is in a Compose file.
-    fn mistake(
-        &self,
-        option: &str,
-        message: String,
-        hint: Option<String>,
-        report: &dyn Report,
-    ) -> Failure {
+    fn mistake(&self, option: &str, message: String, hint: String, report: &dyn Report) -> Failure {
         let Some(place) = self.places.get(option) else {
-            let failure = Failure::new(message);
-            return match hint {
-                Some(hint) => failure.hint(hint),
-                None => failure,
-            };
+            return Failure::new(message).hint(hint);
         };
-        let mut problem = Diagnostic::error(Code::Value, Some(*place), message);
-        if let Some(hint) = hint {
-            problem = problem.hint(hint);
-        }
+        let problem = Diagnostic::error(Code::Value, Some(*place), message).hint(hint);
         report.diagnostics(&[problem], &self.own_sources());
         Failure::Exit(1)
     }
@@ -81,6 +76,22 @@ impl BuildOptions {
         let read = |path: &Path| files.read(path, DOCKERFILE_BYTES).ok();
         let text = read(Path::new(&own)).or_else(|| read(&self.context.join(".dockerignore")));
         String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
+    }
+
+    /// Returns the ignore files of the additional contexts that have one.
+    pub(super) fn read_context_ignore_files(
+        &self,
+        files: &dyn Files,
+    ) -> impl Iterator<Item = (String, String)> {
+        self.contexts.iter().filter_map(|(name, directory)| {
+            let text = files
+                .read(
+                    &Path::new(directory).join(".dockerignore"),
+                    DOCKERFILE_BYTES,
+                )
+                .ok()?;
+            Some((name.clone(), String::from_utf8_lossy(&text).into_owned()))
+        })
     }
 
     /// Returns the name of the Dockerfile in messages. `context` is the directory that it was read from.

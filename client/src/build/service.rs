@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use api::node::BuildLimit;
 use compose_spec::{Build, Files, Loaded, Project, Span};
 
-use super::{BuildOptions, is_remote};
+use super::{BuildOptions, absolute_context};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::DOCKERFILE_BYTES;
 use crate::project::variable;
@@ -32,10 +32,6 @@ impl BuildOptions {
         else {
             return Ok(None);
         };
-        if let Some((attribute, reason)) = unsupported(build) {
-            let message = format!("cannot build `{service}`: `build.{attribute}` {reason}");
-            return Err(Failure::new(message));
-        }
         let given = |(name, value): (&String, &Option<String>)| {
             Some((
                 name.clone(),
@@ -58,7 +54,11 @@ impl BuildOptions {
             .unwrap_or_else(|| image_name(&project.name, service));
         Ok(Some(Self {
             name: service.to_owned(),
-            context: directory(loaded, build.context.as_deref().unwrap_or(".")).into(),
+            context: absolute_context(
+                build.context.as_deref().unwrap_or("."),
+                &loaded.project_directory,
+            )
+            .into(),
             dockerfile: build.dockerfile.as_ref().map(PathBuf::from),
             inline: build.dockerfile_inline.clone(),
             target: build.target.clone(),
@@ -76,12 +76,16 @@ impl BuildOptions {
             extra_hosts: build.extra_hosts.clone(),
             shm_bytes: build.shm_size.and_then(|size| u64::try_from(size.0).ok()),
             limits: build.ulimits.iter().map(limit).collect(),
-            network: build.network.clone().filter(|network| network != "default"),
+            network: network(project, build),
+            entitlements: entitlements(build),
+            platforms: spec
+                .platform
+                .clone()
+                .map_or_else(|| build.platforms.clone(), |own| vec![own]),
             contexts: contexts(loaded, project, &build.additional_contexts),
             places: places(loaded, service, build),
             sources: loaded.sources.clone(),
-            check: false,
-            dry_run: false,
+            ..Self::default()
         }))
     }
 }
@@ -117,8 +121,8 @@ fn contexts(
             let image = image.unwrap_or_else(|| image_name(&project.name, service));
             format!("{IMAGE_CONTEXT}{image}")
         }
-        None if value.starts_with(IMAGE_CONTEXT) => value.clone(),
-        None => directory(loaded, value),
+
+        None => absolute_context(value, &loaded.project_directory),
     };
     let resolved = contexts
         .iter()
@@ -129,7 +133,7 @@ fn contexts(
 /// Returns the services with those before them whose images they use as contexts.
 ///
 /// # Errors
-/// Services need each other's images, or a context names a service that is not loaded.
+/// A service is not in the project. [`Loaded::project_for_builds`] has all that builds need.
 pub fn in_build_order(project: &Project, services: &[String]) -> Outcome<Vec<String>> {
     let mut order = Vec::new();
     for service in services {
@@ -144,26 +148,14 @@ fn visit<'a>(
     path: &mut Vec<&'a str>,
     order: &mut Vec<String>,
 ) -> Outcome {
-    if order.iter().any(|known| known == service) {
+    // The loader reports cycles.
+    if order.iter().any(|known| known == service) || path.contains(&service) {
         return Ok(());
     }
-    if path.contains(&service) {
-        let cycle = [path.as_slice(), &[service]].concat().join("` -> `");
-        return Err(Failure::new(format!(
-            "the images of services need each other: `{cycle}`"
-        )));
-    }
-    let Some(spec) = project.services.get(service) else {
-        let message =
-            format!("a build needs the image of service `{service}`, which is not selected");
-        return Err(Failure::new(message).hint("run `orc build` first, or add it to `depends_on`"));
-    };
+    let spec = project.services.get(service);
+    let spec = spec.ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?;
     path.push(service);
-    let contexts = spec
-        .build
-        .iter()
-        .flat_map(|build| build.additional_contexts.values());
-    for needed in contexts.filter_map(|value| value.strip_prefix("service:")) {
+    for (_, needed) in spec.build.iter().flat_map(|build| build.service_contexts()) {
         visit(project, needed, path, order)?;
     }
     path.pop();
@@ -171,18 +163,15 @@ fn visit<'a>(
     Ok(())
 }
 
-/// Returns a URL as it is, and the absolute path of a directory.
-fn directory(loaded: &Loaded, context: &str) -> String {
-    match is_remote(context) {
-        true => context.to_owned(),
-        false => loaded.project_directory.join(context).display().to_string(),
-    }
-}
-
 /// Returns the places of the options that the engine may find wrong.
 fn places(loaded: &Loaded, service: &str, build: &Build) -> BTreeMap<String, Span> {
     let args = build.args.keys().map(|name| ("args", Some(name.as_str())));
-    let options = ["context", "dockerfile", "target"].map(|name| (name, None));
+    let contexts = build
+        .additional_contexts
+        .keys()
+        .map(|name| ("additional_contexts", Some(name.as_str())));
+    let options =
+        ["context", "dockerfile", "network", "platforms", "target"].map(|name| (name, None));
     let place = |(option, name): (&str, Option<&str>)| {
         let path = ["services", service, "build", option]
             .into_iter()
@@ -194,7 +183,12 @@ fn places(loaded: &Loaded, service: &str, build: &Build) -> BTreeMap<String, Spa
             .join(".");
         Some((key, loaded.place_of(&path.collect::<Vec<_>>())?))
     };
-    options.into_iter().chain(args).filter_map(place).collect()
+    options
+        .into_iter()
+        .chain(args)
+        .chain(contexts)
+        .filter_map(place)
+        .collect()
 }
 
 /// Returns the sockets of SSH agents. One without a path is that of the caller. Relative paths start at `directory`.
@@ -226,28 +220,24 @@ pub fn agents(
     ssh.iter().map(socket).collect()
 }
 
-/// Returns an attribute that changes the image, but that orc does not support, and the reason. The loader accepts it
-/// beside an `image`.
-fn unsupported(build: &Build) -> Option<(&'static str, String)> {
-    let host = match std::env::consts::ARCH {
-        "x86_64" => "linux/amd64",
-        "aarch64" => "linux/arm64",
-        other => other,
-    };
-    if build
-        .platforms
+/// Returns `host`, `none`, or the full name of a network. As in Docker, `default` is not that of the stack.
+fn network(project: &Project, build: &Build) -> Option<String> {
+    let key = build.network.as_ref().filter(|key| *key != "default")?;
+    let name = project
+        .networks
+        .get(key)
+        .and_then(|network| network.name.as_ref());
+    Some(name.unwrap_or(key).clone())
+}
+
+fn entitlements(build: &Build) -> Vec<String> {
+    let privileged = build.privileged.then(|| "security.insecure".to_owned());
+    build
+        .entitlements
         .iter()
-        .any(|platform| !platform.starts_with(host))
-    {
-        let reason = format!("must be `{host}`, the platform of this host");
-        return Some(("platforms", reason));
-    }
-    let attributes = [
-        ("entitlements", !build.entitlements.is_empty()),
-        ("privileged", build.privileged),
-    ];
-    let is_set = attributes.into_iter().find(|(_, is_set)| *is_set);
-    is_set.map(|(name, _)| (name, "is not supported yet".to_owned()))
+        .cloned()
+        .chain(privileged)
+        .collect()
 }
 
 fn limit((name, limit): (&String, &compose_spec::Ulimit)) -> BuildLimit {

@@ -81,6 +81,8 @@ pub struct Diagnostic {
     pub hint: Option<String>,
     /// Related locations with labels, such as the first of two duplicate keys.
     pub related: Vec<(Span, String)>,
+    /// The last lines that a failed program printed.
+    pub output: Vec<String>,
 }
 
 impl Diagnostic {
@@ -102,6 +104,7 @@ impl Diagnostic {
             message,
             hint: None,
             related: Vec::new(),
+            output: Vec::new(),
         }
     }
 

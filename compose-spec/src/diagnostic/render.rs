@@ -80,6 +80,12 @@ fn finding(out: &mut String, diagnostic: &Diagnostic, sources: &Sources, style: 
     for (span, label) in &diagnostic.related {
         excerpts.show(out, *span, Some(label), "1;34");
     }
+    if !diagnostic.output.is_empty() {
+        out.push_str("last output:\n");
+    }
+    for line in &diagnostic.output {
+        out.push_str(&format!("   {}\n", plain(line)));
+    }
     if let Some(hint) = &diagnostic.hint {
         paragraph(out, "hint", "1;36", hint, style);
     }

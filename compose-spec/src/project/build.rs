@@ -60,3 +60,11 @@ record! {
         pub ulimits: BTreeMap<String, Ulimit>,
     }
 }
+
+impl Build {
+    /// Returns the names of the contexts that are images of other services, with these services.
+    pub fn service_contexts(&self) -> impl Iterator<Item = (&str, &str)> {
+        let contexts = self.additional_contexts.iter();
+        contexts.filter_map(|(name, value)| Some((name.as_str(), value.strip_prefix("service:")?)))
+    }
+}

@@ -61,6 +61,12 @@ pub(crate) fn remove_disabled(tree: &mut Node, wanted: &[String]) -> BTreeSet<St
     disabled
 }
 
+/// Returns whether a build needs another service or a network.
+pub(crate) fn has_linked_builds(project: &Project) -> bool {
+    let mut builds = project.services.values().flat_map(|service| &service.build);
+    builds.any(|build| build.network.is_some() || build.service_contexts().next().is_some())
+}
+
 /// Keeps only the named services and their dependencies. Does nothing without names.
 pub(crate) fn keep_services(
     project: &mut Project,

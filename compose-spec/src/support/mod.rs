@@ -16,7 +16,7 @@ use crate::request::Loaded;
 pub use page::{attributes, support_markdown};
 pub(crate) use walk::requirements;
 
-use Support::{Planned, Refused, Requires, Supported};
+use Support::{NoEffect, Planned, Refused, Requires, Supported};
 
 /// Where a project will run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub enum Support {
     Supported,
     /// The attribute works as the format specifies if the host has what is named here.
     Requires(&'static str),
+    /// The attribute is accepted, but has no effect yet, for this reason. Commands say so.
+    NoEffect(&'static str),
     /// The attribute is rejected for this reason, but support for it is planned.
     Planned(&'static str),
     /// The attribute is rejected for this reason.
@@ -66,13 +68,7 @@ impl Requirement {
         let attribute = &self.attribute;
         let error = |message| Diagnostic::error(Code::Unsupported, self.span, message);
         match self.support {
-            Supported | Requires(_) => None,
-            Planned(_) if attribute.ends_with(".build") => Some(
-                error(format!(
-                    "`{attribute}` is not supported yet: orc cannot build images"
-                ))
-                .hint("build the image elsewhere, load it with `orc image load`, and set `image`"),
-            ),
+            Supported | Requires(_) | NoEffect(_) => None,
             Planned(why) => {
                 Some(error(format!("`{attribute}` is not supported yet: {why}")).hint("remove it"))
             }

@@ -68,6 +68,7 @@ fn in_words(support: Support) -> String {
     match support {
         Supported => "supported".to_owned(),
         Requires(what) => format!("supported; requires {what}"),
+        Support::NoEffect(why) => format!("accepted without effect: {why}"),
         Planned(what) => format!("not yet: {what}"),
         Refused(why) => format!("refused: {why}"),
     }

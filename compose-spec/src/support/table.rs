@@ -1,6 +1,6 @@
 //! The status of every attribute. Change it here when the engine supports more.
 
-use super::Support::{self, Planned, Refused, Requires, Supported};
+use super::Support::{self, NoEffect, Planned, Refused, Requires, Supported};
 
 /// The status of each attribute by its path, where `*` is a name or a list entry. Attributes that are not listed have
 /// the status of their parent.
@@ -52,16 +52,16 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ),
     ("services.*.build", Supported),
     (
-        "services.*.build.entitlements",
-        Planned("builds have no extended privileges"),
+        "services.*.build.cache_from",
+        NoEffect("the build cache is local"),
+    ),
+    (
+        "services.*.build.cache_to",
+        NoEffect("the build cache is local"),
     ),
     (
         "services.*.build.isolation",
         Refused("it only applies to Windows"),
-    ),
-    (
-        "services.*.build.privileged",
-        Planned("builds have no extended privileges"),
     ),
     (
         "services.*.build.provenance",
@@ -134,7 +134,7 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.deploy.update_config", Supported),
     (
         "services.*.develop",
-        Planned("orc does not watch source files"),
+        NoEffect("orc does not watch source files"),
     ),
     ("services.*.device_cgroup_rules", Supported),
     ("services.*.devices", Supported),

@@ -40,9 +40,9 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
         Planned("`default` is the only IPAM driver"),
     ),
     (
-        "services.*.build.network",
-        &["default", "host", "none"],
-        Planned("a build cannot join a network of the stack"),
+        "services.*.build.entitlements.*",
+        &["network.host", "security.insecure"],
+        Refused("unknown entitlement"),
     ),
     (
         "services.*.cgroup",

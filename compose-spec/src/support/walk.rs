@@ -41,13 +41,7 @@ impl Walk {
         match &node.value {
             Value::Map(map) => {
                 let object = shape.object();
-                // A service with an `image` uses or pulls it, so `build` does not matter.
-                let has_image = map.get("image").is_some();
-                let is_service = self.pattern == "services.*";
-                for (key, entry) in map
-                    .iter()
-                    .filter(|(key, _)| !(is_service && has_image && *key == "build"))
-                {
+                for (key, entry) in map.iter() {
                     let known = object.and_then(|object| object.field(key));
                     let Some(rule) = known.or_else(|| shape.entry(key)) else {
                         continue;

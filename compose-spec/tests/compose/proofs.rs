@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use compose_spec::{Target, attributes, support, support_markdown};
+use compose_spec::{Support, Target, attributes, support, support_markdown};
 
 /// Returns the directory of the workspace.
 fn workspace() -> PathBuf {
@@ -71,7 +71,8 @@ fn listed() -> Vec<(Scenario, Vec<String>)> {
 
 fn is_supported(attribute: &str) -> bool {
     let own = attribute.starts_with("services.*.x-");
-    own || support(attribute, Target::Node).is_some_and(|support| !support.is_refused())
+    own || support(attribute, Target::Node)
+        .is_some_and(|support| matches!(support, Support::Supported | Support::Requires(_)))
 }
 
 #[test]

@@ -97,8 +97,8 @@ fn unsupported_attributes_of_a_build_are_rejected() {
         unsupported(&fixture, Target::Node)
     };
     assert_eq!(check("build: {context: ., args: {A: b}}"), "");
-    assert!(check("build: {context: ., privileged: true}").contains("not supported yet"));
-    // The image is used if it exists. Otherwise, the build reports what it cannot do.
+    assert!(check("build: {context: ., sbom: true}").contains("not supported yet"));
+    assert!(check("image: a, build: {context: ., sbom: true}").contains("not supported yet"));
     assert_eq!(check("image: a, build: {context: ., privileged: true}"), "");
 }
 

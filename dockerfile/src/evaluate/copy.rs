@@ -6,7 +6,8 @@ use crate::expand::expand_text;
 use crate::heredoc::Heredoc;
 use crate::instruction::{CopyArguments, flag, is_set};
 use crate::mode::Mode;
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, clean};
+use crate::remote::Remote;
 use crate::step::{Copy, InlineFile, Operation, Owner, Source};
 
 impl State<'_> {
@@ -26,6 +27,9 @@ impl State<'_> {
         let mut paths = Vec::new();
         for (path, location) in &copy.sources {
             paths.push((self.expand(path, *location)?, *location));
+        }
+        if source == Source::Context {
+            self.warn_about_ignored_files(&paths);
         }
         let inline = self.inline_files(&copy.heredocs, location)?;
         let destination = self.expand(&copy.destination, location)?;
@@ -50,7 +54,9 @@ impl State<'_> {
             .iter()
             .filter(|flag| flag.name == "exclude")
             .filter_map(|flag| flag.value.as_deref());
-        let exclude = exclude.map(Pattern::new).collect();
+        let exclude = exclude
+            .map(|text| Ok(Pattern::new(&self.expand(text, location)?)))
+            .collect::<Result<_, Diagnostic>>()?;
         Ok(Operation::Copy(Copy {
             add: copy.add,
             source,
@@ -58,8 +64,13 @@ impl State<'_> {
             inline,
             destination: self.config.absolute(&destination),
             into_directory,
-            owner: owner.map(|owner| owner_of(&owner)),
-            mode: mode.map(|mode| check_mode(&mode, location)).transpose()?,
+            owner: owner
+                .filter(|owner| !owner.is_empty())
+                .map(|owner| owner_of(&owner)),
+            mode: mode
+                .filter(|mode| !mode.is_empty())
+                .map(|mode| check_mode(&mode, location))
+                .transpose()?,
             link: is_set(&copy.flags, "link"),
             parents: is_set(&copy.flags, "parents"),
             exclude,
@@ -67,6 +78,24 @@ impl State<'_> {
             checksum,
             keep_git_directory: is_set(&copy.flags, "keep-git-dir"),
         }))
+    }
+
+    fn warn_about_ignored_files(&mut self, paths: &[(String, Location)]) {
+        let ignore = &self.plan.options.ignore;
+        for (text, location) in paths
+            .iter()
+            .filter(|(text, _)| Remote::parse(text).is_none())
+        {
+            let path = clean(text);
+            if let Some(line) = ignore.excluded_by(&path)
+                && !ignore.may_include_below(&path)
+            {
+                let message = format!("`{text}` is excluded by `.dockerignore:{line}`");
+                let warning = Diagnostic::warning("CopyIgnoredFile", *location, message);
+                self.warnings
+                    .push(warning.hint(format!("add `!{text}` after that line")));
+            }
+        }
     }
 
     /// Returns the files that heredocs define, with their variables expanded.
@@ -86,7 +115,11 @@ impl State<'_> {
                 );
             }
             inline.push(InlineFile {
-                name: heredoc.name.clone(),
+                name: clean(&heredoc.name)
+                    .rsplit('/')
+                    .next()
+                    .unwrap_or_default()
+                    .to_owned(),
                 content,
             });
         }

@@ -56,11 +56,10 @@ impl State<'_> {
             .map(|(name, value)| (name.clone(), value.clone()))
             .chain(self.config.env.iter().cloned());
         let proxies = self
-            .plan
-            .options
             .args
             .iter()
-            .filter(|(name, _)| is_proxy(name));
+            .chain(&self.plan.options.args)
+            .filter(|(name, _)| is_proxy(name) && self.config.variable(name).is_none());
         Ok(Operation::Run(Run {
             command,
             env: env.collect(),

@@ -6,6 +6,7 @@
 #     curl 127.0.0.1:8081                    # the result
 #     orc ps
 #     orc logs worker
+#     orc up -d --build                      # after an edit: replaces only the programs that changed
 #     orc down -v
 #
 #     vote (8080) --> redis --> worker --> db <-- result (8081)
@@ -13,24 +14,20 @@
 name: voting
 
 x-environment: &environment
-  PYTHONDONTWRITEBYTECODE: "1"
   REDIS: redis
   PGHOST: db
   PGUSER: postgres
 
 x-program: &program
-  image: python:3
-  user: nobody
   init: true # Python as main process would ignore the stop signal
   restart: unless-stopped
   read_only: true
   environment: *environment
-  volumes: [".:/app:ro"]
 
 services:
   vote:
     <<: *program
-    command: [python3, -u, /app/vote.py]
+    build: {context: ., target: vote}
     environment:
       <<: *environment
       OPTIONS: cats dogs
@@ -47,7 +44,7 @@ services:
 
   worker:
     <<: *program
-    command: [python3, -u, /app/worker.py]
+    build: {context: ., target: worker}
     secrets: &password
       - {source: db-password, uid: "65534", mode: 0400}
     networks: [back]
@@ -57,7 +54,7 @@ services:
 
   result:
     <<: *program
-    command: [python3, -u, /app/result.py]
+    build: {context: ., target: result}
     secrets: *password
     ports: ["8081:8000"]
     networks: [front, back]

@@ -64,10 +64,21 @@ impl ImageStore {
         id: &str,
         name: Option<&Reference>,
     ) -> Result<()> {
+        self.load_first(archive, Some(id), name)
+    }
+
+    /// Loads the first image of an archive that has this id, if one is given.
+    pub(crate) fn load_first(
+        &self,
+        archive: impl Read,
+        id: Option<&str>,
+        name: Option<&Reference>,
+    ) -> Result<()> {
         let _ingest = self.begin_ingest();
         let spool = Spool::fill(self, archive)?;
         for image in spool.images()? {
-            if spool.file(&image.config)?.digest.to_string() != id {
+            let own = spool.file(&image.config)?.digest.to_string();
+            if id.is_some_and(|id| id != own) {
                 continue;
             }
             let names = name.map(|name| (name.clone(), name.digest().cloned()));
@@ -78,7 +89,7 @@ impl ImageStore {
             return self.commit_all(vec![image]);
         }
         Err(Error::NotFound {
-            reference: id.to_owned(),
+            reference: id.unwrap_or_default().to_owned(),
         })
     }
 

@@ -3,6 +3,7 @@
 //! Written archives have both formats, like those of Docker since version 25. When loading, Docker's format is
 //! preferred.
 
+mod layout;
 mod load;
 mod save;
 

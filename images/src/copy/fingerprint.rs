@@ -20,7 +20,7 @@ use crate::store::locked;
 use crate::xattr;
 
 /// A file that changed within this time may change again without a new time, because clocks are coarse.
-const SETTLED_MS: i64 = 1_000;
+const CLOCK_STEP_MS: i64 = 1_000;
 /// Number of files that are remembered.
 const FILES: usize = 500_000;
 
@@ -111,17 +111,23 @@ impl FileDigests {
             }
         }
         let now = i64::try_from(now_ms()).unwrap_or_default();
-        let mut file = open()?;
+        let file = open()?;
         let mut hasher = Hasher::default();
         for (name, value) in xattr::portable(&file)? {
             hasher.update(&name);
             hasher.update(&value);
         }
         // A file that shrinks or grows meanwhile has a new time, so its digest is not used again.
-        io::copy(&mut file.by_ref().take(stat.stx_size), &mut hasher)?;
+        io::copy(
+            &mut io::BufReader::with_capacity(
+                crate::limits::COPY_BUFFER_BYTES,
+                file.take(stat.stx_size),
+            ),
+            &mut hasher,
+        )?;
         entry.digest = hasher.finish().hex().to_owned();
         let digest = entry.digest.clone();
-        if changed.tv_sec * 1_000 + i64::from(changed.tv_nsec / 1_000_000) + SETTLED_MS < now {
+        if changed.tv_sec * 1_000 + i64::from(changed.tv_nsec / 1_000_000) + CLOCK_STEP_MS < now {
             let mut known = locked(&self.known);
             if known.files.len() >= FILES {
                 known.files.clear();
@@ -147,13 +153,16 @@ impl Collector<'_> {
 impl Fingerprint {
     /// Returns a file that differs from an earlier fingerprint, with how it differs.
     #[must_use]
-    pub fn difference(&self, earlier: &Fingerprint) -> Option<String> {
+    pub fn difference<'a>(
+        &'a self,
+        earlier: &'a Fingerprint,
+    ) -> Option<(&'a String, &'static str)> {
         let changed = self
             .files
             .iter()
             .find_map(|(path, digest)| match earlier.files.get(path) {
-                None => Some(format!("{path} is new")),
-                Some(old) => (old != digest).then(|| format!("{path} changed")),
+                None => Some((path, "is new")),
+                Some(old) => (old != digest).then_some((path, "changed")),
             });
         let removed = || {
             earlier
@@ -161,7 +170,7 @@ impl Fingerprint {
                 .keys()
                 .find(|path| !self.files.contains_key(*path))
         };
-        changed.or_else(|| removed().map(|path| format!("{path} was removed")))
+        changed.or_else(|| removed().map(|path| (path, "was removed")))
     }
 }
 
@@ -185,7 +194,9 @@ mod tests {
             (&[("a", "1"), ("b", "2"), ("c", "1")], Some("c is new")),
             (&[("b", "2")], Some("a was removed")),
         ] {
-            let difference = fingerprint(files).difference(&earlier);
+            let difference = fingerprint(files)
+                .difference(&earlier)
+                .map(|(path, how)| format!("{path} {how}"));
             assert_eq!(difference.as_deref(), expected, "{files:?}");
         }
     }

@@ -116,7 +116,9 @@ impl<W: Write> Packer<'_, W> {
         header.set_size(size);
         self.bytes += size;
         if let Some(collector) = self.collector {
-            let digest = collector.digests.of(stat, || reopen(file))?;
+            let digest = collector.digests.of(stat, || reopen(file));
+            let digest = digest
+                .map_err(|error| io::Error::other(format!("`{}`: {error}", name.display())))?;
             header.set_size(digest.len() as u64);
             collector.add(name, header, &digest);
             return self.tar.append_data(header, name, digest.as_bytes());
@@ -124,7 +126,10 @@ impl<W: Write> Packer<'_, W> {
         let file = reopen(file)?;
         self.add_attributes(&file)?;
         // Fill up a file that shrinks while it is read. Otherwise the next header would be at the wrong place.
-        let content = file.chain(io::repeat(0)).take(size);
+        let buffer = size.min(limits::COPY_BUFFER_BYTES as u64) as usize;
+        let content = io::BufReader::with_capacity(buffer, file)
+            .chain(io::repeat(0))
+            .take(size);
         self.tar.append_data(header, name, content)
     }
 
@@ -201,12 +206,8 @@ impl<W: Write> Packer<'_, W> {
                 other => other?,
             };
             let stat = stat(&file, "")?;
-            self.add_entry(
-                file,
-                &name.join(OsStr::from_bytes(file_name.to_bytes())),
-                &stat,
-                depth + 1,
-            )?;
+            let name = name.join(OsStr::from_bytes(file_name.to_bytes()));
+            self.add_entry(file, &name, &stat, depth + 1)?;
         }
         Ok(())
     }

@@ -70,16 +70,22 @@ impl Tree {
         names
     }
 
-    /// Creates a directory and its missing parents, with mode 0755 and the given owner. Existing ones stay unchanged.
+    /// Creates a directory and its missing parents, with the given owner and mode. Existing ones stay unchanged.
     ///
     /// # Errors
     /// A part of the path is a file, or cannot be created.
-    pub fn create_directories(&self, path: &Path, owner: (u32, u32)) -> Result<()> {
-        self.create_with_links(path, owner, LINKS)
+    pub fn create_directories(&self, path: &Path, owner: (u32, u32), mode: u32) -> Result<()> {
+        self.create_with_links(path, owner, mode, LINKS)
     }
 
     /// `links` is the number of symbolic links to missing directories that are followed.
-    fn create_with_links(&self, path: &Path, owner: (u32, u32), links: usize) -> Result<()> {
+    fn create_with_links(
+        &self,
+        path: &Path,
+        owner: (u32, u32),
+        mode: u32,
+        links: usize,
+    ) -> Result<()> {
         let failed = |error: Errno| Error::file("cannot create", path)(error);
         let mut parent = PathBuf::new();
         for name in path.components().filter_map(|part| match part {
@@ -97,11 +103,10 @@ impl Tree {
                         Ok(target) if links > 0 => {
                             let target = OsStr::from_bytes(target.as_bytes());
                             let target = without_parents(&parent.join(target));
-                            self.create_with_links(&target, owner, links - 1)?;
+                            self.create_with_links(&target, owner, mode, links - 1)?;
                         }
-                        _ => {
-                            create_directory(&directory, Path::new(name), owner).map_err(failed)?
-                        }
+                        _ => create_directory(&directory, Path::new(name), owner, mode)
+                            .map_err(failed)?,
                     }
                 }
                 Err(error) => return Err(failed(error)),
@@ -256,7 +261,12 @@ fn is_tar(block: &[u8]) -> bool {
     stored.is_ok_and(|stored| header.cksum().is_ok_and(|computed| stored == computed))
 }
 
-fn create_directory(parent: &OwnedFd, name: &Path, owner: (u32, u32)) -> rustix::io::Result<()> {
+fn create_directory(
+    parent: &OwnedFd,
+    name: &Path,
+    owner: (u32, u32),
+    mode: u32,
+) -> rustix::io::Result<()> {
     rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o755))?;
     let (uid, gid) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
     chownat(
@@ -265,5 +275,6 @@ fn create_directory(parent: &OwnedFd, name: &Path, owner: (u32, u32)) -> rustix:
         Some(uid),
         Some(gid),
         AtFlags::SYMLINK_NOFOLLOW,
-    )
+    )?;
+    rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())
 }

@@ -11,12 +11,23 @@ use crate::{Credentials, Error, Reference, Result, limits};
 /// Returns the credentials for the reference's registry, or [`Auth::Anonymous`] if there are none. Blocking,
 /// because a helper is another program.
 pub(super) fn find(reference: &Reference, credentials: &Credentials) -> Result<Auth> {
-    let Some(path) = &credentials.docker_config else {
-        return Ok(Auth::Anonymous);
-    };
+    for path in credentials
+        .docker_config
+        .iter()
+        .chain(&credentials.podman_logins)
+    {
+        match find_in(path, reference)? {
+            Auth::Anonymous => {}
+            found => return Ok(found),
+        }
+    }
+    Ok(Auth::Anonymous)
+}
+
+fn find_in(path: &std::path::Path, reference: &Reference) -> Result<Auth> {
     let fail = |reason: String| Error::Credentials {
         registry: reference.registry().to_owned(),
-        file: path.clone(),
+        file: path.to_owned(),
         reason,
     };
     let file = match File::open(path) {

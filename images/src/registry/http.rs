@@ -58,6 +58,16 @@ impl Request {
     }
 }
 
+/// Returns the builder of an HTTP client, which needs a TLS provider even if it does not use TLS.
+pub(crate) fn client_builder() -> reqwest::ClientBuilder {
+    static PROVIDER: Once = Once::new();
+    PROVIDER.call_once(|| {
+        // An error means that the program has chosen a provider already.
+        let _chosen = rustls::crypto::ring::default_provider().install_default();
+    });
+    Client::builder()
+}
+
 /// The connections to one registry.
 pub(crate) struct Http {
     client: Client,
@@ -66,16 +76,11 @@ pub(crate) struct Http {
 impl Http {
     /// `plain` is for registries on this machine: no proxy is used for them, as in Docker.
     pub(crate) fn new(plain: bool, certificates: &[Vec<u8>]) -> reqwest::Result<Http> {
-        static PROVIDER: Once = Once::new();
-        PROVIDER.call_once(|| {
-            // An error means that the program has chosen a provider already.
-            let _chosen = rustls::crypto::ring::default_provider().install_default();
-        });
         let certificates: reqwest::Result<Vec<Certificate>> = certificates
             .iter()
             .map(|pem| Certificate::from_pem(pem))
             .collect();
-        let builder = Client::builder()
+        let builder = client_builder()
             .tls_certs_merge(certificates?)
             .redirect(Policy::none())
             .connect_timeout(limits::CONNECT_TIMEOUT)

@@ -24,8 +24,10 @@ use super::store::{Blob, PartialBlob};
 use super::{Credentials, Digest, Error, PullProgress, Reference, Result, chain, limits};
 pub(super) use connect::Access;
 pub(super) use credentials::servers;
+pub(super) use http::client_builder;
 pub(super) use http::{Auth, Http, check};
 use manifest::{ImageManifest, Manifest};
+pub use retry::LOGIN_ADVICE;
 pub(super) use retry::{Attempts, Failure, Pace};
 
 /// An image's manifest, and the digest of the document that the reference names.
@@ -57,6 +59,7 @@ impl<'a> Registry<'a> {
     /// immediately.
     pub(super) async fn first_available(
         sources: &'a [Reference],
+        architecture: &str,
         credentials: &Credentials,
         progress: &'a (dyn Fn(PullProgress) + Send + Sync),
     ) -> Result<(Registry<'a>, Resolved)> {
@@ -65,7 +68,7 @@ impl<'a> Registry<'a> {
             .ok_or_else(|| Error::malformed("image", "it has no sources"))?;
         let mut mirror_errors = String::new();
         for mirror in mirrors {
-            match Registry::connect_and_resolve(mirror, credentials, progress).await {
+            match Registry::connect_and_resolve(mirror, architecture, credentials, progress).await {
                 Ok(found) => return Ok(found),
                 Err(Error::Registry {
                     registry, reason, ..
@@ -75,7 +78,7 @@ impl<'a> Registry<'a> {
                 Err(error) => return Err(error),
             }
         }
-        Registry::connect_and_resolve(last, credentials, progress)
+        Registry::connect_and_resolve(last, architecture, credentials, progress)
             .await
             .map_err(|error| match error {
                 Error::Registry {
@@ -93,16 +96,17 @@ impl<'a> Registry<'a> {
 
     async fn connect_and_resolve(
         reference: &'a Reference,
+        architecture: &str,
         credentials: &Credentials,
         progress: &'a (dyn Fn(PullProgress) + Send + Sync),
     ) -> Result<(Registry<'a>, Resolved)> {
         let registry = Registry::connect(reference, Access::Pull, credentials, progress).await?;
-        let resolved = registry.resolve().await?;
+        let resolved = registry.resolve(architecture).await?;
         Ok((registry, resolved))
     }
 
-    /// Returns the manifest of the image for this machine.
-    pub(super) async fn resolve(&self) -> Result<Resolved> {
+    /// Returns the manifest of the image for a processor.
+    pub(super) async fn resolve(&self, architecture: &str) -> Result<Resolved> {
         let mut requested = self.reference.digest().cloned();
         let mut named = None;
         for _ in 0..limits::INDEX_DEPTH {
@@ -110,7 +114,7 @@ impl<'a> Registry<'a> {
                 .with_retries(|| self.manifest(requested.as_ref()))
                 .await?;
             let named = named.get_or_insert(digest).clone();
-            match manifest::parse(&json, platform::ARCHITECTURE)
+            match manifest::parse(&json, architecture)
                 .map_err(|e| failed(self.reference, &e.to_string()))?
             {
                 Manifest::Image(manifest) => {

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 /// This machine's architecture, in the notation of image configurations.
-pub(crate) const ARCHITECTURE: &str = architecture(std::env::consts::ARCH);
+pub const ARCHITECTURE: &str = architecture(std::env::consts::ARCH);
 
 const fn architecture(rust: &str) -> &str {
     match rust.as_bytes() {

@@ -35,6 +35,9 @@ impl Failure {
     }
 }
 
+/// Ends the reason of a refused request.
+pub const LOGIN_ADVICE: &str = "; add credentials with `orc login REGISTRY`";
+
 /// The body of an error response, as defined by the OCI distribution specification.
 #[derive(Deserialize)]
 struct Errors {
@@ -51,16 +54,20 @@ struct RegistryError {
 impl Failure {
     /// Returns the failure for an HTTP error status. `text` is the body of the response.
     pub(crate) fn of_status(status: u16, text: &[u8]) -> Failure {
-        if status == 401 {
-            let reason = "access denied; add credentials with `orc login REGISTRY`";
-            return Failure {
-                is_unauthorized: true,
-                ..Failure::permanent(reason)
-            };
-        }
         let errors = serde_json::from_slice::<Errors>(text)
             .map(|body| body.errors)
             .unwrap_or_default();
+        if status == 401 || errors.iter().any(|error| error.code == "DENIED") {
+            let answer: String = errors
+                .iter()
+                .map(|error| format!(" ({})", shorten(&describe(error))))
+                .take(1)
+                .collect();
+            return Failure {
+                is_unauthorized: status == 401,
+                ..Failure::permanent(format!("access denied{answer}{LOGIN_ADVICE}"))
+            };
+        }
         let is_busy = errors.iter().any(|error| error.code == "TOOMANYREQUESTS");
         let reason = match errors.is_empty() {
             false => shorten(&errors.iter().map(describe).collect::<Vec<_>>().join("; ")),

@@ -91,7 +91,12 @@ impl Snapshots {
         }
         let mut lower = vec![base];
         lower.extend(image_layers);
-        Ok(OverlayMount { lower, upper, work })
+        Ok(OverlayMount {
+            lower,
+            upper,
+            work,
+            volatile: false,
+        })
     }
 
     /// Removes a container's snapshot, if it exists.

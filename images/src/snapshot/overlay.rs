@@ -30,6 +30,9 @@ pub struct OverlayMount {
     pub upper: PathBuf,
     /// A scratch directory for the kernel, on the same file system as `upper`.
     pub work: PathBuf,
+    /// Never waits for the disk. Otherwise, unmounting syncs the whole file system. Such an overlay can be mounted only once.
+    #[serde(default)]
+    pub volatile: bool,
 }
 
 /// Mounts an overlay at `target`. The caller should have its own mount namespace, and needs `CAP_SYS_ADMIN` and a
@@ -85,6 +88,7 @@ pub(super) struct OpenDirs {
     lower: Vec<OwnedFd>,
     upper: OwnedFd,
     work: OwnedFd,
+    volatile: bool,
 }
 
 impl OpenDirs {
@@ -97,6 +101,7 @@ impl OpenDirs {
             lower: overlay.lower.iter().map(open).collect::<Result<_>>()?,
             upper: open(&overlay.upper)?,
             work: open(&overlay.work)?,
+            volatile: overlay.volatile && is_kernel_at_least(5, 10),
         })
     }
 }
@@ -115,19 +120,20 @@ fn mount_with_fsopen(dirs: &OpenDirs, target: &Path) -> rustix::io::Result<()> {
     )
 }
 
-/// Returns whether the kernel has the option `lowerdir+` (Linux 6.5). Trying it on older kernels would fail as
-/// well, but write a line to the kernel's log at each start of a container.
-fn supports_lowerdir_append() -> bool {
+/// Trying an option on older kernels would fail as well, but write a line to the kernel's log at each start of a
+/// container.
+fn is_kernel_at_least(major: u32, minor: u32) -> bool {
     let uname = rustix::system::uname();
     let release = uname.release().to_string_lossy();
     let mut numbers = release
         .split(|c: char| !c.is_ascii_digit())
         .map_while(|part| part.parse::<u32>().ok());
-    (numbers.next(), numbers.next()) >= (Some(6), Some(5))
+    (numbers.next(), numbers.next()) >= (Some(major), Some(minor))
 }
 
 fn create_overlay(dirs: &OpenDirs) -> rustix::io::Result<OwnedFd> {
-    if !supports_lowerdir_append() {
+    // Older kernels lack the option `lowerdir+`.
+    if !is_kernel_at_least(6, 5) {
         return Err(Errno::NOSYS);
     }
     let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -139,6 +145,9 @@ fn create_overlay(dirs: &OpenDirs) -> rustix::io::Result<OwnedFd> {
     fsconfig_set_string(&context, "workdir", by_descriptor(&dirs.work))?;
     for (option, value) in COMPLETE {
         fsconfig_set_string(&context, option, value)?;
+    }
+    if dirs.volatile {
+        rustix::mount::fsconfig_set_flag(&context, "volatile")?;
     }
     fsconfig_create(&context)?;
     fsmount(
@@ -169,6 +178,7 @@ pub(super) fn mount_legacy(dirs: &OpenDirs, target: &Path) -> rustix::io::Result
             .map(|(name, value)| format!("{name}={value}"))
             .join(",")
     );
+    let options = options + if dirs.volatile { ",volatile" } else { "" };
     let options = std::ffi::CString::new(options).map_err(|_| Errno::INVAL)?;
     rustix::mount::mount(
         "orc",

@@ -23,6 +23,9 @@ pub(crate) struct Index {
     pub(crate) images: BTreeMap<Digest, Arc<Record>>,
     /// By normalized reference.
     pub(crate) names: BTreeMap<String, Name>,
+    /// Images that lost a name to another image, with the time when they got it.
+    #[serde(default)]
+    pub(crate) replaced: BTreeMap<Digest, u64>,
 }
 
 /// The parts of an image besides its configuration.
@@ -75,6 +78,7 @@ impl Default for Index {
             version: VERSION,
             images: BTreeMap::new(),
             names: BTreeMap::new(),
+            replaced: BTreeMap::new(),
         }
     }
 }
@@ -109,6 +113,13 @@ impl Index {
         replace(path, &text)
     }
 
+    pub(super) fn set_name(&mut self, text: String, name: Name) {
+        let id = name.id.clone();
+        if let Some(old) = self.names.insert(text, name).filter(|old| old.id != id) {
+            self.replaced.insert(old.id, old.at_ms);
+        }
+    }
+
     pub(super) fn add(&mut self, image: NewImage) {
         for (reference, digest) in image.names {
             let name = Name {
@@ -116,7 +127,7 @@ impl Index {
                 digest,
                 at_ms: now_ms(),
             };
-            self.names.insert(reference.to_string(), name);
+            self.set_name(reference.to_string(), name);
         }
         self.images.insert(
             image.id,

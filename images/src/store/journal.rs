@@ -8,6 +8,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 #[derive(Debug)]
 pub(super) struct Journal {
     path: PathBuf,
+    /// The journal may contain images that containers can use.
+    has_results: AtomicBool,
 }
 
 /// Images and names that were added.
@@ -37,7 +40,9 @@ impl Addition {
         index
             .images
             .extend(images.map(|(id, layers)| (id, Arc::new(Record { layers }))));
-        index.names.extend(self.names);
+        for (text, name) in self.names {
+            index.set_name(text, name);
+        }
     }
 }
 
@@ -56,7 +61,10 @@ impl Journal {
             Err(error) => return Err(Error::file("cannot open", &path)(error)),
         }
         let mut lines = text.lines();
-        let journal = Journal { path };
+        let journal = Journal {
+            path,
+            has_results: AtomicBool::new(!text.is_empty()),
+        };
         if lines
             .next()
             .is_some_and(|boot| !boot.is_empty() && boot == boot_id())
@@ -76,6 +84,7 @@ impl Journal {
 
     /// Removes the content, which the index file contains now.
     pub(super) fn clear(&self) -> Result<()> {
+        self.has_results.store(false, Ordering::Relaxed);
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(Error::file("cannot remove", &self.path)(error))
@@ -88,7 +97,8 @@ impl Journal {
     fn append(&self, addition: &Addition) -> Result<bool> {
         let failed = Error::file("cannot write", &self.path);
         let mut text = String::new();
-        if self.is_empty() {
+        let length = fs::metadata(&self.path).map_or(0, |file| file.len());
+        if length == 0 {
             text = boot_id() + "\n";
         }
         text += &serde_json::to_string(addition).map_err(|e| Error::malformed("journal", e))?;
@@ -96,7 +106,9 @@ impl Journal {
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).open(&self.path);
         let written = file.and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
+            // On a full disk, an incomplete line would hide all later ones.
+            file.write_all(text.as_bytes())
+                .inspect_err(|_| drop(file.set_len(length)))?;
             Ok(file.metadata()?.len())
         });
         Ok(written.map_err(failed)? > limits::JOURNAL_BYTES)
@@ -131,31 +143,50 @@ impl ImageStore {
         })
     }
 
-    /// Gives the result of a build its names. Waits for the disk only if a name is new.
+    /// Gives the result of a build its names. Call [`ImageStore::flush_builds`] to make them durable.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::Reference`], or the disk fails.
     pub fn tag_build(&self, reference_or_id: &str, names: &[String]) -> Result<()> {
         let (id, _) = self.record(reference_or_id)?;
-        let is_known = |name: &String| {
-            let name = name.parse::<Reference>().map(|name| name.to_string());
-            let index = locked(&self.inner.index);
-            name.is_ok_and(|name| index.names.get(&name).is_some_and(|known| known.id == id))
-        };
-        if names.iter().all(is_known) {
-            let names: Vec<String> = names
-                .iter()
-                .filter_map(|name| Some(name.parse::<Reference>().ok()?.to_string()))
-                .collect();
-            return self.touch(&names);
-        }
-        names
+        let names = names
             .iter()
-            .try_for_each(|name| self.tag(reference_or_id, name).map(drop))
+            .map(|name| Ok((super::parse_new_name(name)?.to_string(), new_name(&id))));
+        let names = names.collect::<Result<Vec<_>>>()?;
+        let index = locked(&self.inner.index);
+        let is_new = names
+            .iter()
+            .any(|(name, _)| index.names.get(name).is_none_or(|known| known.id != id));
+        drop(index);
+        self.append(Addition {
+            names,
+            ..Addition::default()
+        })?;
+        self.inner
+            .journal
+            .has_results
+            .fetch_or(is_new, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Waits until the disk has stored all built images that have a name. Blocking.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn flush_builds(&self) -> Result<()> {
+        if !self.inner.journal.has_results.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // This writes most of the data while the index is still available.
+        self.inner.layers.sync()?;
+        self.write_index(&locked(&self.inner.index))
     }
 
     /// Records that names were used now. Unknown names do not count.
-    pub(super) fn touch(&self, names: &[String]) -> Result<()> {
+    ///
+    /// # Errors
+    /// The journal cannot be written.
+    pub fn touch(&self, names: &[String]) -> Result<()> {
         let index = locked(&self.inner.index);
         let touched = names.iter().filter_map(|text| {
             let mut name = index.names.get(text)?.clone();
@@ -204,11 +235,11 @@ mod tests {
         let open = || ImageStore::open(directory.path()).unwrap();
         let build = |name: &str| {
             let store = open();
-            let empty = store.empty_image("amd64").unwrap();
+            let empty = store.empty_image("empty").unwrap();
             let files = store.open_files(&empty, name).unwrap();
             files
                 .tree
-                .create_directories(Path::new(name), (0, 0))
+                .create_directories(Path::new(name), (0, 0), 0o755)
                 .unwrap();
             files.commit(&store, "", Some(name)).unwrap()
         };

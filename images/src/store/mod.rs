@@ -163,18 +163,12 @@ impl ImageStore {
     /// # Errors
     /// [`Error::NotFound`]. [`Error::Reference`] if the name is invalid, or contains a digest.
     pub fn tag(&self, reference_or_id: &str, name: &str) -> Result<Reference> {
-        let reference: Reference = name.parse()?;
-        if reference.digest().is_some() {
-            return Err(Error::Reference {
-                reference: name.to_owned(),
-                reason: "a new name cannot contain a digest",
-            });
-        }
+        let reference = parse_new_name(name)?;
         self.change_index(|index| {
             let (id, _) = find(index, reference_or_id)?.ok_or_else(|| Error::NotFound {
                 reference: reference_or_id.to_owned(),
             })?;
-            index.names.insert(
+            index.set_name(
                 reference.to_string(),
                 Name {
                     id,
@@ -223,6 +217,7 @@ impl ImageStore {
         let mut current = locked(&self.inner.index);
         let mut next = current.clone();
         let result = change(&mut next)?;
+        next.replaced.retain(|id, _| next.images.contains_key(id));
         if next != *current {
             self.write_index(&next)?;
             *current = next;
@@ -278,6 +273,9 @@ fn find(index: &Index, text: &str) -> Result<Option<(Digest, Option<String>)>> {
     if hex.len() < 4 || hex.len() > 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Ok(None);
     }
+    if let Ok(id) = text.parse::<Digest>() {
+        return Ok(index.images.contains_key(&id).then_some((id, None)));
+    }
     let mut ids = index.ids_with_prefix(hex);
     match (ids.next(), ids.next()) {
         (Some(id), None) => Ok(Some((id.clone(), None))),
@@ -304,6 +302,17 @@ fn find_named(index: &Index, reference: &Reference) -> Option<(Digest, String)> 
     let (text, name) = names
         .find(|(text, name)| name.digest.as_ref() == Some(digest) && is_same_repository(text))?;
     Some((name.id.clone(), text.clone()))
+}
+
+fn parse_new_name(name: &str) -> Result<Reference> {
+    let reference: Reference = name.parse()?;
+    if reference.digest().is_some() {
+        return Err(Error::Reference {
+            reference: name.to_owned(),
+            reason: "a new name cannot contain a digest",
+        });
+    }
+    Ok(reference)
 }
 
 /// Returns whether the reference names the built-in image.

@@ -27,14 +27,14 @@ pub struct Trimmed {
 }
 
 impl ImageStore {
-    /// Removes the least recently used images of a cache until it is below its limit. `used` are names that were used just
-    /// now. Images of containers stay. Blocking.
+    /// Removes the least recently used images of a cache until it is below its limit. Images that lost their name to a newer
+    /// one count as a part of the cache. Images of containers stay. Blocking.
     ///
     /// # Errors
     /// The store cannot be written.
-    pub fn trim_cache(&self, limit: CacheLimit<'_>, used: &[String]) -> Result<Trimmed> {
+    pub fn trim_cache(&self, limit: CacheLimit<'_>) -> Result<Trimmed> {
         let in_use = self.chains_in_use()?;
-        self.touch(used)?;
+
         let mut index = locked(&self.inner.index).clone();
         let trimmed = trim(&mut index, limit, &in_use);
         if trimmed.removed == 0 {
@@ -104,25 +104,35 @@ fn trim(index: &mut Index, limit: CacheLimit<'_>, in_use: &BTreeSet<String>) -> 
             continue;
         };
         if text.starts_with(limit.prefix) && !is_used(image, in_use) {
-            cached.push((name.at_ms, text.clone(), image.layers.clone()));
+            cached.push((name.at_ms, text.clone(), name.id.clone(), image.clone()));
         } else {
             counted.extend(image.layers.iter().map(|layer| layer.chain.clone()));
         }
     }
+    let named: BTreeSet<&Digest> = index.names.values().map(|name| &name.id).collect();
+    for (id, at_ms) in index.replaced.iter().filter(|(id, _)| !named.contains(id)) {
+        if let Some(image) = index.images.get(id).filter(|image| !is_used(image, in_use)) {
+            cached.push((*at_ms, String::new(), id.clone(), image.clone()));
+        }
+    }
     cached.sort_by_key(|entry| std::cmp::Reverse(entry.0));
     let (mut trimmed, mut kept, mut gone) = (Trimmed::default(), 0, BTreeSet::new());
-    for (_, text, layers) in cached {
-        let new = layers
+    for (_, text, id, image) in cached {
+        let new = image
+            .layers
             .iter()
             .filter(|layer| !counted.contains(&layer.chain));
-        let bytes: u64 = new.map(|layer| layer.bytes).sum();
+        let bytes: u64 = new
+            .map(|layer| layer.bytes + layer.blob.as_ref().map_or(0, |blob| blob.size))
+            .sum();
         if kept < limit.names && trimmed.bytes + bytes <= limit.bytes {
             kept += 1;
             trimmed.bytes += bytes;
-            counted.extend(layers.into_iter().map(|layer| layer.chain));
+            counted.extend(image.layers.iter().map(|layer| layer.chain.clone()));
         } else {
             trimmed.removed += 1;
-            gone.extend(index.names.remove(&text).map(|name| name.id));
+            index.names.remove(&text);
+            gone.insert(id);
         }
     }
     for name in index.names.values() {
@@ -192,5 +202,19 @@ mod tests {
         check(30, 2, &["app", "cache:3", "cache:4"], 20);
         check(0, 9, &["app", "cache:1"], 0);
         check(0, 0, &["app"], 0);
+    }
+
+    #[test]
+    fn an_image_that_lost_its_name_counts_as_a_part_of_the_cache() {
+        let mut index = index(&[("app", "a", 1), ("new", "b", 2)]);
+        index.set_name("app".to_owned(), index.names["new"].clone());
+        let limit = |bytes| CacheLimit {
+            prefix: "cache:",
+            bytes,
+            names: 9,
+        };
+        assert_eq!(trim(&mut index, limit(10), &BTreeSet::new()).bytes, 10);
+        trim(&mut index, limit(9), &BTreeSet::new());
+        assert!(index.images.keys().eq([&Digest::of(b"new")]));
     }
 }

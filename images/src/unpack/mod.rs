@@ -11,6 +11,7 @@
 
 mod decode;
 mod extended;
+mod holes;
 mod item;
 mod metadata;
 mod path;

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,14 +12,12 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::EntryError;
+use super::holes::copy_with_holes;
 use super::item::Item;
 use super::metadata::times;
 use super::path::LayerPath;
 use super::tarball::Entry;
 use crate::{Error, Result, inside, limits, lower};
-
-/// Blocks of zeros of this size become holes. This is the usual block size of file systems.
-const HOLE: usize = 4096;
 
 /// The directory that an archive is unpacked into.
 pub(super) struct Tree {
@@ -372,29 +370,4 @@ fn is_linkable(kind: FileType) -> bool {
 
 fn display(path: &LayerPath) -> impl std::fmt::Display + '_ {
     path.as_path().display()
-}
-
-/// Copies `length` bytes to `offset`. Blocks of zeros become holes.
-fn copy_with_holes(
-    data: &mut dyn Read,
-    file: &File,
-    mut offset: u64,
-    length: u64,
-) -> io::Result<()> {
-    let mut buffer = [0; 16 * HOLE];
-    let mut remaining = length;
-    while remaining > 0 {
-        let count = usize::try_from(remaining)
-            .unwrap_or(usize::MAX)
-            .min(buffer.len());
-        data.read_exact(&mut buffer[..count])?;
-        for chunk in buffer[..count].chunks(HOLE) {
-            if chunk.iter().any(|b| *b != 0) {
-                file.write_all_at(chunk, offset)?;
-            }
-            offset += chunk.len() as u64;
-        }
-        remaining -= count as u64;
-    }
-    Ok(())
 }

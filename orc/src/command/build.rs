@@ -16,17 +16,17 @@ use client::build::{BuildOptions, agents, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
 use client::files::DiskFiles;
 use client::report::Report;
-use compose_spec::{Loaded, Project, Span};
+use compose_spec::{Loaded, Span};
 use rustix::fs::{MemfdFlags, Mode, OFlags};
 
-pub(crate) use self::ensure::{ensure_images, mention_newer_files};
+pub(crate) use self::ensure::{BuildFlags, NeededImages};
 pub(crate) use self::log::print_log;
 use self::options::{contexts, given_agents, secrets, variables};
 pub(crate) use self::progress::build_all;
 use self::progress::build_with_state;
 pub(crate) use self::prune::{PruneArgs, prune};
 use crate::cli::Global;
-use crate::output::{Output, ProgressMode};
+use crate::output::Output;
 use crate::project;
 
 /// Flags of `orc build`.
@@ -41,6 +41,9 @@ pub(crate) struct Args {
     /// Ask the registry for newer base images
     #[arg(long)]
     pull: bool,
+    /// Limit the memory of each step, such as `2GB`
+    #[arg(short, long, value_name = "SIZE", value_parser = prune::size)]
+    memory: Option<u64>,
     /// Push the images
     #[arg(long)]
     push: bool,
@@ -69,13 +72,13 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 struct Ignored {
     /// Accepted for compatibility: images have no attestations
-    #[arg(long, hide = true, value_parser = ["false"])]
+    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true", value_parser = options::no_attestation)]
     provenance: Option<String>,
     /// Accepted for compatibility: images have no attestations
-    #[arg(long, hide = true, value_parser = ["false"])]
+    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true", value_parser = options::no_attestation)]
     sbom: Option<String>,
     /// Accepted for compatibility: orc has one builder
-    #[arg(long, hide = true, value_parser = ["default"])]
+    #[arg(long, hide = true, value_parser = options::default_builder)]
     builder: Option<String>,
 }
 
@@ -97,7 +100,7 @@ pub(crate) struct ImageArgs {
     /// Add a label to the image
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
-    /// Add a context: `NAME=DIRECTORY`, `NAME=URL` or `NAME=docker-image://IMAGE`
+    /// Add a context: a directory, a URL, `docker-image://IMAGE` or `oci-layout://DIRECTORY:TAG`
     #[arg(long, value_name = "NAME=VALUE")]
     build_context: Vec<String>,
     /// Let steps read a file, as `id=NAME,src=FILE`
@@ -112,6 +115,27 @@ pub(crate) struct ImageArgs {
     /// Ask the registry for newer base images
     #[arg(long)]
     pull: bool,
+    /// Limit the memory of each step, such as `2GB`
+    #[arg(short, long, value_name = "SIZE", value_parser = prune::size)]
+    memory: Option<u64>,
+    /// Platform of the image [default: that of this host]
+    #[arg(long, value_delimiter = ',')]
+    platform: Vec<String>,
+    /// Network of the steps: `host`, `none`, or the name of a network
+    #[arg(long)]
+    network: Option<String>,
+    /// Add a name to `/etc/hosts` of the steps
+    #[arg(long, value_name = "NAME=ADDRESS")]
+    add_host: Vec<String>,
+    /// Let steps request more privileges
+    #[arg(long, value_name = "ENTITLEMENT", value_parser = ["network.host", "security.insecure"])]
+    allow: Vec<String>,
+    /// Run the steps of these stages again
+    #[arg(long, value_name = "STAGE", value_delimiter = ',')]
+    no_cache_filter: Vec<String>,
+    /// Size of `/dev/shm`
+    #[arg(long, value_name = "SIZE", value_parser = prune::size)]
+    shm_size: Option<u64>,
     /// Push the image
     #[arg(long)]
     push: bool,
@@ -132,14 +156,22 @@ pub(crate) struct ImageArgs {
 
 /// Builds the images of services.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let request = project::request(global, &[])?;
+    let request = project::request(global, &args.services)?;
     let loaded = project::load(&request, output)?;
     refuse_unsupported(&loaded, output)?;
-    let project = project::project(&loaded)?;
+    let output = &output.quiet_if(args.quiet);
+    client::project::mention_attributes_without_effect(&loaded, output);
+    // The loader has left the named services and their dependencies.
+    let selected = project::project(&loaded)?;
+    let services = match args.services.is_empty() || args.with_dependencies {
+        true => selected.services.keys().cloned().collect(),
+        false => args.services.clone(),
+    };
+    let project = loaded.project_for_builds().unwrap_or(selected);
     let files = DiskFiles::new(&request);
     let current = current_directory()?;
     let mut builds = Vec::new();
-    for name in in_build_order(project, &selected_services(args, project)?)? {
+    for name in in_build_order(project, &services)? {
         let Some(mut build) = BuildOptions::of_service(&loaded, project, &name, &files)? else {
             continue;
         };
@@ -149,6 +181,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .extend(agents(&given_agents(&args.ssh), &current)?);
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
+        build.memory_bytes = args.memory;
         build.check = args.check;
         build.dry_run = global.dry_run;
         builds.push(build);
@@ -157,18 +190,17 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         output.note("no service has a `build` section");
         return Ok(());
     }
-    let quiet = Output::new(ProgressMode::Quiet, global.ansi);
-    let output = if args.quiet { &quiet } else { output };
-    let client = Client::connect(&global.dirs()?).await?;
-    let names: Vec<String> = builds
-        .iter()
-        .flat_map(|build| build.names.clone())
-        .collect();
-    let (built, state) = build_with_state(&client, builds, output).await;
-    if let (Some((service, image)), Err(failure), true) = (state, &built, args.shell) {
-        if let Failure::Problem(problem) = failure {
-            output.warning(&problem.message);
-        }
+    let mut client = Client::connect(&global.dirs()?).await?;
+    client.restart_if_outdated(output).await?;
+    // A name that orc has chosen belongs to no registry.
+    let names = builds.iter().flat_map(|build| {
+        let is_chosen = project.services[&build.name].image.is_none();
+        build.names.iter().skip(is_chosen.into()).cloned()
+    });
+    let names: Vec<String> = names.collect();
+    let (built, state) =
+        until_interrupted(build_with_state(&client, builds, output), output).await?;
+    if let Some((service, image)) = state.filter(|_| args.shell) {
         return super::run::shell(&service, image, global, output).await;
     }
     let built = built?;
@@ -181,6 +213,17 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     Ok(())
 }
 
+/// Waits for builds, unless the user presses Ctrl-C. The engine stops a build whose client has gone.
+async fn until_interrupted<T>(builds: impl Future<Output = T>, output: &Output) -> Outcome<T> {
+    tokio::select! {
+        result = builds => Ok(result),
+        _ = tokio::signal::ctrl_c() => {
+            output.note_after_key("interrupted; the next build continues after the last finished step");
+            Err(Failure::Exit(super::up::INTERRUPTED))
+        }
+    }
+}
+
 /// Says how many mistakes `--check` found. As in Docker, a single mistake fails the command.
 fn report_check(warnings: usize, output: &Output) -> Outcome {
     match warnings {
@@ -189,28 +232,6 @@ fn report_check(warnings: usize, output: &Output) -> Outcome {
         count => return Err(Failure::new(format!("found {count} probable mistakes"))),
     }
     Ok(())
-}
-
-/// Returns the services of the command line. Without any, returns every service.
-fn selected_services(args: &Args, project: &Project) -> Outcome<Vec<String>> {
-    if args.services.is_empty() {
-        return Ok(project.services.keys().cloned().collect());
-    }
-    let mut selected = args.services.clone();
-    let mut next = 0;
-    while let Some(name) = selected.get(next).cloned() {
-        let Some(service) = project.services.get(&name) else {
-            return Err(Failure::new(format!("the file has no service `{name}`")));
-        };
-        let dependencies = service.depends_on.keys().filter(|_| args.with_dependencies);
-        let new: Vec<_> = dependencies
-            .filter(|name| !selected.contains(name))
-            .cloned()
-            .collect();
-        selected.extend(new);
-        next += 1;
-    }
-    Ok(selected)
 }
 
 /// Fails if a `build` section has attributes that orc does not support.
@@ -254,40 +275,9 @@ pub(crate) async fn run_image(
             .canonicalize()
             .doing(|| format!("cannot open `{path}`"))?,
     };
-    let is_piped = args.file.as_deref() == Some(Path::new("-"));
-    let inline = is_piped
-        .then(|| std::io::read_to_string(std::io::stdin()))
-        .transpose();
-    // In a remote context, the path is relative to the context.
-    let file = args.file.as_ref().filter(|_| !is_piped);
-    let file = file.map(|file| match is_local {
-        true => std::path::absolute(file),
-        false => Ok(file.clone()),
-    });
-    let current = current_directory()?;
-    let build = BuildOptions {
-        name: args.tag.first().unwrap_or(&args.path).clone(),
-        context,
-        dockerfile: file
-            .transpose()
-            .doing(|| "cannot find the current directory".to_owned())?,
-        inline: inline.doing(|| "cannot read the Dockerfile from standard input".to_owned())?,
-        target: args.target.clone(),
-        args: variables(&args.build_arg),
-        labels: variables(&args.label),
-        names: args.tag.clone(),
-        no_cache: args.no_cache,
-        pull: args.pull,
-        secrets: secrets(&args.secret)?,
-        ssh: agents(&given_agents(&args.ssh), &current)?,
-        contexts: contexts(&args.build_context)?,
-        check: args.check,
-        dry_run: global.dry_run,
-        ..BuildOptions::default()
-    };
-    let quiet = Output::new(ProgressMode::Quiet, global.ansi);
-    let shown = if args.quiet { &quiet } else { output };
-    let built = build_all(client, vec![build], shown).await?;
+    let build = image_options(args, context, is_local, global)?;
+    let shown = &output.quiet_if(args.quiet);
+    let built = until_interrupted(build_all(client, vec![build], shown), output).await??;
     let Some(built) = built.first().filter(|built| !built.result.id.is_empty()) else {
         let warnings = built.iter().map(|built| built.warnings).sum();
         return if args.check {
@@ -305,6 +295,52 @@ pub(crate) async fn run_image(
         return super::push::push_all(client, args.tag.clone(), false, shown).await;
     }
     Ok(())
+}
+
+fn image_options(
+    args: &ImageArgs,
+    context: PathBuf,
+    is_local: bool,
+    global: &Global,
+) -> Outcome<BuildOptions> {
+    let is_piped = args.file.as_deref() == Some(Path::new("-"));
+    let inline = is_piped
+        .then(|| std::io::read_to_string(std::io::stdin()))
+        .transpose();
+    // In a remote context, the path is relative to the context.
+    let file = args.file.as_ref().filter(|_| !is_piped);
+    let file = file.map(|file| match is_local {
+        true => std::path::absolute(file),
+        false => Ok(file.clone()),
+    });
+    let current = current_directory()?;
+    Ok(BuildOptions {
+        name: args.tag.first().unwrap_or(&args.path).clone(),
+        context,
+        dockerfile: file
+            .transpose()
+            .doing(|| "cannot find the current directory".to_owned())?,
+        inline: inline.doing(|| "cannot read the Dockerfile from standard input".to_owned())?,
+        target: args.target.clone(),
+        args: variables(&args.build_arg),
+        labels: variables(&args.label),
+        names: args.tag.clone(),
+        no_cache: args.no_cache,
+        pull: args.pull,
+        secrets: secrets(&args.secret)?,
+        ssh: agents(&given_agents(&args.ssh), &current)?,
+        contexts: contexts(&args.build_context, &current),
+        platforms: args.platform.clone(),
+        network: args.network.clone().filter(|name| name != "default"),
+        extra_hosts: args.add_host.clone(),
+        entitlements: args.allow.clone(),
+        no_cache_stages: args.no_cache_filter.clone(),
+        shm_bytes: args.shm_size,
+        memory_bytes: args.memory,
+        check: args.check,
+        dry_run: global.dry_run,
+        ..BuildOptions::default()
+    })
 }
 
 fn current_directory() -> Outcome<PathBuf> {

@@ -109,6 +109,7 @@ fn in_words(support: Support) -> (&'static str, &'static str) {
     match support {
         Support::Supported => ("supported", ""),
         Support::Requires(what) => ("requires", what),
+        Support::NoEffect(why) => ("no effect", why),
         Support::Planned(what) => ("not yet", what),
         Support::Refused(why) => ("refused", why),
     }

@@ -78,7 +78,7 @@ pub(crate) enum Command {
         #[arg(required = true)]
         references: Vec<String>,
     },
-    /// Remove the build cache, and images that nothing uses
+    /// Remove unused images without a name
     Prune(super::build::PruneArgs),
     /// Remove images
     #[command(alias = "remove")]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::api::node::Image;
+pub(crate) use client::api::size_text as bytes;
 use client::cluster::Timestamp;
 use client::cluster::view::TaskView;
 use serde_json::{Value, json};
@@ -147,24 +148,6 @@ pub(crate) fn repository_and_tag(name: &str) -> (&str, &str) {
         // A colon before a slash belongs to a port.
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),
         _ => (name, "latest"),
-    }
-}
-
-/// Formats a size: `5.1 MiB`.
-pub(crate) fn bytes(size: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = size;
-    let mut tenths = 0;
-    let mut unit = 0;
-    while value >= 1024 && unit < UNITS.len() - 1 {
-        tenths = value % 1024 * 10 / 1024;
-        value /= 1024;
-        unit += 1;
-    }
-    if unit == 0 {
-        format!("{value} B")
-    } else {
-        format!("{value}.{tenths} {}", UNITS[unit])
     }
 }
 

@@ -78,6 +78,16 @@ impl Output {
         }
     }
 
+    /// Returns an output without progress and notes, if `quiet` is set.
+    pub(crate) fn quiet_if(&self, quiet: bool) -> Self {
+        let mode = if quiet {
+            ProgressMode::Quiet
+        } else {
+            self.mode
+        };
+        Self { mode, ..*self }
+    }
+
     /// Prints the result of the command.
     pub(crate) fn data(&self, text: &str) {
         raw::stdout(escape(text).as_bytes());

@@ -18,9 +18,15 @@ pub(crate) use live::Live;
 const WIDTHS: Widths = Widths { label: 8, text: 14 };
 
 /// Shows progress.
-pub(crate) trait Renderer {
+pub(crate) trait Renderer: Send {
     /// Shows the progress of one object. Its key identifies the object, and orders it among the others.
     fn update(&mut self, key: &str, step: Step);
+
+    /// Shows lines of output as notes of a step. Logs get every line, even a repeated one.
+    fn output(&mut self, _key: &str, _step: Step, _lines: Vec<String>) {}
+
+    /// Requests the elapsed time also beside notes.
+    fn show_times(&mut self) {}
 
     /// Announces how wide the first two columns will be, so that early lines are aligned with later ones.
     fn reserve(&mut self, _: Widths) {}
@@ -97,6 +103,17 @@ impl Entry {
         let kept = self.took.filter(|_| step.text == self.step.text);
         self.took = is_done.then(|| kept.unwrap_or_else(|| self.since.elapsed()));
         self.step = step;
+    }
+
+    /// Returns a copy whose note begins with the elapsed time.
+    fn with_time(&self) -> Entry {
+        let time = self.took.unwrap_or_else(|| self.since.elapsed());
+        let time = format!("{:.1}s", time.as_secs_f64());
+        let note = format!("{time:<6} {}", self.step.note);
+        Entry::new(Step {
+            note,
+            ..self.step.clone()
+        })
     }
 
     /// Returns the note with its bytes, or the elapsed time if there is no note.

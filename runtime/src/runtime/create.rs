@@ -95,7 +95,7 @@ fn create_files(
         }
     }
     let mounted_images: Vec<&Image> = mounted.iter().map(|(_, image)| image).collect();
-    let root = inner
+    let mut root = inner
         .snapshots
         .prepare(
             &image,
@@ -108,11 +108,12 @@ fn create_files(
         container_dirs::private_dir(directory)?;
     }
     write_files(directories, config, &root)?;
+    root.volatile = config.volatile;
     let mut images = Vec::new();
     for (index, image) in &mounted {
         images.push((
             *index,
-            prepare_image_mount(image, &directories.image_layers(*index))?,
+            prepare_image_mount(image, &directories.image_layers(*index), config.volatile)?,
         ));
     }
     // Written last, because this file means that the container exists.
@@ -128,7 +129,7 @@ fn create_files(
 }
 
 /// Prepares an image mount: creates a writable layer for it in `directory`.
-fn prepare_image_mount(image: &Image, directory: &Path) -> Result<OverlayMount> {
+fn prepare_image_mount(image: &Image, directory: &Path, volatile: bool) -> Result<OverlayMount> {
     let (upper, work, bottom) = (
         directory.join("upper"),
         directory.join("work"),
@@ -139,7 +140,12 @@ fn prepare_image_mount(image: &Image, directory: &Path) -> Result<OverlayMount> 
     }
     // overlayfs needs a lower layer even if the image is empty.
     let lower = image.layers.iter().rev().cloned().chain([bottom]).collect();
-    Ok(OverlayMount { lower, upper, work })
+    Ok(OverlayMount {
+        lower,
+        upper,
+        work,
+        volatile,
+    })
 }
 
 /// Removes a stopped container, and returns the `cgroup_parent` of its configuration. A missing container is not an
@@ -171,9 +177,12 @@ fn write_files(
     root: &OverlayMount,
 ) -> Result<()> {
     let files = &config.files;
-    if files.iter().any(|file| !file.writable) {
+    if files.iter().any(|file| !file.writable) || !config.secret_env.is_empty() {
         container_dirs::private_dir(&directories.read_only_files())?;
         memory::provide(&directories.read_only_files())?;
+    }
+    if !config.secret_env.is_empty() {
+        container_dirs::write_json(&directories.secret_env(), &config.secret_env, false)?;
     }
     let (uid, gid) = match files
         .iter()

@@ -54,7 +54,10 @@ pub(super) fn create(
     stdio: Stdio,
 ) -> Result<Created, Failure> {
     let external = bundle.oci_runtime.is_some();
-    let mut config = spec::oci(bundle, process, devices, external);
+    let complete = with_secret_env(bundle, process)?;
+    // The specification is written to a file. Only another runtime takes the variables from there.
+    let specified = if external { &complete } else { process };
+    let mut config = spec::oci(bundle, specified, devices, external);
     let late_mounts = match external {
         true => LateMounts::default(),
         false => LateMounts::take(&bundle.config, &mut config)?,
@@ -73,7 +76,7 @@ pub(super) fn create(
             let (report, write) = io::pipe().map_err(Error::system("cannot create a pipe"))?;
             let last_step = LastStep {
                 late_mounts: Rc::new(late_mounts),
-                process: Rc::new(process.clone()),
+                process: Rc::new(complete),
                 report: Rc::new(write.into()),
             };
             create_with_libcontainer(
@@ -101,6 +104,17 @@ pub(super) fn create(
         created.terminal = Some(console.receive()?);
     }
     Ok(created)
+}
+
+fn with_secret_env(bundle: &Bundle, process: &Process) -> Result<Process, Error> {
+    let secrets: Option<Vec<(String, String)>> =
+        container_dirs::read_json(&bundle.directories().secret_env())?;
+    let mut process = process.clone();
+    for (name, value) in secrets.into_iter().flatten() {
+        process.env.retain(|(known, _)| *known != name);
+        process.env.push((name, value));
+    }
+    Ok(process)
 }
 
 impl Created {

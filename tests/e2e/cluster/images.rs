@@ -83,16 +83,18 @@ fn a_tag_is_resolved_once_for_all_nodes() {
 }
 
 #[test]
-fn an_image_that_was_built_on_one_node_runs_on_all() {
-    let cluster = Cluster::new("built-image", 1);
+fn an_image_is_built_once_and_runs_on_all_nodes() {
+    let cluster = Cluster::new("built-image", 2);
     let n1 = cluster.on(1);
-    n1.compose(&(stack("acme/built", "cat, /note", "mode: global") + "    build: .\n"));
-    n1.file("Dockerfile", "FROM scratch\nCOPY note /\n");
-    for text in ["first\n", "second\n"] {
-        n1.file("note", text).orc(&["up", "-d", "--build"]).ok();
+    n1.compose(&stack("x", "cat, /page", "mode: global").replace("image: x", "build: ."));
+    n1.file("Dockerfile", "FROM scratch\nCOPY page /\n");
+    for text in ["first", "second"] {
+        n1.file("page", &format!("{text}\n"));
+        n1.orc(&["up", "-d", "--build"]).ok();
         eventually("all replicas print the file", || {
-            n1.orc(&["logs"]).stdout.matches(text).count() == 2
+            n1.orc(&["logs"]).ok().matches(text).count() == 3
         });
     }
+    assert!(!cluster.on(2).data().join("build/logs").exists());
     cluster.leaves_nothing();
 }

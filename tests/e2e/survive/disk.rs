@@ -14,7 +14,7 @@ services:
 const MORE: &str = "  more: {image: orc/demo, command: [demo, sleep], deploy: {replicas: 2}}\n";
 
 /// Mounts a separate disk for the data directory, created with these options of `mkfs.ext4`.
-fn mount_disk(machine: &Machine, mib: u32, options: &str) {
+pub(crate) fn mount_disk(machine: &Machine, mib: u32, options: &str) {
     let script = format!(
         "truncate -s {mib}M disk.img && mkfs.ext4 -q -m 0 {options} disk.img && \
          mkdir -p \"$ORC_DATA_DIR\" && mount -o loop disk.img \"$ORC_DATA_DIR\" && chmod 700 \"$ORC_DATA_DIR\""
@@ -23,7 +23,7 @@ fn mount_disk(machine: &Machine, mib: u32, options: &str) {
 }
 
 /// Checks that nothing is left, and unmounts the disk.
-fn finish(machine: Machine) {
+pub(crate) fn finish(machine: Machine) {
     machine.orc(&["down", "-v", "-t", "1"]).ok();
     machine.orc(&["engine", "stop"]).ok();
     eventually("the disk is unused", || {

@@ -5,7 +5,7 @@
 mod clients;
 mod confinement;
 mod containers;
-mod disk;
+pub(crate) mod disk;
 mod engines;
 mod git_servers;
 mod images;

@@ -226,6 +226,8 @@ pub(super) fn container(
         name: task.container_name(),
         image: origin.image.clone(),
         runtime: compose.runtime.clone(),
+        secret_env: Vec::new(),
+        volatile: false,
         args: args(task, image)?,
         env: env(image, &compose.environment),
         working_dir: compose

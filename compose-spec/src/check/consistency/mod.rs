@@ -95,6 +95,7 @@ pub(crate) fn check(
     }
     check_container_names(project, tree, report);
     check_cycle(project, tree, report);
+    check_build_cycle(project, tree, report);
 }
 
 /// Reports secrets without a file or variable, even if they have a driver.
@@ -154,17 +155,50 @@ fn check_cycle(project: &Project, tree: &Node, report: &mut Report) {
             .and_then(|map| map.get(to));
         entry.map(|entry| entry.key)
     };
+    report.add(cycle_error(&cycle.0, cycle.to_string(), place));
+}
+
+/// Reports services that need each other's images.
+fn check_build_cycle(project: &Project, tree: &Node, report: &mut Report) {
+    let mut contexts = BTreeMap::new();
+    for (name, service) in &project.services {
+        let needed = service
+            .build
+            .iter()
+            .flat_map(|build| build.service_contexts());
+        contexts.extend(needed.map(|(context, other)| ((name.as_str(), other), context)));
+    }
+    let services = contexts.keys().map(|(from, _)| *from);
+    let edges = contexts
+        .keys()
+        .map(|(from, to)| (*from, *to, crate::Dependency::default()));
+    let Some(cycle) = DependencyGraph::from_edges(services, edges).cycle() else {
+        return;
+    };
+    let place = |from: &str, to: &str| {
+        let context = contexts.get(&(from, to))?;
+        Some(tree.locate(&["services", from, "build", "additional_contexts", context]))
+    };
+    let message = format!("dependency cycle: `{}`", cycle.0.join("` -> `"));
+    report.add(cycle_error(&cycle.0, message, place));
+}
+
+/// Returns the error for a cycle. `place` finds the location of a dependency.
+fn cycle_error(
+    cycle: &[String],
+    message: String,
+    place: impl Fn(&str, &str) -> Option<crate::Span>,
+) -> Diagnostic {
     let mut edges = cycle
-        .0
         .windows(2)
         .map(|pair| (pair, place(&pair[0], &pair[1])));
     let span = edges.next().and_then(|(_, span)| span);
-    let mut finding = Diagnostic::error(Code::Consistency, span, cycle.to_string())
+    let mut finding = Diagnostic::error(Code::Consistency, span, message)
         .hint("remove one of these dependencies");
     for (pair, span) in edges.take(SHOWN) {
         if let Some(span) = span {
             finding = finding.related(span, format!("`{}` depends on `{}` here", pair[0], pair[1]));
         }
     }
-    report.add(finding);
+    finding
 }

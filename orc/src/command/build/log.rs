@@ -1,9 +1,8 @@
 //! `orc logs --build`: prints the output of the last builds of services.
 
 use client::Client;
-use client::build::BuildOptions;
+use client::build::image_name;
 use client::failure::{Failure, Outcome};
-use client::files::DiskFiles;
 
 use crate::cli::Global;
 use crate::output::{Output, raw};
@@ -16,15 +15,19 @@ pub(crate) async fn print_log(services: &[String], global: &Global, output: &Out
     let mut client = Client::connect(&global.dirs()?).await?;
     let named = |name: &&String| services.is_empty() || services.contains(name);
     for name in project.services.keys().filter(named) {
-        let build = BuildOptions::of_service(&loaded, project, name, &DiskFiles::default())?;
-        let Some(image) = build.and_then(|build| build.names.first().cloned()) else {
+        let service = &project.services[name];
+        let image = service
+            .image
+            .clone()
+            .unwrap_or_else(|| image_name(&project.name, name));
+        if service.build.is_none() {
             if services.is_empty() {
                 continue;
             }
             return Err(Failure::new(format!(
                 "service `{name}` has no `build` section"
             )));
-        };
+        }
         let failed = |status| client::refusal("cannot read the output of the build", &status);
         let mut log = client.build_log(image).await?;
         while let Some(part) = log.message().await.map_err(failed)? {

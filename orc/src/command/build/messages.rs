@@ -12,6 +12,8 @@ use crate::output::Output;
 pub(super) struct Messages(Mutex<Vec<Message>>);
 
 enum Message {
+    /// A line of the result.
+    Line(String),
     Note(String),
     Warning(String),
     Diagnostics(Vec<Diagnostic>, Box<Loaded>),
@@ -23,6 +25,7 @@ impl Messages {
         let messages = self.0.lock().map(|mut all| std::mem::take(&mut *all));
         for message in messages.unwrap_or_default() {
             match message {
+                Message::Line(text) => output.line(&text),
                 Message::Note(text) => output.note(&text),
                 Message::Warning(text) => output.warning(&text),
                 Message::Diagnostics(diagnostics, loaded) => {
@@ -30,6 +33,10 @@ impl Messages {
                 }
             }
         }
+    }
+
+    pub(super) fn line(&self, text: String) {
+        self.push(Message::Line(text));
     }
 
     fn push(&self, message: Message) {

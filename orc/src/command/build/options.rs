@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::build::is_remote;
+use client::build::absolute_context;
 use client::failure::{Context, Failure, Outcome};
 
 /// Reads `NAME=VALUE`. A name alone has the value of the caller's variable, if that is set.
@@ -15,14 +15,24 @@ pub(super) fn variables(lines: &[String]) -> BTreeMap<String, String> {
 }
 
 /// Reads additional contexts, and makes their directories absolute.
-pub(super) fn contexts(lines: &[String]) -> Outcome<BTreeMap<String, String>> {
-    let mut contexts = variables(lines);
-    let is_directory = |value: &&mut String| !value.contains("://") && !is_remote(value);
-    for value in contexts.values_mut().filter(is_directory) {
-        let path = std::fs::canonicalize(&value).doing(|| format!("cannot open `{value}`"))?;
-        *value = path.display().to_string();
-    }
-    Ok(contexts)
+pub(super) fn contexts(lines: &[String], directory: &std::path::Path) -> BTreeMap<String, String> {
+    let contexts = variables(lines).into_iter();
+    contexts
+        .map(|(name, value)| (name, absolute_context(&value, directory)))
+        .collect()
+}
+
+/// Accepts only the value that switches attestations off.
+pub(super) fn no_attestation(value: &str) -> Result<String, &'static str> {
+    (value == "false")
+        .then(String::new)
+        .ok_or("orc creates no attestations; use `false`, or remove the flag")
+}
+
+pub(super) fn default_builder(value: &str) -> Result<String, &'static str> {
+    (value == "default")
+        .then(String::new)
+        .ok_or("orc has one builder; use `default`, or remove the flag")
 }
 
 /// Reads `--ssh`: `default`, or `ID=SOCKET`.
@@ -47,12 +57,19 @@ pub(super) fn secrets(lines: &[String]) -> Outcome<BTreeMap<String, Vec<u8>>> {
                 .hint("use `--secret id=NAME,src=FILE`"));
         };
         let file = fields.get("src").or_else(|| fields.get("source"));
-        let content = match (file, fields.get("env")) {
-            (Some(file), _) => {
+        let variable = match fields.get("type") {
+            Some(&"env") => fields.get("env").or(file).or(Some(id)),
+            // An id alone names a variable if that is set, and otherwise a file.
+            _ => fields
+                .get("env")
+                .or(Some(id).filter(|id| file.is_none() && std::env::var_os(id).is_some())),
+        };
+        let file = file.unwrap_or(id);
+        let content = match variable {
+            Some(name) => std::env::var(name).unwrap_or_default().into_bytes(),
+            None => {
                 std::fs::read(file).doing(|| format!("cannot read secret `{id}` from `{file}`"))?
             }
-            (None, Some(name)) => std::env::var(name).unwrap_or_default().into_bytes(),
-            (None, None) => std::env::var(id).unwrap_or_default().into_bytes(),
         };
         secrets.insert((*id).to_owned(), content);
     }

@@ -2,28 +2,78 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use client::Client;
 use client::api::node::{BuildResult, BuildStep};
-use client::build::{BuildEvent, BuildOptions, Finished};
+use client::build::{BuildEvent, BuildOptions, Finished, plain_line};
 use client::failure::{Context, Outcome};
 use client::files::DiskFiles;
 use client::step::Transfer;
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::messages::Messages;
-use crate::limits::BUILDS;
+use crate::limits::{BUILD_LINE_BYTES, BUILDS};
 use crate::output::Output;
 use crate::output::progress::{Renderer, Status, Step, Widths};
 
-/// A change that the user sees.
-enum Change {
-    Progress(Step),
-    /// A line of a dry run.
-    Line(String),
+/// The output that all builds share. They write to it directly, so a slow reader slows them down and no queue grows.
+struct Screen {
+    renderer: Mutex<Box<dyn Renderer>>,
+    messages: Messages,
     /// The service whose command failed, and the image with its state.
-    Failed(String, String),
+    failed: std::sync::OnceLock<(String, String)>,
+}
+
+impl Screen {
+    fn renderer(&self) -> MutexGuard<'_, Box<dyn Renderer>> {
+        self.renderer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn show(&self, label: &str, text: &str, note: String, status: Status) {
+        self.renderer()
+            .update(label, step(label, text, note, status));
+    }
+
+    /// Redraws the screen regularly. Never returns.
+    async fn animate<T>(&self) -> T {
+        let Some(interval) = self.renderer().interval() else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(interval).await;
+            self.renderer().tick();
+        }
+    }
+}
+
+/// The running step of a stage.
+struct RunningStep {
+    step: Step,
+    /// Output after the last line break.
+    rest: Vec<u8>,
+}
+
+impl RunningStep {
+    /// Shows the lines that these bytes complete.
+    fn print(&mut self, bytes: &[u8], screen: &Screen) {
+        self.rest.extend(bytes);
+        let end = match bytes.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')) {
+            Some(last) => self.rest.len() - bytes.len() + last + 1,
+            None if self.rest.len() > BUILD_LINE_BYTES => self.rest.len(),
+            None => return,
+        };
+        let text = String::from_utf8_lossy(&self.rest[..end]);
+        let lines = text
+            .lines()
+            .flat_map(|line| line.split('\r'))
+            .map(plain_line)
+            .filter(|line| !line.is_empty());
+        screen
+            .renderer()
+            .output(&self.step.label, self.step.clone(), lines.collect());
+        self.rest.drain(..end);
+    }
 }
 
 /// Builds images. A build waits for those whose images it uses. After a failure, no other build begins.
@@ -41,30 +91,34 @@ pub(super) async fn build_with_state(
     builds: Vec<BuildOptions>,
     output: &Output,
 ) -> (Outcome<Vec<Finished>>, Option<(String, String)>) {
-    let mut renderer = output.progress();
+    let mut renderer = output
+        .quiet_if(builds.iter().any(|build| build.dry_run))
+        .progress();
     let names = builds.iter().map(|build| build.name.as_str());
     renderer.reserve(Widths::of(names, std::iter::empty()));
-    let messages = Rc::new(Messages::default());
-    let (changes, mut received) = mpsc::unbounded_channel();
-    let building = build_in_order(client, merge(builds), &messages, changes);
+    renderer.show_times();
+    let screen = Rc::new(Screen {
+        renderer: Mutex::new(renderer),
+        messages: Messages::default(),
+        failed: std::sync::OnceLock::new(),
+    });
     let local = LocalSet::new();
-    let (result, (lines, state)) = local
-        .run_until(async { tokio::join!(building, show(&mut received, renderer.as_mut())) })
-        .await;
-    renderer.finish();
-    lines.iter().for_each(|line| output.line(line));
-    messages.print(output);
-    (result, state)
+    let result = tokio::select! {
+        result = local.run_until(build_in_order(client, merge(builds), &screen)) => result,
+        never = screen.animate() => never,
+    };
+    screen.renderer().finish();
+    screen.messages.print(output);
+    (result, screen.failed.get().cloned())
 }
 
 /// Joins builds with the same result. Their image gets all names.
 fn merge(builds: Vec<BuildOptions>) -> Vec<(BuildOptions, Vec<String>)> {
     let mut merged: Vec<(BuildOptions, Vec<String>)> = Vec::new();
+    let mut positions = BTreeMap::new();
     for build in builds {
-        match merged
-            .iter_mut()
-            .find(|(known, _)| known.is_same_build(&build))
-        {
+        let position = *positions.entry(build.identity()).or_insert(merged.len());
+        match merged.get_mut(position) {
             Some((known, also)) => {
                 known.names.extend(build.names);
                 also.push(build.name);
@@ -78,8 +132,7 @@ fn merge(builds: Vec<BuildOptions>) -> Vec<(BuildOptions, Vec<String>)> {
 async fn build_in_order(
     client: &Client,
     mut waiting: Vec<(BuildOptions, Vec<String>)>,
-    messages: &Rc<Messages>,
-    changes: UnboundedSender<Change>,
+    screen: &Rc<Screen>,
 ) -> Outcome<Vec<Finished>> {
     let (mut running, mut busy) = (JoinSet::new(), BTreeMap::new());
     let mut finished = Vec::new();
@@ -93,9 +146,9 @@ async fn build_in_order(
         {
             let (build, also) = waiting.remove(next);
             busy.insert(build.name.clone(), build.names.clone());
-            let (client, messages, changes) = (client.clone(), messages.clone(), changes.clone());
+            let (client, screen) = (client.clone(), screen.clone());
             running.spawn_local(async move {
-                let built = build_one(client, &build, &also, &messages, &changes).await;
+                let built = build_one(client, &build, &also, &screen).await;
                 (build.name, built)
             });
         }
@@ -105,6 +158,9 @@ async fn build_in_order(
         let (name, built) = done.doing(|| "cannot build the images".to_owned())?;
         busy.remove(&name);
         // Returning stops the other builds.
+        for other in busy.keys().filter(|_| built.is_err()) {
+            screen.show(other, "cancelled", String::new(), Status::Failed);
+        }
         finished.push(built?);
     }
 }
@@ -115,68 +171,37 @@ fn needs(build: &BuildOptions, image: &str) -> bool {
     contexts.any(|context| context.strip_prefix("docker-image://") == Some(image))
 }
 
-/// Shows changes until all senders are gone. Returns the lines of a dry run, and the state of a failed command.
-async fn show(
-    changes: &mut UnboundedReceiver<Change>,
-    renderer: &mut dyn Renderer,
-) -> (Vec<String>, Option<(String, String)>) {
-    let (mut lines, mut state) = (Vec::new(), None);
-    loop {
-        let change = match renderer.interval() {
-            None => changes.recv().await,
-            Some(interval) => tokio::select! {
-                change = changes.recv() => change,
-                () = tokio::time::sleep(interval) => {
-                    renderer.tick();
-                    continue;
-                }
-            },
-        };
-        match change {
-            Some(Change::Progress(step)) => renderer.update(&step.label.clone(), step),
-            Some(Change::Line(line)) => lines.push(line),
-            Some(Change::Failed(name, image)) => state = Some((name, image)),
-            None => return (lines, state),
-        }
-    }
-}
-
 async fn build_one(
     mut client: Client,
     build: &BuildOptions,
     also: &[String],
-    messages: &Messages,
-    changes: &UnboundedSender<Change>,
+    screen: &Screen,
 ) -> Outcome<Finished> {
     let name = &build.name;
-    let send = |change: Change| {
-        // The receiver waits for all builds.
-        let _ = changes.send(change);
-    };
-    // By stage, because several stages may run.
-    let (mut texts, mut rests) = (BTreeMap::new(), BTreeMap::new());
-    send(progress(name, "building", String::new(), Status::Working));
+    let mut stages: BTreeMap<u32, RunningStep> = BTreeMap::new();
+    screen.show(name, "building", String::new(), Status::Working);
     let mut observe = |event: BuildEvent<'_>| match event {
-        BuildEvent::Step(_, next) if build.dry_run => send(Change::Line(planned(name, next))),
+        BuildEvent::Step(_, next) if build.dry_run => screen.messages.line(planned(name, next)),
         BuildEvent::Step(stage, next) => {
-            let text = match next.stage.parse::<u32>() {
-                Ok(_) => format!("building {}/{}", next.number, next.total),
-                Err(_) => format!("building {} {}/{}", next.stage, next.number, next.total),
+            let line = next.text.lines().next().unwrap_or_default().to_owned();
+            let step = step(
+                name,
+                &format!("building {}", position(next)),
+                line,
+                Status::Working,
+            );
+            let running = RunningStep {
+                step: step.clone(),
+                rest: Vec::new(),
             };
-            let line = next.text.lines().next().unwrap_or_default();
-            send(progress(name, &text, line.to_owned(), Status::Working));
-            texts.insert(stage, text);
+            if let Some(mut previous) = stages.insert(stage, running) {
+                previous.print(b"\n", screen);
+            }
+            screen.renderer().update(name, step);
         }
         BuildEvent::Output(stage, bytes) => {
-            let text = texts.get(&stage).map_or("building", String::as_str);
-            let rest: &mut String = rests.entry(stage).or_default();
-            rest.push_str(&String::from_utf8_lossy(bytes));
-            while let Some(end) = rest.find(['\n', '\r']) {
-                let line: String = rest.drain(..=end).collect();
-                let line = line.trim_end();
-                if !line.is_empty() {
-                    send(progress(name, text, line.to_owned(), Status::Working));
-                }
+            if let Some(running) = stages.get_mut(&stage) {
+                running.print(bytes, screen);
             }
         }
         BuildEvent::Pull(pull) if pull.total_bytes > 0 => {
@@ -190,26 +215,34 @@ async fn build_one(
                 done_bytes: pull.done_bytes,
                 total_bytes: pull.total_bytes,
             });
-            send(Change::Progress(step));
+            screen.renderer().update(name, step);
         }
         BuildEvent::Pull(_) => {}
-        BuildEvent::Failed(image) => send(Change::Failed(name.clone(), image.to_owned())),
+        BuildEvent::Failed(image) => _ = screen.failed.set((name.clone(), image.to_owned())),
     };
     let files = DiskFiles::default();
-    let built = build.run(&mut client, &files, messages, &mut observe).await;
-    send(match &built {
-        Ok(_) if build.check => progress(name, "checked", String::new(), Status::Done),
-        Ok(_) if build.dry_run => progress(name, "planned", String::new(), Status::Done),
-        Ok(built) => progress(name, "built", summary(&built.result), Status::Done),
-        Err(_) => progress(name, "failed", String::new(), Status::Failed),
-    });
-    if built.is_ok() && !build.check && !build.dry_run {
-        for other in also {
-            let note = format!("the same as `{name}`");
-            send(progress(other, "built", note, Status::Done));
+    let built = build
+        .run(&mut client, &files, &screen.messages, &mut observe)
+        .await;
+    stages
+        .values_mut()
+        .for_each(|running| running.print(b"\n", screen));
+    for name in [name].into_iter().chain(also) {
+        match &built {
+            Ok(_) if build.check => screen.show(name, "checked", String::new(), Status::Done),
+            Ok(built) => screen.show(name, "built", summary(&built.result), Status::Done),
+            Err(_) => screen.show(name, "failed", String::new(), Status::Failed),
         }
     }
     built
+}
+
+/// Returns `4/9`, after the name of the stage if it has one.
+fn position(step: &BuildStep) -> String {
+    match step.stage.parse::<u32>() {
+        Ok(_) => format!("{}/{}", step.number, step.total),
+        Err(_) => format!("{} {}/{}", step.stage, step.number, step.total),
+    }
 }
 
 /// Returns the line of a dry run for a step.
@@ -220,21 +253,17 @@ fn planned(name: &str, step: &BuildStep) -> String {
         (false, reason) => format!("would run: {reason}"),
     };
     let text = step.text.lines().next().unwrap_or_default();
-    let (stage, number, total) = (&step.stage, step.number, step.total);
-    format!("{name}  {stage} {number}/{total}  {text}   {what}")
+    format!("{name}  {} {text}   {what}", position(step))
 }
 
 fn summary(result: &BuildResult) -> String {
     match (result.steps, result.cached) {
+        (0, _) => "files unchanged".to_owned(),
         (1, cached) => format!("1 step{}", if cached == 1 { ", unchanged" } else { "" }),
         (steps, 0) => format!("{steps} steps"),
         (steps, cached) if steps == cached => format!("{steps} steps, all unchanged"),
         (steps, cached) => format!("{steps} steps, {cached} unchanged"),
     }
-}
-
-fn progress(label: &str, text: &str, note: String, status: Status) -> Change {
-    Change::Progress(step(label, text, note, status))
 }
 
 fn step(label: &str, text: &str, note: String, status: Status) -> Step {

@@ -11,13 +11,13 @@ use crate::output::Output;
 #[derive(Debug, clap::Args)]
 pub(crate) struct PruneArgs {
     /// Also remove images with a name that no container uses
-    #[arg(short, long, conflicts_with = "cache")]
+    #[arg(short, long)]
     all: bool,
-    /// Remove only the build cache
+    /// Also remove the build cache
     #[arg(long)]
     cache: bool,
     /// Size of the build cache to keep, such as `2GB`; the steps that were used last stay
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "0")]
+    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "0", requires = "cache")]
     keep: u64,
     /// Accepted for compatibility: this command never asks
     #[arg(short, long, hide = true)]
@@ -36,17 +36,27 @@ pub(crate) async fn prune(args: &PruneArgs, client: &mut Client, output: &Output
         1 => format!("1 {name}"),
         count => format!("{count} {name}s"),
     };
+    let mut removed = count(pruned.images, "image");
+    if args.cache {
+        removed += &format!(" and {}", count(pruned.steps, "cached build step"));
+    }
     output.line(&format!(
-        "removed {} and {}, freed {}",
-        count(pruned.steps, "cached build step"),
-        count(pruned.images, "image"),
+        "removed {removed}, freed {}",
         bytes(pruned.freed_bytes)
     ));
+    if !args.cache
+        && let cached @ 1.. = client.build_cache().await?.bytes
+    {
+        output.note(&format!(
+            "`orc image prune --cache` frees another {}",
+            bytes(cached)
+        ));
+    }
     Ok(())
 }
 
 /// Reads sizes such as `500MB` and `2g`.
-fn size(text: &str) -> Result<u64, String> {
+pub(super) fn size(text: &str) -> Result<u64, String> {
     let digits = text
         .trim_end_matches(|c: char| c.is_ascii_alphabetic())
         .trim_end();

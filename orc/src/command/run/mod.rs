@@ -13,7 +13,7 @@ use clap::builder::FalseyValueParser;
 use compose_spec::{Condition, Dependency, Loaded};
 
 use self::one_off::OneOff;
-use super::build::ensure_images;
+use super::build::{BuildFlags, NeededImages};
 use super::exec::environment;
 use super::up;
 use crate::cli::Global;
@@ -101,12 +101,8 @@ pub(crate) struct Args {
     /// Remove containers of services that are not in the file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true, value_parser = FalseyValueParser::new())]
     remove_orphans: bool,
-    /// Accepted for compatibility; has no effect
-    #[arg(long, hide_short_help = true)]
-    quiet_build: bool,
-    /// Build the image, even if it exists
-    #[arg(long)]
-    build: bool,
+    #[command(flatten)]
+    build: BuildFlags,
     /// Run this image instead of the service's.
     #[arg(skip)]
     image: Option<String>,
@@ -243,7 +239,7 @@ async fn start(
     }
 }
 
-/// Builds the image of the service, and missing images of its dependencies.
+/// Builds the images of the service and its dependencies.
 async fn build_images(
     args: &Args,
     loaded: &Loaded,
@@ -254,13 +250,18 @@ async fn build_images(
         return Ok(());
     }
     let project = project::project(loaded)?;
-    let own = std::slice::from_ref(&args.service);
-    ensure_images(client, loaded, project, own, args.build, output).await?;
-    if args.no_deps {
-        return Ok(());
-    }
-    let all: Vec<String> = project.services.keys().cloned().collect();
-    ensure_images(client, loaded, project, &all, false, output).await
+    let services = project
+        .services
+        .keys()
+        .filter(|name| !args.no_deps || **name == args.service);
+    let images = NeededImages {
+        loaded,
+        services: services.cloned().collect(),
+        flags: &args.build,
+        pull: args.pull.as_deref(),
+        dry_run: false,
+    };
+    images.ensure(client, output).await
 }
 
 /// Returns a suffix that makes the name of a container unique.

@@ -114,18 +114,11 @@ pub(crate) struct CreateArgs {
 /// Flags of docker compose for builds, and those that orc ignores or rejects.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct UnsupportedFlags {
-    /// Build images, even if they exist
-    #[arg(long, conflicts_with = "no_build")]
-    pub(super) build: bool,
+    #[command(flatten)]
+    pub(super) build: crate::command::build::BuildFlags,
     /// Not supported yet: update containers when files change
     #[arg(short, long, hide_short_help = true)]
     watch: bool,
-    /// Do not build images, even if they are missing
-    #[arg(long)]
-    pub(super) no_build: bool,
-    /// Accepted for compatibility; has no effect
-    #[arg(long, hide_short_help = true)]
-    quiet_build: bool,
     /// Accepted for compatibility; has no effect
     #[arg(long, hide_short_help = true)]
     quiet_pull: bool,

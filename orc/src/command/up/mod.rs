@@ -22,7 +22,7 @@ pub(crate) use plan::{PlanArgs, plan, text as plan_text};
 
 use crate::attach::{self, Abort, AttachOptions};
 use crate::cli::Global;
-use crate::command::build::{ensure_images, mention_newer_files};
+use crate::command::build::NeededImages;
 use crate::output::Output;
 use crate::output::log::LogStyle;
 use crate::project;
@@ -36,7 +36,7 @@ use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 
 /// The exit code after Ctrl-C.
-const INTERRUPTED: u8 = 130;
+pub(super) const INTERRUPTED: u8 = 130;
 
 /// Applies the stack. Then shows its logs, or waits until all services have started.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
@@ -51,16 +51,16 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let before = watch.view().cloned();
     request.check_ports(&mut client, output).await?;
     request.warn_of_shared(&mut client, output).await?;
-    if !global.dry_run && !args.later.no_build {
-        // A failed build must leave everything as it is.
-        let services: Vec<String> = selected_services(&request.put).into_iter().collect();
-        let project = project::project(&loaded)?;
-        let always = args.later.build;
-        ensure_images(&mut client, &loaded, project, &services, always, output).await?;
-        if !always {
-            mention_newer_files(&mut client, &loaded, &services, output).await?;
-        }
-    }
+    client::project::mention_attributes_without_effect(&loaded, output);
+    // A failed build must leave everything as it is.
+    let images = NeededImages {
+        loaded: &loaded,
+        services: selected_services(&request.put).into_iter().collect(),
+        flags: &args.later.build,
+        pull: args.pull.as_deref(),
+        dry_run: global.dry_run,
+    };
+    images.ensure(&mut client, output).await?;
     let on_cluster = global.dirs()?.is_node();
     if on_cluster {
         pin::pin(&mut client, &mut request.put, global.dry_run, output).await?;
@@ -289,7 +289,12 @@ fn build_request(
     provided.add_to_project(&mut project);
     args.check(&project.services.keys().cloned().collect())?;
     if let Some(pull) = &args.pull {
-        for service in project.services.values_mut() {
+        // No registry has the images of services without `image`.
+        for service in project
+            .services
+            .values_mut()
+            .filter(|service| service.image.is_some())
+        {
             service.pull_policy = Some(pull.clone());
         }
     }

@@ -52,6 +52,22 @@ fn is_same_line(known: &Step, step: &Step) -> bool {
 }
 
 impl Renderer for Plain {
+    fn output(&mut self, _: &str, step: Step, lines: Vec<String>) {
+        let start = line(
+            "…",
+            &Entry::new(Step {
+                note: "|".to_owned(),
+                ..step
+            }),
+            self.widths,
+        );
+        let text: String = lines
+            .iter()
+            .map(|line| format!("{start} {}\n", escape(line)))
+            .collect();
+        raw::status(&text);
+    }
+
     fn shows_full_texts(&self) -> bool {
         true
     }
@@ -74,6 +90,19 @@ pub(crate) struct Json {
 }
 
 impl Renderer for Json {
+    fn output(&mut self, key: &str, step: Step, lines: Vec<String>) {
+        for note in lines {
+            self.last.remove(key);
+            self.update(
+                key,
+                Step {
+                    note,
+                    ..step.clone()
+                },
+            );
+        }
+    }
+
     fn shows_full_texts(&self) -> bool {
         true
     }

@@ -7,6 +7,9 @@ use super::{Entry, Renderer, Status, Step, WIDTHS, Widths, line, symbol};
 use crate::output::raw;
 use crate::output::table::cut;
 
+/// Characters of a command that are shown before its output.
+const COMMAND_WIDTH: usize = 24;
+
 /// Draws one line for each object.
 pub(crate) struct Live {
     entries: BTreeMap<String, Entry>,
@@ -14,6 +17,7 @@ pub(crate) struct Live {
     /// Lines of the block on the screen.
     drawn: usize,
     turn: usize,
+    shows_times: bool,
 }
 
 /// The size of a terminal in characters.
@@ -46,6 +50,7 @@ impl Live {
             color,
             drawn: 0,
             turn: 0,
+            shows_times: false,
         }
     }
 
@@ -79,7 +84,11 @@ impl Live {
         for entry in &shown {
             let sign = symbol(entry.step.status, self.turn, self.color);
             let escapes = sign.chars().count() - 1;
-            let line = cut(&line(&sign, entry, widths), columns - 1 + escapes);
+            let timed = self.shows_times.then(|| entry.with_time());
+            let line = cut(
+                &line(&sign, timed.as_ref().unwrap_or(entry), widths),
+                columns - 1 + escapes,
+            );
             text.push_str(&format!("\u{1b}[2K{line}\n"));
         }
         text.push_str("\u{1b}[0J");
@@ -94,6 +103,18 @@ impl Live {
 }
 
 impl Renderer for Live {
+    /// The next tick draws the last line, because output can arrive faster than a terminal shows it.
+    fn output(&mut self, key: &str, step: Step, lines: Vec<String>) {
+        if let (Some(entry), Some(last)) = (self.entries.get_mut(key), lines.last()) {
+            let note = format!("{}: {}", cut(&step.note, COMMAND_WIDTH), last.trim_start());
+            entry.set(Step { note, ..step });
+        }
+    }
+
+    fn show_times(&mut self) {
+        self.shows_times = true;
+    }
+
     fn update(&mut self, key: &str, step: Step) {
         match self.entries.get_mut(key) {
             Some(entry) => entry.set(step),

@@ -1,0 +1,229 @@
+//! Finds the images that stages build on and copy from.
+
+use api::node::build_progress::Kind;
+use api::node::{BuildProgress, RunningPull};
+use dockerfile::{Base, Diagnostic, Location, Plan, Source};
+use images::{ARCHITECTURE, PullPolicy, PullProgress};
+
+use super::{Build, Built, CACHE, Findings, config, key, platform};
+use crate::chain;
+use crate::pull::on_own_thread;
+
+/// Docker gives this search path to images that have none.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+impl Build {
+    /// Returns what a stage builds on.
+    pub(super) async fn base(&self, plan: &Plan<'_>, number: usize) -> Result<Built, Findings> {
+        let location = plan.location(number);
+        let mut architecture = plan.target_platform().architecture.clone();
+        let (name, files) = match plan.base(number).map_err(|problem| vec![problem])? {
+            Base::Stage(base) => return self.stage(plan, base).await,
+            Base::Scratch => ("scratch".to_owned(), self.empty_image(location)),
+            Base::Image { name, platform } => {
+                if let Some(text) = platform {
+                    architecture = platform::runnable(&text, location)
+                        .map_err(|problem| vec![problem])?
+                        .architecture;
+                }
+                if let Some(unknown) = self.unknown_image(&name) {
+                    return Ok(unknown);
+                }
+                let files = self
+                    .image(&name, &architecture, self.request.pull, location)
+                    .await;
+                (name, files)
+            }
+            Base::NamedContext(name) => {
+                if let Some(unknown) = self
+                    .context_image_name(&name)
+                    .and_then(|image| self.unknown_image(image))
+                {
+                    return Ok(unknown);
+                }
+                let files = self.context_image(&name, location).await;
+                (name, files)
+            }
+        };
+        let files = files.map_err(|problem| vec![problem])?;
+        let raw = self.builder.images.raw_config(&files);
+        let raw = raw.map_err(|error| vec![Diagnostic::error(location, chain(&error))])?;
+        let mut config = config::from_json(&raw["config"]);
+        if config.env.iter().all(|(name, _)| name != "PATH") {
+            config
+                .env
+                .push(("PATH".to_owned(), DEFAULT_PATH.to_owned()));
+        }
+        Ok(Built {
+            base: name,
+            architecture,
+            files,
+            config,
+            history: raw["history"].as_array().cloned().unwrap_or_default(),
+            ..Built::default()
+        })
+    }
+
+    /// Returns the base of a stage in a check or a dry run, which pull nothing, if the image is missing.
+    fn unknown_image(&self, name: &str) -> Option<Built> {
+        let changes_nothing = self.request.check || self.request.dry_run;
+        let is_unknown = changes_nothing && matches!(self.builder.images.get(name), Ok(None));
+        is_unknown.then(|| Built {
+            unknown: Some(format!("image `{name}` is not on this host yet")),
+            ..Built::default()
+        })
+    }
+
+    pub(super) fn empty_image(&self, location: Location) -> Result<String, Diagnostic> {
+        let empty = self.builder.images.empty_image(&format!("{CACHE}:scratch"));
+        empty.map_err(|error| Diagnostic::error(location, chain(&error)))
+    }
+
+    /// Returns whether the files are in a directory of this host.
+    pub(super) fn is_directory(&self, source: &Source) -> bool {
+        match source {
+            Source::Context => true,
+            Source::NamedContext(name) => self
+                .request
+                .contexts
+                .get(name)
+                .is_some_and(|value| value.starts_with('/')),
+            _ => false,
+        }
+    }
+
+    fn context_image_name(&self, context: &str) -> Option<&str> {
+        self.request
+            .contexts
+            .get(context)?
+            .strip_prefix("docker-image://")
+    }
+
+    /// Returns the id of an image with the files of an additional context.
+    pub(super) async fn context_image(
+        &self,
+        context: &str,
+        location: Location,
+    ) -> Result<String, Diagnostic> {
+        if let Some(name) = self.context_image_name(context) {
+            // No registry has the image that was just built for another service.
+            let known = self.builder.images.get(name).ok().flatten();
+            let pull = self.request.pull && known.is_some_and(|image| image.digest.is_some());
+            return self.image_for_target(name, pull, location).await;
+        }
+        let value = self.request.contexts.get(context);
+        let Some(layout) = value.and_then(|value| value.strip_prefix("oci-layout://")) else {
+            return Box::pin(self.copy_to_image(
+                &Source::NamedContext(context.to_owned()),
+                ".",
+                location,
+            ))
+            .await;
+        };
+        let loaded = tokio::task::block_in_place(|| self.builder.images.load_layout(layout, CACHE));
+        loaded.map_err(|error| {
+            let message = format!("cannot load context `{context}`: {}", chain(&error));
+            Diagnostic::error(location, message)
+                .option(format!("additional_contexts.{context}"))
+                .hint("write `oci-layout://DIRECTORY:TAG`")
+        })
+    }
+
+    /// Like [`Build::image`], for the platform of the build.
+    pub(super) async fn image_for_target(
+        &self,
+        name: &str,
+        pull: bool,
+        location: Location,
+    ) -> Result<String, Diagnostic> {
+        let platform = platform::target(&self.request.platforms)?;
+        self.image(name, &platform.architecture, pull, location)
+            .await
+    }
+
+    /// Returns the id of an image. Pulls it if it is missing, or if `pull` is set.
+    async fn image(
+        &self,
+        name: &str,
+        architecture: &str,
+        pull: bool,
+        location: Location,
+    ) -> Result<String, Diagnostic> {
+        let images = self.builder.images.clone();
+        let architecture_of = |image: &str| {
+            Some(
+                self.builder.images.raw_config(image).ok()?["architecture"]
+                    .as_str()?
+                    .to_owned(),
+            )
+        };
+        // The name itself belongs to the image that containers of this host use.
+        let is_foreign = architecture != ARCHITECTURE
+            && (pull || architecture_of(name).is_none_or(|own| own != architecture));
+        let foreign = is_foreign.then(|| key(&["platform", name, architecture]));
+        if let Some(id) = foreign
+            .as_ref()
+            .filter(|_| !pull)
+            .and_then(|key| self.find_cached(key))
+        {
+            return Ok(id);
+        }
+        let (reference, wanted) = (name.to_owned(), architecture.to_owned());
+        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(name));
+        let pulling = on_own_thread(async move || {
+            let Some(key) = foreign else {
+                let policy = if pull {
+                    PullPolicy::Always
+                } else {
+                    PullPolicy::Missing
+                };
+                return images
+                    .ensure(&reference, policy, &credentials, report)
+                    .await;
+            };
+            let name = format!("{CACHE}:{key}");
+            images
+                .pull(
+                    (&reference.parse()?, &wanted),
+                    &name.parse()?,
+                    &credentials,
+                    &report,
+                )
+                .await?;
+            images
+                .get(&name)?
+                .ok_or(images::Error::NotFound { reference })
+        });
+        let pulled = tokio::select! {
+            pulled = pulling => pulled,
+            () = self.stopped() => return Err(Diagnostic::error(location, "the build was cancelled")),
+        };
+        let image = pulled.map_err(|error| {
+            Diagnostic::error(location, chain(&error))
+                .hint("check the name and the platform; a private image needs `orc login`")
+        })?;
+        if let Some(own) = architecture_of(&image.id).filter(|own| !own.is_empty()) {
+            platform::runnable(&own, location)?;
+        }
+        Ok(image.id)
+    }
+
+    fn pull_reporter(&self, name: &str) -> impl Fn(PullProgress) + Send + Sync + use<> {
+        // A pull continues after its build has failed, and must not keep the stream open.
+        let (progress, reference) = (self.progress.downgrade(), name.to_owned());
+        let tracked = self.builder.tracker.track(name);
+        move |event| {
+            let transfer = tracked.record(&event);
+            let pull = RunningPull {
+                reference: reference.clone(),
+                done_bytes: transfer.done,
+                total_bytes: transfer.total,
+            };
+            let (stage, kind) = (0, Some(Kind::Pull(pull)));
+            if let Some(progress) = progress.upgrade() {
+                // Progress that a slow client does not read in time is outdated, so it is dropped.
+                drop(progress.try_send(Ok(BuildProgress { stage, kind })));
+            }
+        }
+    }
+}

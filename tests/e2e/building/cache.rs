@@ -1,0 +1,111 @@
+//! When steps run again, and how much space they use.
+
+use crate::support::Machine;
+
+#[test]
+fn only_changes_that_reach_the_image_count() {
+    let machine = Machine::new("build-unchanged");
+    let services: String = (0..10)
+        .map(|number| format!("  s{number}: {{build: .}}\n"))
+        .collect();
+    let dockerfile = "FROM orc/demo\nCOPY --chmod=644 page /\nRUN [\"demo\", \"id\"]\n";
+    machine
+        .compose(&format!("services:\n{services}"))
+        .file("Dockerfile", dockerfile)
+        .file("page", "");
+    assert_eq!(machine.orc(&["build"]).stderr.matches("RUN").count(), 1);
+    machine.orc(&["logs", "--build", "s9"]).says("RUN");
+    machine.shell("touch page && chmod 600 page").ok();
+    machine.file(
+        "Dockerfile",
+        &format!("# A comment moves all lines.\n{dockerfile}"),
+    );
+    assert_eq!(
+        machine
+            .orc(&["build"])
+            .stderr
+            .matches("all unchanged")
+            .count(),
+        10
+    );
+    let id = || machine.orc(&["image", "ls", "-q", "work-s0"]).stdout;
+    let before = id();
+    machine.orc(&["build", "--no-cache"]).ok();
+    assert_ne!(id(), before);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn an_edit_affects_only_the_service_that_copies_the_file() {
+    let machine = Machine::new("build-edit");
+    machine.compose("services: {a: {build: {args: [DIR=a]}}, b: {build: {args: [DIR=b]}}}");
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nARG DIR\nCOPY $DIR /\nCMD [\"demo\", \"sleep\"]\n",
+    );
+    machine
+        .file("a/page", "")
+        .file("b/page", "")
+        .file(".dockerignore", "*/log");
+    machine
+        .orc(&["up", "-d", "--quiet-build"])
+        .never_says("built")
+        .ok();
+    let ids = || ["a", "b"].map(|name| machine.container(name)["ID"].clone());
+    let first = ids();
+    machine.file("a/page", "new").file("a/log", "");
+    machine
+        .orc(&["up", "-d"])
+        .says("`a`: 1 file is newer")
+        .never_says("`b`");
+    machine.orc(&["up", "-d", "--build"]).ok();
+    let second = ids();
+    assert!(first[0] != second[0] && first[1] == second[1]);
+    machine.orc(&["up", "-d", "--build"]).ok();
+    machine.orc(&["up", "-d"]).never_says("newer").ok();
+    assert_eq!(ids(), second);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_cache_mount_belongs_to_the_user_and_lasts_until_it_is_pruned() {
+    let machine = Machine::new("build-mount");
+    machine.compose("services: {web: {build: .}}");
+    let build = |arguments: &str| {
+        machine.file("Dockerfile", &format!("FROM orc/demo\nUSER 7\nRUN --mount=type=cache,target=/deep/cache [\"demo\", {arguments}]\n"));
+        machine.orc(&["build", "--no-cache"])
+    };
+    build(r#""write", "/deep/cache/file", "kept""#).ok();
+    machine.orc(&["image", "prune"]).ok();
+    build(r#""cat", "/deep/cache/file""#).says("kept").ok();
+    machine
+        .orc(&["run", "--rm", "web", "demo", "ls", "/"])
+        .says("bin")
+        .never_says("deep");
+    machine.orc(&["image", "prune", "--cache"]).ok();
+    build(r#""cat", "/deep/cache/file""#).exits(1);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn the_data_directory_stays_below_the_limit() {
+    let machine = Machine::new("build-limit");
+    machine
+        .shell("mkdir ../data && mount -t tmpfs -o size=400m,mode=700 none ../data")
+        .ok();
+    machine
+        .compose("services: {web: {build: .}}")
+        .file("Dockerfile", "FROM scratch\nCOPY data /\n");
+    for _ in 0..10 {
+        machine.shell("head -c 8M /dev/urandom > data").ok();
+        machine.orc(&["build"]).ok();
+    }
+    let used: u64 = machine
+        .shell("du -sm ../data | cut -f1")
+        .ok()
+        .parse()
+        .expect("a number");
+    assert!((16..=40).contains(&used), "{used} MiB");
+    machine.orc(&["engine", "status"]).says("at most 40.0 MiB");
+    crate::survive::disk::finish(machine);
+}

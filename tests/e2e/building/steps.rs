@@ -1,0 +1,143 @@
+//! The networks, privileges, secrets and output of `RUN`.
+
+use crate::support::{Machine, eventually};
+
+#[test]
+fn a_step_reaches_the_services_of_its_network_only() {
+    let machine = Machine::new("build-network");
+    let build = |network: &str| {
+        machine.compose(&format!(
+            "services:
+  db: {{image: orc/demo, command: demo serve, networks: [back], ports: ['8080:80']}}
+  web: {{build: {{network: {network}}}}}
+networks: {{back: {{}}}}"
+        ));
+        machine.orc(&["build", "web"])
+    };
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"get\", \"http://db/\"]\n",
+    );
+    build("back")
+        .exits(1)
+        .says("network `work_back` does not exist")
+        .says("compose.yaml:3");
+    machine.orc(&["up", "-d", "db"]).ok();
+    machine.answers("127.0.0.1:8080");
+    build("back").ok();
+    build("none").exits(1).says("exited");
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"get\", \"http://127.0.0.1:8080/\"]\n",
+    );
+    build("host").ok();
+    build("default").exits(1).says("exited");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn privileges_need_an_entitlement() {
+    let Some(machine) = Machine::with_images("build-privileges") else {
+        return;
+    };
+    for (options, step, code) in [
+        ("privileged: true", "unshare -n true", 1),
+        ("privileged: true", "--security=insecure unshare -n true", 0),
+        ("", "--security=insecure unshare -n true", 1),
+        (
+            "entitlements: [security.insecure]",
+            "--security=insecure unshare -u true",
+            0,
+        ),
+        ("", "--network=host true", 1),
+        ("entitlements: [network.host]", "--network=host true", 0),
+    ] {
+        machine.compose(&format!(
+            "services: {{web: {{build: {{no_cache: true, {options}}}}}}}"
+        ));
+        machine.file("Dockerfile", &format!("FROM redis:7\nRUN {step}\n"));
+        machine.orc(&["build"]).exits(code);
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
+fn secrets_and_proxies_reach_neither_the_disk_nor_the_image() {
+    let Some(machine) = Machine::with_images("build-secrets") else {
+        return;
+    };
+    machine
+        .compose("services: {web: {build: {secrets: [token]}}}\nsecrets: {token: {file: token}}");
+    machine.file("token", "very-private");
+    machine.file("Dockerfile", "FROM redis:7
+RUN --mount=type=secret,id=token,env=TOKEN --mount=type=secret,id=token --mount=target=/context \\
+    echo $TOKEN $(cat /run/secrets/token) ${#TOKEN} ${#HTTP_PROXY}; until test -e /context/done; do sleep 0.1; done
+RUN test -z \"$TOKEN\" && test ! -e /run/secrets
+");
+    let mut build = machine.orc_command(&["build", "-q"]);
+    let mut build = build
+        .env("HTTP_PROXY", "http://very-private")
+        .spawn()
+        .expect("nsenter is installed");
+    eventually("the step has its secrets", || {
+        machine
+            .orc(&["logs", "--build", "web"])
+            .stdout
+            .contains("**** **** 12 19")
+    });
+    // A container's `files` in the run directory are in memory.
+    let search = "find \"$ORC_DATA_DIR\" -type f -size -2000 | xargs grep -ls very-private";
+    assert_eq!(
+        machine
+            .shell(search)
+            .stdout
+            .lines()
+            .filter(|path| !path.contains("/data/run/") || !path.contains("/files/"))
+            .collect::<String>(),
+        ""
+    );
+    machine.file("done", "");
+    assert!(build.wait().expect("it was started").success());
+    assert_eq!(machine.shell(search).stdout, "");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn all_output_of_a_failed_step_is_kept() {
+    let Some(machine) = Machine::with_images("build-output") else {
+        return;
+    };
+    machine.compose("services: {web: {build: .}}");
+    machine.file("Dockerfile", "FROM redis:7\nRUN echo a; echo a; printf a\n");
+    assert_eq!(machine.orc(&["build"]).stderr.matches("| a\n").count(), 3);
+    machine.file(
+        "Dockerfile",
+        "FROM redis:7\nRUN head -c 50M /dev/zero | tr '\\0' '#'; echo; echo the end; false\n",
+    );
+    machine
+        .orc(&["build", "-q"])
+        .exits(1)
+        .says("Dockerfile:2:1")
+        .says("   the end\nhint:");
+    assert!(machine.orc(&["logs", "--build", "web"]).ok().len() > 50 << 20);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn stages_run_at_the_same_time_unless_the_target_does_not_need_them() {
+    let Some(machine) = Machine::with_images("build-stages") else {
+        return;
+    };
+    machine.compose("services: {web: {build: .}}");
+    // Each stage waits for the other.
+    machine.file("Dockerfile", "FROM redis:7 AS a
+RUN --mount=type=cache,target=/c touch /c/a; timeout 40 sh -c 'until test -e /c/b; do sleep 0.1; done'
+FROM redis:7 AS b
+RUN --mount=type=cache,target=/c touch /c/b; timeout 40 sh -c 'until test -e /c/a; do sleep 0.1; done'
+FROM missing AS unused
+FROM a
+COPY --from=b /etc/passwd /
+");
+    machine.orc(&["build"]).ok();
+    machine.leaves_nothing();
+}
