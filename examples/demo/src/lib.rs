@@ -15,8 +15,10 @@ mod process;
 mod raw;
 mod serve;
 mod server;
-mod spy;
 mod store;
+#[cfg(feature = "testing")]
+#[path = "../../../tests/tools/mod.rs"]
+mod testing;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -133,43 +135,6 @@ const TOOLS: &[Tool] = &[
         process::status,
     ),
     tool("tty", "", "print the size of the terminal", process::tty),
-    tool("alloc", "MIB", "allocate memory", process::alloc),
-    tool(
-        "fork",
-        "N",
-        "start N processes and print how many started",
-        process::fork,
-    ),
-    tool(
-        "zombies",
-        "N",
-        "start N processes and leave them as zombies",
-        process::zombies,
-    ),
-    tool(
-        "open",
-        "N",
-        "open a file N times and print how often it worked",
-        process::open,
-    ),
-    tool(
-        "burn",
-        "SECONDS",
-        "use the CPU and print the received CPU time",
-        process::burn,
-    ),
-    tool(
-        "try",
-        "WHAT",
-        "try an operation that needs a capability",
-        process::try_operation,
-    ),
-    tool(
-        "spy",
-        "",
-        "report processes with more privileges, forever",
-        spy::spy,
-    ),
     tool(
         "cat",
         "[PATH...]",
@@ -216,7 +181,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         raw::stderr(&usage());
         return ExitCode::from(2);
     };
-    let Some(tool) = TOOLS.iter().find(|tool| tool.name == name) else {
+    let Some(tool) = tools().find(|tool| tool.name == name) else {
         raw::stderr(&usage());
         return ExitCode::from(if matches!(name.as_str(), "help" | "--help" | "-h") {
             0
@@ -233,9 +198,19 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
+fn tools() -> impl Iterator<Item = &'static Tool> {
+    [
+        TOOLS,
+        #[cfg(feature = "testing")]
+        testing::TOOLS,
+    ]
+    .into_iter()
+    .flatten()
+}
+
 fn usage() -> String {
     let mut text = String::from("usage: demo TOOL [ARGUMENT...]\n\n");
-    for tool in TOOLS {
+    for tool in tools() {
         text.push_str(&format!(
             "  {:<26} {}\n",
             format!("{} {}", tool.name, tool.usage),

@@ -2,6 +2,9 @@
 //!
 //! A [`Links`] uses the network namespace of the thread that opened it. Each method sends one request, or one batch of
 //! requests in a single system call.
+//!
+//! Requests use the types of `netlink-packet-route`. Answers are searched for the few attributes that matter, because
+//! that crate rejects a whole message if a newer kernel has changed any attribute.
 
 pub(crate) mod netns;
 pub(crate) mod requests;
@@ -12,22 +15,20 @@ pub(crate) mod watch;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use netlink_packet_route::RouteNetlinkMessage::{DelLink, GetLink, NewLink};
+use netlink_packet_route::link::{
+    InfoBridge, InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
+
 use crate::link::requests::Requests;
-use crate::netlink::{ACK, CREATE, DUMP, EXCL, Family, Message, REQUEST, Socket, attrs};
+use crate::netlink::{ACK, CREATE, DUMP, EXCL, Family, Message, Socket, attrs};
 use crate::{Error, Result};
 
-const NEW_LINK: u16 = 16;
-const DEL_LINK: u16 = 17;
-const GET_LINK: u16 = 18;
-
-const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
 const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_IFALIAS: u16 = 20;
-const IFLA_GROUP: u16 = 27;
-const IFLA_NET_NS_FD: u16 = 28;
 const IFF_UP: u32 = 1;
 
 /// A network interface.
@@ -78,7 +79,7 @@ impl Links {
         let mut links = Vec::new();
         self.socket
             .dump(
-                Message::new(GET_LINK, REQUEST | DUMP, &link_body(0, 0, 0)),
+                Message::route(&GetLink(LinkMessage::default()), DUMP),
                 |_, payload| {
                     links.extend(parse_link(payload));
                 },
@@ -90,8 +91,7 @@ impl Links {
     /// Returns a link by its name.
     pub(crate) fn get(&mut self, name: &str) -> Result<Link> {
         let mut found = None;
-        let mut message = Message::new(GET_LINK, REQUEST | ACK, &link_body(0, 0, 0));
-        message.attr_str(IFLA_IFNAME, name);
+        let message = Message::route(&GetLink(named(name, [])), ACK);
         self.socket
             .dump(message, |_, payload| found = parse_link(payload))
             .map_err(|source| Error::system(format!("query the interface {name}"), source))?;
@@ -111,19 +111,16 @@ impl Links {
     /// Creates a bridge that is not up yet. It has a fixed MAC address, because otherwise the address would change with
     /// the ports.
     pub(crate) fn add_bridge(&mut self, name: &str, mac: [u8; 6], mtu: Option<u32>) -> Result<()> {
-        let mut message =
-            Message::new(NEW_LINK, REQUEST | ACK | CREATE | EXCL, &link_body(0, 0, 0));
-        message.attr_str(IFLA_IFNAME, name).attr(IFLA_ADDRESS, &mac);
-        if let Some(mtu) = mtu {
-            message.attr_u32(IFLA_MTU, mtu);
-        }
-        message.nest(IFLA_LINKINFO, |m| {
-            // IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_BR_MCAST_SNOOPING
-            m.attr_str(1, "bridge").nest(2, |m| {
-                m.attr(23, &[0]);
-            });
-        });
-        self.one(message, format!("create the bridge {name}"))
+        let settings = InfoData::Bridge(vec![InfoBridge::MulticastSnooping(false)]);
+        let mut bridge = named(
+            name,
+            [
+                LinkAttribute::Address(mac.into()),
+                link_info(InfoKind::Bridge, settings),
+            ],
+        );
+        bridge.attributes.extend(mtu.map(LinkAttribute::Mtu));
+        self.create(bridge, format!("create the bridge {name}"))
     }
 
     /// Creates a veth pair in one request: the host's end is up and a port of the bridge, the other end is in its
@@ -135,33 +132,19 @@ impl Links {
         mtu: Option<u32>,
         peer: &Peer,
     ) -> Result<()> {
-        let mut message = Message::new(
-            NEW_LINK,
-            REQUEST | ACK | CREATE | EXCL,
-            &link_body(0, IFF_UP, IFF_UP),
+        let mut inner = named(
+            peer.name,
+            [
+                LinkAttribute::Address(peer.mac.into()),
+                LinkAttribute::NetNsFd(peer.netns.as_raw_fd()),
+            ],
         );
-        message
-            .attr_str(IFLA_IFNAME, name)
-            .attr_u32(IFLA_MASTER, bridge);
-        if let Some(mtu) = mtu {
-            message.attr_u32(IFLA_MTU, mtu);
-        }
-        message.nest(IFLA_LINKINFO, |m| {
-            // IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER
-            m.attr_str(1, "veth").nest(2, |m| {
-                m.nest(1, |m| {
-                    m.raw(&link_body(0, 0, 0))
-                        .attr_str(IFLA_IFNAME, peer.name)
-                        .attr(IFLA_ADDRESS, &peer.mac);
-                    m.attr(IFLA_NET_NS_FD, &peer.netns.as_raw_fd().to_ne_bytes());
-                    if let Some(mtu) = mtu {
-                        m.attr_u32(IFLA_MTU, mtu);
-                    }
-                });
-            });
-        });
-        self.one(
-            message,
+        inner.attributes.extend(mtu.map(LinkAttribute::Mtu));
+        let pair = link_info(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(inner)));
+        let mut port = named(name, [LinkAttribute::Controller(bridge), pair]);
+        port.attributes.extend(mtu.map(LinkAttribute::Mtu));
+        self.create(
+            set_up(port),
             format!("create the interface {} and its port {name}", peer.name),
         )
     }
@@ -170,28 +153,20 @@ impl Links {
     /// several links are put into a group, which the kernel removes with a single wait.
     pub(crate) fn remove(&mut self, names: &[&str], group: u32) -> Result<()> {
         let what = || format!("remove the interfaces {}", names.join(", "));
-        let mut messages: Vec<_> = names
-            .iter()
-            .map(|name| {
-                let mut message = Message::new(NEW_LINK, REQUEST | ACK, &link_body(0, 0, 0));
-                message
-                    .attr_str(IFLA_IFNAME, name)
-                    .attr_u32(IFLA_GROUP, group);
-                message
-            })
-            .collect();
-        let mut message = Message::new(DEL_LINK, REQUEST | ACK, &link_body(0, 0, 0));
-        match names {
+        let group = || [LinkAttribute::Group(group)];
+        let messages = match names {
             [] => return Ok(()),
-            [name] => {
-                messages.clear();
-                message.attr_str(IFLA_IFNAME, name);
-            }
-            _ => {
-                message.attr_u32(IFLA_GROUP, group);
-            }
-        }
-        messages.push(message);
+            [name] => vec![DelLink(named(name, []))],
+            _ => names
+                .iter()
+                .map(|name| NewLink(named(name, group())))
+                .chain([DelLink(link_message(0, group()))])
+                .collect(),
+        };
+        let messages = messages
+            .iter()
+            .map(|message| Message::route(message, ACK))
+            .collect();
         let gone = rustix::io::Errno::NODEV.raw_os_error();
         self.socket
             .request(messages, Some(gone))
@@ -217,20 +192,37 @@ impl Links {
             })
     }
 
-    fn one(&mut self, message: Message, purpose: String) -> Result<()> {
+    fn create(&mut self, link: LinkMessage, purpose: String) -> Result<()> {
+        let message = Message::route(&NewLink(link), ACK | CREATE | EXCL);
         self.socket
             .request(vec![message], None)
             .map_err(|(_, source)| Error::system(purpose, source))
     }
 }
 
-/// `struct ifinfomsg`.
-fn link_body(index: u32, flags: u32, change: u32) -> [u8; 16] {
-    let mut body = [0; 16];
-    body[4..8].copy_from_slice(&index.to_ne_bytes());
-    body[8..12].copy_from_slice(&flags.to_ne_bytes());
-    body[12..16].copy_from_slice(&change.to_ne_bytes());
-    body
+/// Describes a link. With index 0, the attributes select it.
+fn link_message(index: u32, attributes: impl Into<Vec<LinkAttribute>>) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.header.index = index;
+    message.attributes = attributes.into();
+    message
+}
+
+fn named(name: &str, attributes: impl Into<Vec<LinkAttribute>>) -> LinkMessage {
+    let mut message = link_message(0, attributes);
+    message
+        .attributes
+        .push(LinkAttribute::IfName(name.to_owned()));
+    message
+}
+
+fn set_up(mut link: LinkMessage) -> LinkMessage {
+    (link.header.flags, link.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
+    link
+}
+
+fn link_info(kind: InfoKind, settings: InfoData) -> LinkAttribute {
+    LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(settings)])
 }
 
 /// Parses a message about a link.

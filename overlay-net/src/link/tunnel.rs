@@ -6,26 +6,19 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::requests::{
-    NEW_ROUTE, PROTOCOL_STATIC, REPLACE, ROUTE_UNICAST, Requests, SCOPE_LINK, TABLE_MAIN, family,
-    octets,
-};
-use super::{IFLA_IFNAME, IFLA_LINKINFO, IFLA_MTU, Links, NEW_LINK, link_body};
-use crate::netlink::{ACK, CREATE, DUMP, EXCL, Message, REQUEST, attrs};
-use crate::{Error, Result};
+use netlink_packet_core::DefaultNla;
+use netlink_packet_route::RouteNetlinkMessage::{DelRoute, GetAddress, GetRoute, NewRoute};
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkInfo};
+use netlink_packet_route::route::{RouteAttribute, RouteLwEnCapType, RouteLwTunnelEncap};
 
-const GET_ADDRESS: u16 = 22;
-const DEL_ROUTE: u16 = 25;
-const GET_ROUTE: u16 = 26;
+use super::requests::{CREATE_OR_REPLACE, Requests, octets, route_message};
+use super::{Links, link_info, link_message, named};
+use crate::netlink::{DUMP, Message, attrs};
+use crate::{Error, Result};
 
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
-const RTA_PREFSRC: u16 = 7;
-const RTA_TABLE: u16 = 15;
-const RTA_ENCAP_TYPE: u16 = 21;
 const RTA_ENCAP: u16 = 22;
-/// `LWTUNNEL_ENCAP_IP` and `LWTUNNEL_ENCAP_IP6`.
-const ENCAP: (u16, u16) = (2, 4);
 /// `LWTUNNEL_IP_DST` and `LWTUNNEL_IP_SRC`, which have the same numbers for IPv6.
 const TUNNEL_TO: u16 = 2;
 const TUNNEL_FROM: u16 = 3;
@@ -47,9 +40,9 @@ pub fn has_vxlan() -> bool {
 
 /// Asks for a device without the settings that it needs. The error shows whether the kernel knows its kind.
 fn has_link_kind(kind: &str) -> bool {
-    let mut message = Message::new(NEW_LINK, REQUEST | ACK | CREATE | EXCL, &link_body(0, 0, 0));
-    message.nest(IFLA_LINKINFO, |m| _ = m.attr_str(1, kind));
-    let answer = Links::open().map(|mut links| links.one(message, String::new()));
+    let kind = LinkInfo::Kind(InfoKind::Other(kind.to_owned()));
+    let message = link_message(0, [LinkAttribute::LinkInfo(vec![kind])]);
+    let answer = Links::open().map(|mut links| links.create(message, String::new()));
     !matches!(answer, Ok(Err(Error::System { source, .. })) if source.kind() == std::io::ErrorKind::Unsupported)
 }
 
@@ -57,18 +50,15 @@ impl Links {
     /// Creates a VXLAN device that gets the outer addresses of its packets from routes, and carries IP packets without
     /// Ethernet headers.
     pub(crate) fn add_tunnel_device(&mut self, name: &str, port: u16) -> Result<()> {
-        let mut message =
-            Message::new(NEW_LINK, REQUEST | ACK | CREATE | EXCL, &link_body(0, 0, 0));
-        message.attr_str(IFLA_IFNAME, name);
-        message.nest(IFLA_LINKINFO, |m| {
-            // IFLA_INFO_KIND, IFLA_INFO_DATA
-            m.attr_str(1, "vxlan").nest(2, |m| {
-                // IFLA_VXLAN_LEARNING, _PORT, _UDP_ZERO_CSUM6_RX, _COLLECT_METADATA, _GPE
-                m.attr(7, &[0]).attr(15, &port.to_be_bytes());
-                m.attr(20, &[1]).attr(25, &[1]).attr(27, &[]);
-            });
-        });
-        self.one(message, format!("create the device {name}"))
+        let settings = vec![
+            InfoVxlan::Learning(false),
+            InfoVxlan::Port(port),
+            InfoVxlan::UDPZeroCsumRX(true),
+            InfoVxlan::CollectMetadata(true),
+            InfoVxlan::Gpe(true),
+        ];
+        let info = link_info(InfoKind::Vxlan, InfoData::Vxlan(settings));
+        self.create(named(name, [info]), format!("create the device {name}"))
     }
 
     /// Returns the routes of a VXLAN device to other nodes, by destination.
@@ -76,7 +66,7 @@ impl Links {
         let mut routes = BTreeMap::new();
         self.socket
             .dump(
-                Message::new(GET_ROUTE, REQUEST | DUMP, &[0; ROUTE_BODY]),
+                Message::route(&GetRoute(Default::default()), DUMP),
                 |_, payload| routes.extend(parse_route(payload, index)),
             )
             .map_err(|source| Error::system("list the routes", source))?;
@@ -89,7 +79,7 @@ impl Links {
         let wanted = octets(address);
         self.socket
             .dump(
-                Message::new(GET_ADDRESS, REQUEST | DUMP, &[0; 8]),
+                Message::route(&GetAddress(Default::default()), DUMP),
                 |_, payload| {
                     let Some(index) = payload.get(4..8).and_then(|bytes| bytes.try_into().ok())
                     else {
@@ -110,9 +100,11 @@ impl Links {
 impl Requests {
     /// Sets the largest packet size of a link.
     pub(crate) fn mtu(&mut self, index: u32, mtu: u32) {
-        let mut message = Message::new(NEW_LINK, REQUEST | ACK, &link_body(index, 0, 0));
-        message.attr_u32(IFLA_MTU, mtu);
-        self.push(message, format!("set the MTU of link {index} to {mtu}"));
+        self.change_link(
+            index,
+            LinkAttribute::Mtu(mtu),
+            format!("set the MTU of link {index} to {mtu}"),
+        );
     }
 
     /// Adds a route to one address through another node, or moves it there. `source` is the address for connections of
@@ -124,40 +116,30 @@ impl Requests {
         index: u32,
         source: IpAddr,
     ) {
-        let flags = REQUEST | ACK | CREATE | REPLACE;
-        let mut message = route_message(NEW_ROUTE, flags, destination, index);
-        message.attr(RTA_PREFSRC, &octets(source));
-        let (v4, v6) = ENCAP;
-        let encap = if tunnel.to.is_ipv4() { v4 } else { v6 };
-        message.attr(RTA_ENCAP_TYPE, &encap.to_ne_bytes());
-        message.nest(RTA_ENCAP, |m| {
-            m.attr(TUNNEL_TO, &octets(tunnel.to))
-                .attr(TUNNEL_FROM, &octets(tunnel.from));
-        });
-        self.push(
-            message,
-            format!("route {destination} through the node at {}", tunnel.to),
-        );
+        let kind = if tunnel.to.is_ipv4() {
+            RouteLwEnCapType::Ip
+        } else {
+            RouteLwEnCapType::Ip6
+        };
+        let end = |kind, ip| RouteLwTunnelEncap::Other(DefaultNla::new(kind, octets(ip)));
+        let mut message = route_message(destination.into(), index);
+        message.attributes.extend([
+            RouteAttribute::PrefSource(source.into()),
+            RouteAttribute::EncapType(kind),
+            RouteAttribute::Encap(vec![
+                end(TUNNEL_TO, tunnel.to),
+                end(TUNNEL_FROM, tunnel.from),
+            ]),
+        ]);
+        let purpose = format!("route {destination} through the node at {}", tunnel.to);
+        self.push(&NewRoute(message), CREATE_OR_REPLACE, purpose);
     }
 
     /// Removes the route to one address.
     pub(crate) fn remove_tunnel_route(&mut self, destination: IpAddr, index: u32) {
-        let message = route_message(DEL_ROUTE, REQUEST | ACK, destination, index);
-        self.push(message, format!("remove the route to {destination}"));
+        let message = DelRoute(route_message(destination.into(), index));
+        self.push(&message, 0, format!("remove the route to {destination}"));
     }
-}
-
-fn route_message(kind: u16, flags: u16, destination: IpAddr, index: u32) -> Message {
-    let length = if destination.is_ipv4() { 32 } else { 128 };
-    let mut body = [0; ROUTE_BODY];
-    body[..2].copy_from_slice(&[family(destination), length]);
-    body[5..8].copy_from_slice(&[PROTOCOL_STATIC, SCOPE_LINK, ROUTE_UNICAST]);
-    let mut message = Message::new(kind, flags, &body);
-    message
-        .attr(RTA_DST, &octets(destination))
-        .attr_u32(RTA_OIF, index)
-        .attr_u32(RTA_TABLE, TABLE_MAIN);
-    message
 }
 
 /// Returns whether a message is about a route to another node.

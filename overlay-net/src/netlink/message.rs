@@ -27,6 +27,17 @@ impl Message {
         message
     }
 
+    /// Creates a request about links, addresses or routes.
+    pub(crate) fn route(
+        message: &netlink_packet_route::RouteNetlinkMessage,
+        flags: u16,
+    ) -> Message {
+        use netlink_packet_core::Emitable;
+        let mut body = vec![0; message.buffer_len()];
+        message.emit(&mut body);
+        Message::new(message.message_type(), super::REQUEST | flags, &body)
+    }
+
     /// Asks the kernel for an answer when it has taken the message.
     pub(crate) fn ask_for_answer(&mut self) {
         let flags = u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) | super::ACK;
@@ -67,13 +78,6 @@ impl Message {
         content(self);
         let len = u16::try_from(self.bytes.len() - start).unwrap_or(u16::MAX);
         self.bytes[start..start + 2].copy_from_slice(&len.to_ne_bytes());
-        self
-    }
-
-    /// Appends bytes that are part of the enclosing attribute, e.g. the `ifinfomsg` of a veth's peer.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) -> &mut Message {
-        self.bytes.extend_from_slice(bytes);
-        self.pad();
         self
     }
 

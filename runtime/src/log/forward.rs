@@ -13,9 +13,6 @@ use crate::status::{LogLine, Stream};
 
 /// The socket of systemd's journal.
 const JOURNAL: &str = "/run/systemd/journal/socket";
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
 /// Severities of RFC 5424.
 const ERROR: u8 = 3;
 const INFORMATION: u8 = 6;
@@ -121,18 +118,9 @@ fn syslog(head: &str, bytes: &[u8]) -> Vec<u8> {
 fn head(format: SyslogFormat, facility: u8, tag: &str, host: &str, line: &LogLine) -> String {
     let priority = u32::from(facility) * 8 + u32::from(severity(line));
     let pid = std::process::id();
-    let Time {
-        year,
-        month,
-        day,
-        hour,
-        minute,
-        second,
-        micros,
-    } = Time::of(line.at_ms);
-    let name = MONTHS[(month - 1) as usize];
-    let short = format!("{name} {day:>2} {hour:02}:{minute:02}:{second:02}");
-    let long = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
+    let time = jiff::Timestamp::from_millisecond(line.at_ms.cast_signed()).unwrap_or_default();
+    let (short, long) = (time.strftime("%b %e %T"), time.strftime("%FT%T"));
+    let micros = time.subsec_microsecond();
     match format {
         SyslogFormat::Local => format!("<{priority}>{short} {tag}[{pid}]: "),
         SyslogFormat::Rfc3164 => format!("<{priority}>{short} {host} {tag}[{pid}]: "),
@@ -157,62 +145,6 @@ fn journal(fields: &[(String, String)], line: &LogLine, bytes: &[u8]) -> Vec<u8>
     message.extend_from_slice(bytes);
     message.push(b'\n');
     message
-}
-
-/// A date and time in UTC.
-#[derive(Debug, PartialEq, Eq)]
-struct Time {
-    year: u64,
-    /// From 1.
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-    micros: u64,
-}
-
-impl Time {
-    fn of(ms: u64) -> Time {
-        let (mut days, rest) = (ms / 86_400_000, ms % 86_400_000);
-        let leap = |year: u64| {
-            year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-        };
-        let mut year = 1970;
-        while days >= 365 + u64::from(leap(year)) {
-            days -= 365 + u64::from(leap(year));
-            year += 1;
-        }
-        let lengths = [
-            31,
-            28 + u64::from(leap(year)),
-            31,
-            30,
-            31,
-            30,
-            31,
-            31,
-            30,
-            31,
-            30,
-            31,
-        ];
-        let mut month = 0;
-        while days >= lengths[month] {
-            days -= lengths[month];
-            month += 1;
-        }
-        let seconds = rest / 1000;
-        Time {
-            year,
-            month: month as u64 + 1,
-            day: days + 1,
-            hour: seconds / 3600,
-            minute: seconds / 60 % 60,
-            second: seconds % 60,
-            micros: rest % 1000 * 1000,
-        }
-    }
 }
 
 #[cfg(test)]
