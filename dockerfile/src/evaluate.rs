@@ -90,11 +90,12 @@ struct State<'a> {
 }
 
 impl Variables for State<'_> {
-    /// `ENV` wins over `ARG`, even over `--build-arg`.
+    /// The later one of `ARG` and `ENV` counts: `ENV` removes the argument.
     fn get(&self, name: &str) -> Option<&str> {
-        self.config
-            .variable(name)
-            .or_else(|| self.args.get(name).map(String::as_str))
+        self.args
+            .get(name)
+            .map(String::as_str)
+            .or_else(|| self.config.variable(name))
     }
 }
 
@@ -124,6 +125,7 @@ impl State<'_> {
                 let pairs = self.expand_pairs(pairs, location)?;
                 for (name, value) in pairs {
                     self.used.insert(name.clone());
+                    self.args.remove(&name);
                     self.config.set_variable(&name, value);
                 }
             }
@@ -212,10 +214,7 @@ impl State<'_> {
                 .or(default)
                 .or_else(|| self.plan.globals.get(name).cloned());
             self.used.insert(name.clone());
-            match value {
-                Some(value) => _ = self.args.insert(name.clone(), value),
-                None => _ = self.args.remove(name),
-            }
+            self.args.extend(value.map(|value| (name.clone(), value)));
         }
         Ok(())
     }

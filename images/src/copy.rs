@@ -142,7 +142,7 @@ impl Tree {
             }
             Err(error) => return Err(failed(error)),
         };
-        unpack_over(archive, into, path, name, owner).map_err(|error| Error::File {
+        unpack_over(archive, into, path, name, owner, false).map_err(|error| Error::File {
             doing: "cannot write",
             path: path.to_owned(),
             source: io::Error::other(crate::error::chain(&error)),

@@ -49,6 +49,9 @@ impl Build {
         let raw = self.builder.images.raw_config(&files);
         let raw = raw.map_err(|error| vec![Diagnostic::error(location, chain(&error))])?;
         let mut config = config::from_json(&raw["config"]);
+        if name == "scratch" {
+            "/".clone_into(&mut config.working_dir);
+        }
         if config.env.iter().all(|(name, _)| name != "PATH") {
             config
                 .env

@@ -89,11 +89,10 @@ impl<'a> Sources<'a> {
         }
         let (step, tree) = (self.step, self.origin.tree);
         let owner = self.owner(to)?;
-        let destination = Path::new(&step.destination);
+        let destination = &to.follow_links(Path::new(&step.destination));
         let is_directory = |path: &String| tree.is_directory(Path::new(path)) == Some(true);
         let into_directory = step.into_directory
             || step.parents
-            || self.paths.len() + step.inline.len() > 1
             || self.paths.iter().any(is_directory)
             || to.is_directory(destination) == Some(true);
         let directory = match destination.parent() {
@@ -122,17 +121,47 @@ impl<'a> Sources<'a> {
                     directory.join(&name).display()
                 ));
             }
-            refuse_links(tree, source, to, &directory.join(&name))?;
+            self.refuse_conflicts(source, to, &directory.join(&name))?;
             files.push((source.to_owned(), name));
         }
         self.select(&files, owner, |selection| {
             through_pipe(
                 |archive| tree.pack_selected(selection, archive),
-                |archive| to.unpack(directory, true, None, archive),
+                |archive| to.unpack_with_devices(directory, archive),
             )
         })
         .map_err(|error| chain(&error))?;
         Ok(true)
+    }
+
+    /// Fails if a directory would replace something else, such as the link `/bin` in many images, or the other way round.
+    fn refuse_conflicts(&self, source: &Path, to: &Tree, target: &Path) -> Result<(), String> {
+        let from = self.origin.tree;
+        let is_directory =
+            |tree: &Tree, path: &Path| !tree.is_link(path) && tree.is_directory(path) == Some(true);
+        let existing = to.names(target);
+        for name in from
+            .names(source)
+            .iter()
+            .filter(|name| existing.binary_search(name).is_ok())
+        {
+            let (source, target) = (source.join(name), target.join(name));
+            let path = target.display();
+            match (is_directory(from, &source), is_directory(to, &target)) {
+                (new, _) if !self.includes(&source, new) => {}
+                (true, true) => self.refuse_conflicts(&source, to, &target)?,
+                (true, false) => {
+                    return Err(format!(
+                        "cannot replace the file or link `{path}` with a directory"
+                    ));
+                }
+                (false, true) => {
+                    return Err(format!("cannot replace directory `{path}` with a file"));
+                }
+                (false, false) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Unpacks a local archive, as `ADD` does. Returns false if the file is not an archive.
@@ -154,13 +183,12 @@ impl<'a> Sources<'a> {
         let Some(owner) = &self.step.owner else {
             return Ok(self.origin.owner);
         };
+        // Root needs no `/etc/passwd`.
+        let number = |name: &str| if name == "root" { "0" } else { name }.to_owned();
+        let (user, group) = (number(&owner.user), owner.group.as_deref().map(number));
         // A number without a group stands for both.
-        let is_number = owner.user.parse::<u32>().is_ok();
-        let group = owner.group.as_ref().or(is_number.then_some(&owner.user));
-        let user = group.map_or_else(
-            || owner.user.clone(),
-            |group| format!("{}:{group}", owner.user),
-        );
+        let group = group.or_else(|| user.parse::<u32>().is_ok().then(|| user.clone()));
+        let user = group.map_or_else(|| user.clone(), |group| format!("{user}:{group}"));
         runtime::find_owner(to, &user).map(Some)
     }
 
@@ -205,27 +233,6 @@ impl<'a> Sources<'a> {
                     .iter()
                     .any(|source| is_excluded(source) == Some(true)))
     }
-}
-
-/// Fails if a directory would replace a symbolic link, such as `/bin` in many images.
-fn refuse_links(from: &Tree, source: &Path, to: &Tree, target: &Path) -> Result<(), String> {
-    if to.is_directory(target).is_none() {
-        return Ok(());
-    }
-    for name in from.names(source) {
-        let (source, target) = (source.join(&name), target.join(&name));
-        if from.is_link(&source) || from.is_directory(&source) != Some(true) {
-            continue;
-        }
-        if to.is_link(&target) {
-            let target = target.display();
-            return Err(format!(
-                "cannot replace the symbolic link `{target}` with a directory"
-            ));
-        }
-        refuse_links(from, &source, to, &target)?;
-    }
-    Ok(())
 }
 
 /// Copies the files of heredocs.

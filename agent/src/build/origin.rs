@@ -43,7 +43,7 @@ impl Build {
         let remote = |text: &str| Remote::parse(text).filter(|_| copy.add);
         let mut local = copy.clone();
         local.paths.retain(|(text, _)| remote(text).is_none());
-        local.into_directory |= copy.paths.len() + copy.inline.len() > 1;
+
         if !local.paths.is_empty() || !local.inline.is_empty() {
             let origin = self.origin(&copy.source, step.location).await?;
             let copy = local.clone();

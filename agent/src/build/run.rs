@@ -24,8 +24,8 @@ const CAPABILITIES: [&str; 7] = [
 ];
 /// Where a script from a heredoc appears in the container.
 const SCRIPT: &str = "/dev/orc-build-script";
-/// The same in each build, because some programs write it into their results.
-const HOSTNAME: &str = "build";
+/// The same as in Docker, because some programs write it into their results.
+const HOSTNAME: &str = "buildkitsandbox";
 
 impl Build {
     /// Runs the command and returns the id of the image with its changes.

@@ -258,10 +258,7 @@ impl Node for NodeService {
         tokio::task::block_in_place(|| self.builder.usage()).map(Response::new)
     }
 
-    async fn image_list(
-        &self,
-        request: Request<ImageListRequest>,
-    ) -> Answer<ImageListReply> {
+    async fn image_list(&self, request: Request<ImageListRequest>) -> Answer<ImageListReply> {
         let reference = request.get_ref().reference.as_slice();
         self.check_access(request.extensions(), reference).await?;
         let images = self.images.clone();

@@ -35,13 +35,6 @@ impl State<'_> {
         let destination = self.expand(&copy.destination, location)?;
         let into_directory =
             destination.ends_with('/') || destination == "." || destination.ends_with("/.");
-        if paths.len() + inline.len() > 1 && !into_directory {
-            let problem = Diagnostic::error(
-                location,
-                format!("`{destination}` must be a directory to hold several files"),
-            );
-            return Err(problem.hint(format!("write `{destination}/`")));
-        }
         let mut value = |name: &str| {
             flag(&copy.flags, name)
                 .and_then(|flag| flag.value.clone())

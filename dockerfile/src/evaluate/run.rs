@@ -48,13 +48,16 @@ impl State<'_> {
         let mounts = mounts
             .map(|flag| self.mount(flag))
             .collect::<Result<_, _>>()?;
-        let args = self
-            .args
-            .iter()
-            .filter(|(name, _)| self.config.variable(name).is_none() && !is_proxy(name));
+        let args = self.args.iter().filter(|(name, _)| !is_proxy(name));
         let env = args
             .map(|(name, value)| (name.clone(), value.clone()))
-            .chain(self.config.env.iter().cloned());
+            .chain(
+                self.config
+                    .env
+                    .iter()
+                    .filter(|(name, _)| is_proxy(name) || !self.args.contains_key(name))
+                    .cloned(),
+            );
         let proxies = self
             .args
             .iter()

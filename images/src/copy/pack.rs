@@ -79,6 +79,10 @@ impl<W: Write> Packer<'_, W> {
             FileType::Symlink => {
                 header.set_entry_type(EntryType::Symlink);
                 let target = rustix::fs::readlinkat(&file, "", Vec::new())?;
+                // `append_link` would turn a short target such as `a//b` into `a/b`.
+                if header.set_link_name_literal(target.as_bytes()).is_ok() {
+                    return self.tar.append_data(&mut header, name, io::empty());
+                }
                 self.tar.append_link(
                     &mut header,
                     name,
@@ -97,7 +101,9 @@ impl<W: Write> Packer<'_, W> {
                     &name.with_file_name(OsStr::from_bytes(&[WHITEOUT, deleted].concat())),
                 )
             }
-            FileType::CharacterDevice | FileType::BlockDevice if self.layer => {
+            FileType::CharacterDevice | FileType::BlockDevice
+                if self.layer || self.adjust.is_some() =>
+            {
                 self.add_device(&mut header, name, stat, kind)
             }
             // Sockets are useless without their process, and devices belong to one machine.

@@ -56,6 +56,39 @@ impl Tree {
         status.is_ok_and(|status| FileType::from_raw_mode(status.stx_mode.into()).is_symlink())
     }
 
+    /// Returns the target of a symbolic link, which need not exist. Other paths and links to directories stay as they are.
+    #[must_use]
+    pub fn follow_links(&self, path: &Path) -> PathBuf {
+        let target = |path: &PathBuf| {
+            let link = inside::open(&self.root, path, OFlags::PATH | OFlags::NOFOLLOW).ok();
+            let link = link.filter(|_| self.is_directory(path) != Some(true))?;
+            let target = rustix::fs::readlinkat(&link, "", Vec::new()).ok()?;
+            Some(without_parents(
+                &path.parent()?.join(OsStr::from_bytes(target.as_bytes())),
+            ))
+        };
+        std::iter::successors(Some(path.to_owned()), target)
+            .take(LINKS)
+            .last()
+            .unwrap_or_default()
+    }
+
+    /// Unpacks an archive into an existing directory of an image. Unlike [`Tree::unpack`], this creates device nodes.
+    ///
+    /// # Errors
+    /// The archive is invalid, or a file cannot be created.
+    pub fn unpack_with_devices(&self, directory: &Path, archive: impl Read) -> Result<()> {
+        let into = inside::open(&self.root, directory, OFlags::RDONLY | OFlags::DIRECTORY);
+        crate::unpack_over(
+            archive,
+            into.map_err(Error::file("cannot write", directory))?,
+            directory,
+            None,
+            None,
+            true,
+        )
+    }
+
     /// Returns the names in a directory, sorted. A path that is not a directory has none.
     #[must_use]
     pub fn names(&self, directory: &Path) -> Vec<String> {
@@ -172,7 +205,7 @@ impl Tree {
             return Ok(false);
         }
         let archive = io::Cursor::new(header).chain(content);
-        self.unpack(directory, true, None, archive)?;
+        self.unpack_with_devices(directory, archive)?;
         Ok(true)
     }
 
@@ -182,7 +215,7 @@ impl Tree {
         collector: Option<&Collector<'_>>,
         to: W,
     ) -> Result<W> {
-        let (mut tar, mut links) = (Builder::new(to), Some(BTreeMap::new()));
+        let mut tar = Builder::new(to);
         for (path, name) in selection.files {
             let failed = |error: io::Error| Error::file("cannot read", path)(error);
             let adjust = |entry: &Path, is_directory: bool, header: &mut Header| {
@@ -202,13 +235,13 @@ impl Tree {
                 tar,
                 mount: None,
                 layer: false,
-                links,
+                links: Some(BTreeMap::new()),
                 adjust: Some(&adjust),
                 bytes: 0,
                 collector,
             };
             packer.add_entry(file, name, &status, 0).map_err(failed)?;
-            (tar, links) = (packer.tar, packer.links);
+            tar = packer.tar;
         }
         tar.into_inner()
             .map_err(Error::io("cannot write an archive"))

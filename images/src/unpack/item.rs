@@ -17,7 +17,8 @@ pub(super) enum Item {
         new: LayerPath,
         existing: LayerPath,
     },
-    Fifo(LayerPath),
+    /// A named pipe or a device.
+    Special(LayerPath),
     /// Deletes a file or directory of the lower layers.
     Whiteout(LayerPath),
     /// Deletes the content that the lower layers have in this directory.
@@ -51,8 +52,12 @@ pub(super) fn classify(entry: &Entry) -> Result<Item, String> {
 ///
 /// # Errors
 /// The reason why the entry is invalid.
-pub(super) fn classify_plain(entry: &Entry) -> Result<Item, String> {
-    plain(entry, LayerPath::parse(&entry.path)?)
+pub(super) fn classify_plain(entry: &Entry, devices: bool) -> Result<Item, String> {
+    let path = LayerPath::parse(&entry.path)?;
+    match entry.kind {
+        EntryType::Char | EntryType::Block if devices => Ok(Item::Special(path)),
+        _ => plain(entry, path),
+    }
 }
 
 fn plain(entry: &Entry, path: LayerPath) -> Result<Item, String> {
@@ -88,7 +93,7 @@ fn plain(entry: &Entry, path: LayerPath) -> Result<Item, String> {
                 existing: named(existing)?,
             })
         }
-        EntryType::Fifo => Ok(Item::Fifo(named(path)?)),
+        EntryType::Fifo => Ok(Item::Special(named(path)?)),
         EntryType::Char | EntryType::Block => Ok(Item::Skip("devices are not created from images")),
         _ => Ok(Item::Skip("unknown type of entry")),
     }

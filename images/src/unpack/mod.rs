@@ -113,6 +113,7 @@ pub(crate) fn unpack_over(
     display_path: &Path,
     name: Option<&OsStr>,
     owner: Option<(u32, u32)>,
+    devices: bool,
 ) -> Result<()> {
     let mut reader = Reader::new(archive);
     let mut tree = Tree::over(into, display_path);
@@ -129,7 +130,7 @@ pub(crate) fn unpack_over(
         let rejected = |reason: String| {
             Error::malformed(String::from_utf8_lossy(&entry.path).into_owned(), reason)
         };
-        let item = item::classify_plain(&entry).map_err(rejected)?;
+        let item = item::classify_plain(&entry, devices).map_err(rejected)?;
         match tree.create(&item, &entry, &mut reader.data()) {
             Ok(()) => {}
             Err(EntryError::Rejected(reason)) => return Err(rejected(reason)),

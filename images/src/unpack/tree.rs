@@ -77,7 +77,7 @@ impl Tree {
             Item::File(path) => self.file(path, entry, data),
             Item::Symlink(path, target) => self.symlink(path, target, entry),
             Item::Hardlink { new, existing } => self.hardlink(new, existing, entry),
-            Item::Fifo(path) => self.fifo(path, entry),
+            Item::Special(path) => self.special(path, entry),
             Item::Whiteout(path) => self.whiteout(path),
             Item::Opaque(path) => self.opaque(path),
             Item::Skip(_) => Ok(()),
@@ -175,13 +175,18 @@ impl Tree {
         self.set_metadata_at(&parent, name, entry, path)
     }
 
-    fn fifo(&mut self, path: &LayerPath, entry: &Entry) -> Outcome {
+    fn special(&mut self, path: &LayerPath, entry: &Entry) -> Outcome {
         let Some((parent, name)) = path.split() else {
             return Ok(());
         };
         let parent = self.parent(&parent)?;
         self.remove(&parent, name, path)?;
-        rustix::fs::mknodat(&parent, name, FileType::Fifo, Mode::RUSR, 0)
+        let kind = match entry.kind {
+            tar::EntryType::Char => FileType::CharacterDevice,
+            tar::EntryType::Block => FileType::BlockDevice,
+            _ => FileType::Fifo,
+        };
+        rustix::fs::mknodat(&parent, name, kind, Mode::RUSR, entry.device)
             .map_err(|e| self.entry_error(path, e))?;
         self.set_metadata_at(&parent, name, entry, path)?;
         rustix::fs::chmodat(
