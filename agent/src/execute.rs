@@ -114,7 +114,7 @@ impl Tools {
         let (runtime, net) = (&*self.runtime, &self.net);
         match action {
             Action::PullImage { reference, policy } => {
-                let image = self.pull(reference, policy).await?;
+                let image = self.obtain_image(reference, policy).await?;
                 Ok(Outcome::Image {
                     id: image.id,
                     config: Arc::new(image.config),
@@ -211,7 +211,7 @@ impl Tools {
             .map_err(|error| runtime_failure(&error))
     }
 
-    async fn pull(&self, reference: String, policy: PullPolicy) -> Result<Image, Failure> {
+    async fn obtain_image(&self, reference: String, policy: PullPolicy) -> Result<Image, Failure> {
         let request = obtain::Request {
             images: self.images.clone(),
             peers: self.peers.clone(),

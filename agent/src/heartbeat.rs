@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::convert;
+use api::convert::{self, Wire};
 use cluster::{Grant, Heartbeat, HostNeed, NodeId, Notice};
 use futures_util::future::join_all;
 use runtime::Runtime;

@@ -33,7 +33,7 @@ impl Machine {
             cpu_nanos: u64::from(processors()) * 1_000_000_000,
             memory_bytes: memory_bytes(),
             os: "linux".to_owned(),
-            architecture: architecture().to_owned(),
+            architecture: images::ARCHITECTURE.to_owned(),
             labels: self.labels.clone(),
             addresses,
             routes,
@@ -84,15 +84,6 @@ pub(crate) fn memory_bytes() -> u64 {
 /// Returns the content of a file, or nothing if it cannot be read.
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
-}
-
-/// Returns the processor's name in image indexes.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 /// Parses a line such as `MemTotal:  16316412 kB`.

@@ -29,7 +29,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct OutgoingReport {
     pub(crate) report: Report,
-    pub(crate) resync: bool,
+
     /// Whether the manager now knows everything that differed from the complete assignments.
     pub(crate) answers: bool,
 }
@@ -71,11 +71,12 @@ impl Outbox {
                         networks: waiting.networks.into_iter().collect(),
                         volumes: waiting.volumes.into_iter().collect(),
                     },
+                    resync: waiting.resync,
+                    ..Report::default()
                 },
-                resync: waiting.resync,
                 answers: waiting.answers,
             };
-            if message.resync || message.answers || !message.report.is_empty() {
+            if message.answers || !message.report.is_empty() {
                 return message;
             }
             self.more.notified().await;
@@ -105,6 +106,7 @@ mod tests {
             outbox.report(Report {
                 statuses,
                 ended: RemovedResources::default(),
+                ..Report::default()
             });
         }
         outbox.resync();
@@ -113,7 +115,10 @@ mod tests {
             (TaskId(1), status(Phase::Started)),
             (TaskId(2), status(Phase::Prepared)),
         ];
-        assert_eq!((message.report.statuses, message.resync), (expected, true));
+        assert_eq!(
+            (message.report.statuses, message.report.resync),
+            (expected, true)
+        );
         // The outbox is empty now, so the next call waits for another report.
         let ended = RemovedResources {
             networks: vec![NetworkName("n".into())],
@@ -123,11 +128,12 @@ mod tests {
             outbox.report(Report {
                 statuses: Vec::new(),
                 ended: ended.clone(),
+                ..Report::default()
             })
         };
         let (message, ()) = tokio::join!(outbox.take(), async { report() });
         assert_eq!(
-            (message.report.ended, message.resync, message.answers),
+            (message.report.ended, message.report.resync, message.answers),
             (ended, false, false)
         );
         // This is sent even without a report.

@@ -23,7 +23,9 @@ pub(crate) async fn probe(request: &ProbeRequest) -> CheckOutput {
     let exchange = async {
         match &request.probe {
             Probe::Tcp { port } => tcp(SocketAddr::new(request.address, *port)).await,
-            Probe::Http { port, path } => http(SocketAddr::new(request.address, *port), path).await,
+            Probe::Http { port, path } => {
+                probe_http(SocketAddr::new(request.address, *port), path).await
+            }
             Probe::Grpc { port, service } => {
                 grpc(SocketAddr::new(request.address, *port), service).await
             }
@@ -60,7 +62,7 @@ async fn tcp(address: SocketAddr) -> Result<String, String> {
         .map(|_| format!("{address} accepts connections"))
 }
 
-async fn http(address: SocketAddr, path: &str) -> Result<String, String> {
+async fn probe_http(address: SocketAddr, path: &str) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("GET {path} from {address} failed: {error}");
     let mut stream = connect(address).await?;
     let request = format!(

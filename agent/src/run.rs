@@ -2,7 +2,7 @@
 //! else.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use cluster::view::StackView;
 use cluster::{NodeId, TaskId, Timestamp};
@@ -168,13 +168,9 @@ struct Clock {
 
 impl Clock {
     fn start() -> Clock {
-        // Times before 1970 count as 1970.
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
         Clock {
             started: Instant::now(),
-            base: Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
+            base: Timestamp(api::now_ms()),
         }
     }
 

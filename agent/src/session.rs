@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::convert;
+use api::convert::{self, Wire};
 use cluster::feed::Received;
 use cluster::{NodeDescription, NodeId, Notice};
 use tokio::sync::{mpsc, watch};
@@ -163,12 +163,8 @@ impl Session {
     fn report(&self, outgoing_report: OutgoingReport, sequence: u64) -> convert::Report {
         convert::Report {
             node: self.node.0,
-            description: None,
-            heartbeat: None,
-            statuses: outgoing_report.report.statuses,
-            ended: outgoing_report.report.ended,
-            resync: outgoing_report.resync,
             sequence,
+            ..outgoing_report.report
         }
     }
 }

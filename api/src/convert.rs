@@ -1,10 +1,8 @@
 //! Translates between messages and `cluster` types. Invalid messages are refused with the name of the field.
 
+pub use cluster::view::Report;
 use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{
-    NodeDescription, NodeId, RemovedResources, RunAction, StackName, StopOptions, TaskId,
-    TaskStatus, Version,
-};
+use cluster::{RemovedResources, RunAction, StackName, StopOptions, TaskId, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
@@ -181,35 +179,24 @@ impl WatchUpdate {
     }
 }
 
-/// The report of an agent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Report {
-    /// The id of the agent's node.
-    pub node: u64,
-    /// The description of the node, in the first report of a session.
-    pub description: Option<NodeDescription>,
-    /// The statuses that changed.
-    pub statuses: Vec<(TaskId, TaskStatus)>,
-    /// Networks and volumes that the agent removed.
-    pub ended: RemovedResources,
-    /// Whether the agent requests complete assignments.
-    pub resync: bool,
-    /// The sign of life of a node in a cluster.
-    pub heartbeat: Option<cluster::Heartbeat>,
-    /// The number of the report in its session, from 1.
-    pub sequence: u64,
+/// A value that travels between managers and agents.
+pub trait Wire: Sized {
+    type Message;
+
+    /// Creates the message. Empty parts are omitted.
+    fn to_message(&self) -> Self::Message;
+
+    /// Parses a message.
+    ///
+    /// # Errors
+    /// Returns `InvalidArgument` if a field is invalid.
+    fn from_message(message: &Self::Message) -> Result<Self, Status>;
 }
 
-impl Report {
-    /// Returns the id of the agent's node.
-    #[must_use]
-    pub fn node(&self) -> NodeId {
-        NodeId(self.node)
-    }
+impl Wire for Report {
+    type Message = dispatch::Report;
 
-    /// Creates the message for this report. Empty parts are omitted.
-    #[must_use]
-    pub fn to_message(&self) -> dispatch::Report {
+    fn to_message(&self) -> dispatch::Report {
         dispatch::Report {
             node: self.node,
             description_json: self.description.as_ref().map(to_json).unwrap_or_default(),
@@ -229,15 +216,7 @@ impl Report {
         }
     }
 
-    /// Parses a message.
-    ///
-    /// # Errors
-    /// Returns `InvalidArgument` if a field is invalid.
-    #[allow(
-        clippy::result_large_err,
-        reason = "tonic's traits require this error type"
-    )]
-    pub fn from_message(message: &dispatch::Report) -> Result<Self, Status> {
+    fn from_message(message: &dispatch::Report) -> Result<Self, Status> {
         Ok(Self {
             node: message.node,
             description: optional(&message.description_json, "a node's description")?,

@@ -7,6 +7,7 @@
 pub mod assignments;
 pub mod chunks;
 pub mod clients;
+mod clock;
 pub mod convert;
 pub mod hex;
 pub mod identity;
@@ -21,6 +22,7 @@ pub mod tls;
 pub mod token;
 pub mod unix;
 
+pub use clock::now_ms;
 pub use identity::Identity;
 pub use router::Router;
 pub use size::size_text;

@@ -6,7 +6,7 @@
 pub mod activity;
 pub mod build;
 mod client;
-mod clock;
+
 pub mod container_events;
 #[cfg(test)]
 mod convergence_tests;
@@ -41,6 +41,7 @@ pub mod why;
 /// Types for front ends.
 pub use {api, cluster};
 
+pub use api::now_ms;
 pub use client::{Client, incompatible_reply, refusal};
-pub use clock::now_ms;
 pub use cluster::{convergence, step};
+pub use host::architecture;

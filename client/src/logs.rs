@@ -13,8 +13,8 @@ use cluster::{NodeId, Task, TaskId};
 use tokio::sync::mpsc;
 
 use crate::client::{self, Client};
-use crate::clock::now_ms;
 use crate::failure::{Failure, Outcome};
+use api::now_ms;
 
 /// Number of lines that are buffered on the way from the engine.
 const QUEUE: usize = 256;

@@ -13,10 +13,10 @@ use cluster::{MembershipAction, Node, NodeState, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use crate::client::{Client, incompatible_reply, refusal};
-use crate::clock::now_ms;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
 use crate::task_text::span;
+use api::now_ms;
 
 /// The TCP and the UDP port of every node, unless the user chooses others.
 pub const PORT: u16 = 4790;

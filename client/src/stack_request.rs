@@ -313,10 +313,7 @@ impl Contents<'_> {
     fn add(&mut self, content: Outcome<Vec<u8>>) -> String {
         match content {
             Ok(content) => {
-                let digest = Sha256::digest(&content)
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect();
+                let digest = api::hex::encode(&Sha256::digest(&content));
                 self.blobs.push(content);
                 digest
             }

@@ -52,6 +52,7 @@ pub use docker::DockerExport;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use login::{Login, log_in, log_out};
+pub use pull::blocking;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::platform::ARCHITECTURE;

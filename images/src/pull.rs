@@ -237,7 +237,11 @@ pub(super) fn check_layers(parsed: &Parsed, blobs: &[Blob]) -> Result<Vec<Digest
     }
 }
 
-async fn blocking<T: Send + 'static>(
+/// Runs work of the store on a thread where it does not delay other tasks.
+///
+/// # Errors
+/// The error of the work, or its panic.
+pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)

@@ -3,10 +3,11 @@
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use api::membership::admission_server::Admission;
 use api::membership::{AdmitReply, AdmitRequest};
+use api::now_ms;
 use api::{convert, pki, refusal, token};
 use cluster::{Candidate, ChangeKind, MembershipAction, NodeId, Role};
 use tokio::sync::mpsc;
@@ -142,13 +143,6 @@ fn check_program(node: (&str, &str), manager: (&str, &str)) -> Result<(), Status
         ),
         Some(&format!("update `orc` on {outdated}")),
     ))
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

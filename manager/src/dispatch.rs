@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::assignments::Outgoing;
-use api::convert;
+use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest};
 use api::limits::CHUNK_BYTES;
@@ -166,8 +166,7 @@ async fn forward_reports(
             // The main loop has ended the session, or the agent no longer reads assignments.
             () = agent.closed() => break,
         };
-        let report = match report.map(|message| message.map(|m| convert::Report::from_message(&m)))
-        {
+        let report = match report.map(|message| message.map(|m| Report::from_message(&m))) {
             Ok(Some(Ok(report))) => report,
             Ok(Some(Err(status))) => {
                 let _ = agent.send(Err(status)).await;
@@ -194,7 +193,7 @@ async fn forward_reports(
 /// Refuses a report about another node or its tasks.
 async fn check_report(
     caller: NodeId,
-    report: &convert::Report,
+    report: &Report,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), Status> {
     let tasks: Vec<_> = report.statuses.iter().map(|(id, _)| *id).collect();
@@ -222,7 +221,7 @@ fn deny(reason: String) -> Status {
 /// Forwards one report. Returns whether the session continues.
 async fn forward_report(
     session: SessionId,
-    report: convert::Report,
+    report: Report,
     node: &mut Option<NodeId>,
     agent: &mpsc::Sender<AssignmentResult>,
     events: &mpsc::Sender<Event>,
@@ -245,14 +244,6 @@ async fn forward_report(
             return false;
         }
     }
-    let report = Report {
-        sequence: report.sequence,
-        description: report.description,
-        statuses: report.statuses,
-        ended: report.ended,
-        resync: report.resync,
-        heartbeat: report.heartbeat,
-    };
     events
         .send(Event::Report {
             session,

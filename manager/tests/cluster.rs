@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use api::assignments::Incoming;
 use api::control::control_client::ControlClient;
 use api::control::{ApplyStackRequest, BlobChunk, SetMembershipRequest};
-use api::convert::{Report, to_json};
+use api::convert::{Report, Wire, to_json};
 use api::dispatch::{Assignment, BlobRequest, LeaveRequest};
 use api::membership::{AdmitReply, AdmitRequest};
 use api::pki::{Authority, NodeKey, key_hash};

@@ -10,7 +10,7 @@ use api::control::{
     ApplyStackRequest, BlobChunk, ListRequest, RemoveStackRequest, VersionRequest, WatchEvent,
     WatchRequest,
 };
-use api::convert::{Report, WatchUpdate, to_json};
+use api::convert::{Report, WatchUpdate, Wire, to_json};
 use api::dispatch::{Assignment, BlobRequest};
 use cluster::feed::Received;
 use cluster::{

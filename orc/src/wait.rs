@@ -25,7 +25,7 @@ pub(crate) struct WaitCondition {
     pub(crate) timeout: Option<Duration>,
     /// The stack before the request, which shows what has not changed.
     pub(crate) before: Option<StackView>,
-    /// Services that are being removed because they are no longer in the file.
+    /// Services that are being removed because the file no longer has them.
     pub(crate) removed_orphans: BTreeSet<String>,
 }
 

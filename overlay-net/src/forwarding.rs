@@ -87,7 +87,7 @@ impl Host {
     }
 
     /// Removes all settings and rules after the last network was removed, unless other engines or nodes need them.
-    pub(crate) fn leave_machine_if_empty(&mut self) -> Result<()> {
+    pub(crate) fn clean_up_if_empty(&mut self) -> Result<()> {
         if !self.observed.bridges().is_empty() || self.overlay_mtu().is_some() {
             return Ok(());
         }

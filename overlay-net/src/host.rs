@@ -56,7 +56,7 @@ impl Host {
         };
         host.namespaces.sweep()?;
         host.run(&plan::plan_cleanup(&host.observed))?;
-        host.leave_machine_if_empty()?;
+        host.clean_up_if_empty()?;
         Ok(host)
     }
 
@@ -142,7 +142,7 @@ impl Host {
         if !self.tables.is_absent() {
             self.tables.update(changes)?;
         }
-        self.leave_machine_if_empty()
+        self.clean_up_if_empty()
     }
 
     /// Sets the endpoints of a namespace.
@@ -211,7 +211,7 @@ impl Host {
 
     /// Sets the virtual addresses, the published ports and the connection to other nodes. Returns the ports that other
     /// programs use, and the removed backends for [`Host::forget_flows`].
-    pub(crate) fn set_balance(
+    pub(crate) fn set_balancer(
         &mut self,
         wanted: &BalancerSpec,
     ) -> Result<(Vec<Conflict>, Vec<IpAddr>)> {
@@ -299,7 +299,7 @@ impl Host {
     }
 
     /// Returns the message for users if the legacy packet filter drops packets of containers.
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn forwarding_blocker(&self) -> Option<String> {
         // The device for other nodes has another name than the bridges.
         let prefix = match self.overlay_mtu() {
             Some(_) => self.names.prefix(),
@@ -333,7 +333,7 @@ impl Host {
         for id in self.namespaces.list() {
             self.namespaces.remove(&id)?;
         }
-        self.leave_machine_if_empty()
+        self.clean_up_if_empty()
     }
 
     pub(crate) fn refresh_observed(&mut self) -> Result<()> {

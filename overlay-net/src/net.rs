@@ -108,7 +108,7 @@ impl Net {
         let wanted = wanted.clone();
         let (conflicts, removed) = self
             .worker
-            .run(move |host| host.set_balance(&wanted))
+            .run(move |host| host.set_balancer(&wanted))
             .await?;
         self.worker.post(move |host| host.forget_flows(removed));
         Ok(conflicts)
@@ -151,7 +151,7 @@ impl Net {
     /// Returns why the host does not forward packets of the networks, if the engine cannot change this. The text is for
     /// users, and says how to fix it.
     pub async fn forwarding_blocker(&self) -> Result<Option<String>> {
-        self.worker.run(|host| Ok(host.obstacle())).await
+        self.worker.run(|host| Ok(host.forwarding_blocker())).await
     }
 
     /// Returns a receiver that changes whenever the host's routes change.

@@ -49,7 +49,7 @@ pub struct ContainerConfig {
     /// Further variables of the main process. They stay in memory, and do not reach images.
     #[serde(skip)]
     pub secret_env: Vec<(String, String)>,
-    /// The container starts only once, and its files need not survive a power failure.
+    /// The container is a step of a build. It starts only once, and its files need not survive a power failure.
     pub volatile: bool,
     /// `None` means `/`. Created if the image lacks it.
     pub working_dir: Option<String>,

@@ -271,14 +271,7 @@ impl World {
                     },
                 );
             }
-            Output::Report(report) => {
-                let report = Report {
-                    statuses: report.statuses,
-                    ended: report.ended,
-                    ..Report::default()
-                };
-                self.send_report(agent, report);
-            }
+            Output::Report(report) => self.send_report(agent, report),
             Output::WakeAt(at) => {
                 self.agents[agent].wake = Some(at);
                 self.at(

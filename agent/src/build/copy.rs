@@ -329,6 +329,7 @@ mod tests {
 
     #[test]
     fn links_to_missing_directories_are_followed() {
+        assert_eq!(copied("a/f.js", "/link", false), ["made/later"]);
         assert_eq!(copied("a/f.js", "/link/", false), ["made/later/f.js"]);
         assert_eq!(copied("a/f.js", "/link/x/", false), ["made/later/x/f.js"]);
     }

@@ -39,7 +39,7 @@ use api::node::{BuildProgress, BuildResult, ImageBuildRequest};
 use cluster::TaskId;
 use dockerfile::{Diagnostic, IgnoreFile, ImageConfig, Location, Options, Platform, Step};
 use images::copy::FileDigests;
-use images::{Credentials, Digest, ImageStore, NewConfig, now_ms};
+use images::{Credentials, Digest, ImageStore, NewConfig, blocking, now_ms};
 use overlay_net::Net;
 use runtime::Runtime;
 use serde_json::{Value, json};
@@ -242,11 +242,13 @@ impl Build {
         if request.check || request.dry_run {
             return Ok(String::new());
         }
-        self.configure(built).await
+        self.configure(built)
+            .await
+            .map_err(|error| vec![Diagnostic::error(Location::default(), chain(&error))])
     }
 
     /// Creates the image that the user gets.
-    async fn configure(&self, mut built: Built) -> Result<String, Findings> {
+    async fn configure(&self, mut built: Built) -> images::Result<String> {
         built.config.labels.extend(self.request.labels.clone());
         let config = config::to_json(&built.config);
         let key = key(&[
@@ -307,13 +309,4 @@ fn failed(step: &Step, error: &(dyn std::error::Error + 'static)) -> Diagnostic 
 
 fn cancelled(step: &Step) -> Diagnostic {
     Diagnostic::error(step.location, "the build was cancelled")
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> images::Result<T> + Send + 'static,
-) -> Result<T, Findings> {
-    let done = tokio::task::spawn_blocking(work).await;
-    let done =
-        done.map_err(|error| vec![Diagnostic::error(Location::default(), error.to_string())])?;
-    done.map_err(|error| vec![Diagnostic::error(Location::default(), chain(&error))])
 }

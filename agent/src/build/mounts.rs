@@ -41,6 +41,7 @@ impl Build {
             }
             MountKind::Tmpfs { size } => MountSource::Tmpfs(Tmpfs {
                 size_bytes: Some(*size).filter(|size| *size > 0),
+                options: vec!["exec".to_owned()],
                 ..Tmpfs::default()
             }),
             MountKind::Secret { .. } => return self.add_secret(mount, config, held),

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use ::core::net::IpAddr;
 use cluster::feed::Received;
+pub use cluster::view::Report;
 use cluster::view::{Assignments, AssignmentsDelta};
-use cluster::{NetworkName, Probe, RemovedResources, TaskId, TaskStatus, Timestamp};
+use cluster::{NetworkName, Probe, TaskId, Timestamp};
 use images::{ImageConfig, PullPolicy};
 use overlay_net::{BalancerSpec, Conflict, DnsView, EndpointSpec, NetworkSpec, Zone};
 use runtime::{ContainerConfig, ExecConfig, Exit, Found, PreStartCommand, Started};
@@ -83,6 +84,10 @@ pub struct Inventory {
 
 /// Something that the caller must do.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "outputs are handled at once, not stored"
+)]
 pub enum Output {
     /// Perform this action, then send [`Input::Done`]. Actions run concurrently.
     Do(ActionId, Action),
@@ -96,23 +101,6 @@ pub enum Output {
     WakeAt(Timestamp),
     /// Request the complete assignments from the manager, because a delta did not match.
     Resync,
-}
-
-/// A report to the manager.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Report {
-    /// Changed statuses.
-    pub statuses: Vec<(TaskId, TaskStatus)>,
-    /// Removed networks and volumes.
-    pub ended: RemovedResources,
-}
-
-impl Report {
-    /// Returns whether there is nothing to report.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.statuses.is_empty() && self.ended == RemovedResources::default()
-    }
 }
 
 /// One call of the runtime, the network, the agent's store or the manager.

@@ -292,8 +292,8 @@ impl AgentCore {
         let applied = self.endpoint_sync.applied();
         self.held_reports.retain(|_, update| *update > applied);
         let mut report = Report {
-            statuses: Vec::new(),
             ended: std::mem::take(&mut self.removed),
+            ..Report::default()
         };
         let touched = std::mem::take(&mut self.touched.reports);
         let (held, due): (BTreeSet<TaskId>, BTreeSet<TaskId>) = touched

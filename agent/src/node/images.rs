@@ -8,7 +8,10 @@ use api::node::{
     Image, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress,
     ImagePullRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
 };
-use images::{Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference};
+use futures_util::TryFutureExt;
+use images::{
+    Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference, blocking,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -21,7 +24,7 @@ use crate::peers::Peers;
 use crate::pull_tracker::{PullTracker, Transfer};
 
 /// Pulls an image and reports the progress.
-pub(super) fn pull(
+pub(super) fn stream_pull(
     images: ImageStore,
     peers: Peers,
     credentials: Credentials,
@@ -156,6 +159,7 @@ pub(super) async fn list(
             images: found.map(with_labels).collect(),
         })
     })
+    .map_err(|error| status(&error))
     .await
 }
 
@@ -187,6 +191,7 @@ pub(super) async fn load(
     loading
         .await
         .map_err(|error| Status::internal(error.to_string()))?
+        .map_err(|error| status(&error))
 }
 
 /// Sends an archive of images.
@@ -204,7 +209,7 @@ pub(super) fn save(images: ImageStore, request: ImageSaveRequest) -> Answers<Ima
         });
         if let Err(error) = saved.await {
             // The client may have disconnected.
-            let _ = answers.send(Err(error)).await;
+            let _ = answers.send(Err(status(&error))).await;
         }
     });
     Box::pin(ReceiverStream::new(stream))
@@ -228,6 +233,7 @@ pub(super) async fn remove(
         }
         Ok(ImageListReply { images: gone })
     })
+    .map_err(|error| status(&error))
     .await
 }
 
@@ -237,14 +243,6 @@ fn without_cache(mut image: ImageSummary) -> Option<ImageSummary> {
     let is_hidden = !image.references.is_empty() && image.references.iter().all(is_cache);
     image.references.retain(|name| !is_cache(name));
     (!is_hidden).then_some(image)
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Status> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Status::internal(error.to_string()))?
-        .map_err(|error| status(&error))
 }
 
 pub(super) fn status(error: &Error) -> Status {

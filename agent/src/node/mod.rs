@@ -170,7 +170,7 @@ impl Node for NodeService {
         request: Request<ImagePullRequest>,
     ) -> Answer<Self::ImagePullStream> {
         let images = self.images.clone();
-        Ok(Response::new(images::pull(
+        Ok(Response::new(images::stream_pull(
             images,
             self.peers.clone(),
             self.credentials.clone(),

@@ -1,8 +1,6 @@
 //! Acts on the processes of containers directly, without the manager: signals, pauses, lists and
 //! statistics.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use api::node::{
     Done, PauseRequest, Process, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply,
     Usage,
@@ -93,12 +91,9 @@ pub(super) async fn stats(
         let Ok(stats) = runtime.stats(&task_id(task)?).await else {
             continue;
         };
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
         tasks.push(Usage {
             task: task.clone(),
-            at_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+            at_ms: api::now_ms(),
             cpu_nanos: stats.cpu_nanos,
             memory_bytes: stats.memory_bytes,
             memory_limit_bytes: stats.memory_limit_bytes,

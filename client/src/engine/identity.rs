@@ -40,7 +40,7 @@ pub fn engine_id(data: &Path) -> Outcome<String> {
 fn random_id() -> io::Result<String> {
     let mut bytes = [0; 4];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(api::hex::encode(&bytes))
 }
 
 /// Writes a file atomically, even if the power fails.
@@ -108,12 +108,7 @@ fn elf_build_id(bytes: &[u8]) -> Option<String> {
                 .checked_add(12)?
                 .checked_add(name.next_multiple_of(4))?;
             if kind == NOTE_BUILD_ID && at(note + 12, name)? == b"GNU\0" {
-                return Some(
-                    at(start, value)?
-                        .iter()
-                        .map(|byte| format!("{byte:02x}"))
-                        .collect(),
-                );
+                return Some(api::hex::encode(at(start, value)?));
             }
             note = start.checked_add(value.next_multiple_of(4))?;
         }

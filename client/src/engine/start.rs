@@ -49,7 +49,7 @@ pub fn start(dirs: &Dirs) -> Outcome {
         .doing(|| "cannot wait for the starting engine".to_owned())?;
     if output.trim().is_empty() {
         return Err(
-            Failure::new(format!("the engine exited during its start ({status})"))
+            Failure::new(format!("the engine exited while starting ({status})"))
                 .hint(see_log(dirs)),
         );
     }

@@ -211,6 +211,16 @@ fn programs(name: &str, service: &Service, findings: &mut Findings<'_>) {
     }
 }
 
+/// Returns the name that images use for the processor of this host.
+#[must_use]
+pub fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
 /// Checks the platform of the image. Other CPUs are not emulated.
 fn platform(name: &str, service: &Service, findings: &mut Findings<'_>) {
     let Some(platform) = service
@@ -220,11 +230,7 @@ fn platform(name: &str, service: &Service, findings: &mut Findings<'_>) {
     else {
         return;
     };
-    let own = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
+    let own = architecture();
     let mut parts = platform.split('/');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     let (system, processor) = match second {

@@ -8,9 +8,9 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{self, Client};
-use crate::clock::now_ms;
 use crate::failure::{Failure, Outcome};
 use crate::limits::LOGS_CHECK;
+use api::now_ms;
 
 /// A request to one node.
 pub(super) struct Reader {

@@ -294,7 +294,7 @@ fn check_new_task(
         });
     }
     if !service.wants_slot(slot) {
-        return Err(conflict(format!("{key}.{slot} is no longer needed")));
+        return Err(conflict(format!("{key}.{slot} is obsolete")));
     }
     let home = service.slots.get(&slot).and_then(|slot| slot.node);
     if service.spec.is_global() && home.is_some_and(|home| home != new.node) {

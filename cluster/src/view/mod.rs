@@ -5,6 +5,7 @@ mod group;
 mod membership;
 mod ports;
 mod resources;
+mod session;
 mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ pub use group::{GroupView, MemberView};
 pub use membership::{ClusterView, Move, NodeView};
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
 pub use resources::{FileView, Member, NetworkView, Resources, VolumeView};
+pub use session::Report;
 
 /// Everything that a manager sends to an agent. It is sent completely when a session opens, and then as
 /// [`AssignmentsDelta`].

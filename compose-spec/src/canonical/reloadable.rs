@@ -27,7 +27,7 @@ pub(crate) fn complete(file: &mut Value, is_normalized: bool) {
         }
     }
     for service in entries_mut(file, "services") {
-        drop_peculiarities(service);
+        drop_unloadable_values(service);
         if let Some(service) = service.as_object_mut() {
             complete_service(service, is_normalized);
         }
@@ -153,7 +153,7 @@ fn pairs(map: &Map<String, Value>) -> Value {
 
 /// Removes values that docker compose only prints as JSON and cannot load: capitalised keys in `blkio_config`, and
 /// empty commands of watched files.
-fn drop_peculiarities(service: &mut Value) {
+fn drop_unloadable_values(service: &mut Value) {
     let limits = service
         .get_mut("blkio_config")
         .and_then(Value::as_object_mut);

@@ -35,7 +35,7 @@ pub fn render(diagnostics: &[Diagnostic], sources: &Sources, color: bool) -> Str
         if index > 0 {
             out.push('\n');
         }
-        finding(&mut out, diagnostic, sources, style);
+        write_diagnostic(&mut out, diagnostic, sources, style);
     }
     out
 }
@@ -55,7 +55,7 @@ impl Style {
     }
 }
 
-fn finding(out: &mut String, diagnostic: &Diagnostic, sources: &Sources, style: Style) {
+fn write_diagnostic(out: &mut String, diagnostic: &Diagnostic, sources: &Sources, style: Style) {
     let (name, escape) = match diagnostic.severity {
         Severity::Error => ("error", "1;31"),
         Severity::Warning => ("warning", "1;33"),

@@ -169,7 +169,7 @@ impl Loader<'_> {
     fn is_base_defined(
         &mut self,
         services: &Map,
-        heir: &str,
+        extending: &str,
         target: &Target,
         path: &Path,
     ) -> Option<bool> {
@@ -177,11 +177,11 @@ impl Loader<'_> {
             return Some(!base.node.is_null());
         }
         let message = format!(
-            "service `{heir}` extends `{}`, which is not defined in {}",
+            "service `{extending}` extends `{}`, which is not defined in {}",
             target.service,
             self.display_path(path)
         );
-        let known = services.keys().filter(|name| *name != heir);
+        let known = services.keys().filter(|name| *name != extending);
         self.report.add(
             Diagnostic::error(Code::Reference, target.span, message).hint(
                 suggest::unknown_name_hint("services", &target.service, known),

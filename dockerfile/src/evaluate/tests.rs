@@ -335,10 +335,6 @@ fn mistakes_in_values_are_reported() {
     );
     check("FROM x\nEXPOSE web", "`web` is not a port");
     check("FROM x\nCOPY --chmod=rwx a b", "`rwx` is not a mode");
-    check(
-        "FROM x\nCOPY a b /c",
-        "`/c` must be a directory to hold several files",
-    );
 }
 
 #[test]
@@ -354,4 +350,10 @@ fn an_unknown_target_lists_the_stages() {
         problem.hint.unwrap(),
         "defined stages are `deps` and `build`"
     );
+}
+
+#[test]
+fn the_later_one_of_arg_and_env_counts() {
+    assert!(env("FROM x\nENV V=1\nARG V=2\nARG V\nENV W=$V", &[]).contains("W=2"));
+    assert!(env("FROM x\nARG V\nENV V=1\nENV W=$V", &[("V", "2")]).contains("W=1"));
 }

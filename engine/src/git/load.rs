@@ -209,10 +209,6 @@ impl CommitReader<'_> {
             inputs.describe(&self.files),
         );
         let sum = digest(&SHA256, &api::convert::to_json(&all));
-        sum.as_ref()
-            .iter()
-            .take(16)
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        api::hex::encode(&sum.as_ref()[..16])
     }
 }

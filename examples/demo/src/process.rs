@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Outcome, block_on, number};
+use super::{Outcome, block_on, number, required};
 use crate::raw;
 
 pub(super) fn print(line: &str) {
@@ -22,11 +22,11 @@ pub(super) fn sleep(args: &[String]) -> Outcome {
     } else {
         Some(number(args, 0, 0.0)?)
     };
-    wait(seconds)?;
+    sleep_until_signal(seconds)?;
     Ok(0)
 }
 
-fn wait(seconds: Option<f64>) -> Result<(), String> {
+fn sleep_until_signal(seconds: Option<f64>) -> Result<(), String> {
     let length = match seconds {
         None => Duration::MAX,
         Some(seconds) => Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())?,
@@ -77,7 +77,7 @@ pub(super) fn count(args: &[String]) -> Outcome {
 /// Exits with a code, after a delay.
 pub(super) fn exit(args: &[String]) -> Outcome {
     required(args, 0, "the code")?;
-    wait(Some(number(args, 1, 0.0)?))?;
+    sleep_until_signal(Some(number(args, 1, 0.0)?))?;
     number(args, 0, 0)
 }
 

@@ -1,4 +1,4 @@
-//! Removes images, and the blobs and layers that are no longer used.
+//! Removes images, and the blobs and layers that nothing uses.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// Locks by key. They are created on demand, and removed when they are no longer used.
+/// Locks by key. They are created on demand, and removed after their last use.
 #[derive(Debug, Default)]
 pub(crate) struct KeyedLocks<M>(Mutex<BTreeMap<String, Weak<M>>>);
 

@@ -28,6 +28,8 @@ pub(crate) struct Entry {
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
+    /// The number of a device node.
+    pub(super) device: u64,
     /// Seconds and nanoseconds since 1970.
     pub(super) mtime: (i64, u32),
     pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
@@ -45,6 +47,7 @@ impl Default for Entry {
             mode: 0,
             uid: 0,
             gid: 0,
+            device: 0,
             mtime: (0, 0),
             xattrs: Vec::new(),
             sparse: None,
@@ -195,6 +198,7 @@ impl<R: Read> Reader<R> {
             mode: field(&fields.mode, header.mode().map(u64::from))? as u32 & 0o7777,
             uid: id(extended.uid, field(&fields.uid, header.uid()))?,
             gid: id(extended.gid, field(&fields.gid, header.gid()))?,
+            device: device(header).unwrap_or(0),
             mtime: extended.mtime.unwrap_or((seconds, 0)),
             xattrs: extended.xattrs,
             sparse,
@@ -358,4 +362,11 @@ pub(super) fn bad(reason: impl Into<String>) -> Error {
         what: "archive".to_owned(),
         reason: reason.into(),
     }
+}
+
+fn device(header: &Header) -> Option<u64> {
+    Some(rustix::fs::makedev(
+        header.device_major().ok()??,
+        header.device_minor().ok()??,
+    ))
 }

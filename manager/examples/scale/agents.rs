@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::convert::Report;
+use api::convert::{Report, Wire};
 use api::dispatch::Assignment;
 use cluster::{Heartbeat, NodeId, Notice, TaskId};
 use serde_json::Value;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::control::{ApplyStackRequest, SetMembershipRequest};
-use api::convert::{Report, from_json, to_json};
+use api::convert::{Report, Wire, from_json, to_json};
 use api::pki::{Authority, NodeKey, key_hash};
 use api::tls::{Expected, Routers, connect, serve_members};
 use api::{Identity, Router};

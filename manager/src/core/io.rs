@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 pub use cluster::feed::AssignmentsMessage;
-use cluster::{
-    ChangeKind, Event, NodeDescription, NodeId, Refusal, RemovedResources, ServiceKey, TaskId,
-    TaskStatus, Timestamp, Version,
-};
+pub use cluster::view::Report;
+use cluster::{ChangeKind, Event, NodeId, Refusal, ServiceKey, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 
 use super::peer_message::PeerMessage;
@@ -72,23 +70,6 @@ pub enum Input {
     Persisted(u64),
     /// The time of the last [`Output::WakeAt`] has come.
     Wake,
-}
-
-/// The report of an agent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Report {
-    /// The number of the report in its session, from 1.
-    pub sequence: u64,
-    /// The description of the node, in the first report and after changes.
-    pub description: Option<NodeDescription>,
-    /// The statuses that changed.
-    pub statuses: Vec<(TaskId, TaskStatus)>,
-    /// Networks and volumes that the agent removed.
-    pub ended: RemovedResources,
-    /// Whether the agent requests complete assignments.
-    pub resync: bool,
-    /// The sign of life of a node in a cluster.
-    pub heartbeat: Option<cluster::Heartbeat>,
 }
 
 /// An action that the shell must perform.

@@ -125,19 +125,10 @@ impl Use<'_> {
             "ContainerName": self.container,
             "Repository": repository,
             "Tag": tag,
-            "Platform": format!("linux/{}", architecture()),
+            "Platform": format!("linux/{}", client::architecture()),
             "Size": self.size(),
             "Created": created.map(|at| ps::time(Timestamp(at))),
         })
-    }
-}
-
-/// Returns the name that images use for the architecture of this machine; orc pulls no others.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
     }
 }
 

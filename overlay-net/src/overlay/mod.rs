@@ -95,7 +95,7 @@ impl Host {
         }
         self.run(&[NetOp::RemoveLink { name }])?;
         if self.balancer.is_empty() {
-            self.leave_machine_if_empty()?;
+            self.clean_up_if_empty()?;
         }
         Ok(())
     }

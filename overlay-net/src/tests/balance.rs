@@ -222,7 +222,7 @@ fn update_cost() {
                 },
             );
         }
-        host.set_balance(&balance).unwrap();
+        host.set_balancer(&balance).unwrap();
         let mut times = Vec::new();
         for round in 0..101 {
             let vip = balance.vips.values_mut().next().unwrap();
@@ -231,7 +231,7 @@ fn update_cost() {
                 .map(|ip| ip.parse().unwrap())
                 .collect();
             let start = Instant::now();
-            host.set_balance(&balance).unwrap();
+            host.set_balancer(&balance).unwrap();
             times.push(start.elapsed());
         }
         times.sort();

@@ -141,7 +141,7 @@ impl Devices {
         }
         if self.nodes.len() > limits::DEVICES {
             return Err(Failure::new(format!(
-                "more than {} devices",
+                "a container cannot have more than {} devices",
                 limits::DEVICES
             )));
         }

@@ -113,7 +113,15 @@ fn environment(
     let mut all: Vec<(String, String)> = Vec::new();
     let defaults = [
         ("PATH", DEFAULT_PATH),
-        ("HOSTNAME", config.hostname.as_str()),
+        // Docker does not set this variable for the steps of builds.
+        (
+            "HOSTNAME",
+            if config.volatile {
+                ""
+            } else {
+                &config.hostname
+            },
+        ),
         ("TERM", if terminal { "xterm" } else { "" }),
         ("HOME", user.home.as_str()),
     ];

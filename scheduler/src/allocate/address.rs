@@ -72,12 +72,12 @@ pub(crate) fn choose(
         (None, _) => None,
         (Some(_), Some(IpAddr::V4(fixed))) => Some(fixed),
         (Some(subnet), _) => {
-            let further = network.further_subnets.iter().copied().map(hosts);
+            let further = network.further_subnets.iter().copied().map(host_range);
             let mut ranges = [range(network, subnet)].into_iter().chain(further);
             let found = ranges.find_map(|range| free4(taken, range));
             if found.is_none() {
                 grow(round, network);
-                return Err(all_taken(network, subnet.into()));
+                return Err(no_free_address(network, subnet.into()));
             }
             found
         }
@@ -90,7 +90,7 @@ pub(crate) fn choose(
                 .zip(network.subnet4)
                 .map(|(v4, subnet4)| number(v4, subnet4));
             let found = free6(taken, network, subnet, beside);
-            Some(found.ok_or_else(|| all_taken(network, subnet.into()))?)
+            Some(found.ok_or_else(|| no_free_address(network, subnet.into()))?)
         }
     };
     Ok(Addresses { v4, v6 })
@@ -143,8 +143,8 @@ pub(crate) fn choose_virtual(
         !beside && !taken.contains(*ip)
     };
     let found = match (network.subnet4, network.subnet6) {
-        (Some(subnet), _) => hosts(subnet)
-            .chain(network.further_subnets.iter().copied().flat_map(hosts))
+        (Some(subnet), _) => host_range(subnet)
+            .chain(network.further_subnets.iter().copied().flat_map(host_range))
             .rev()
             .map(|ip| IpAddr::V4(ip.into()))
             .find(free),
@@ -158,12 +158,12 @@ pub(crate) fn choose_virtual(
         grow(round, network);
     }
     found.ok_or_else(|| match network.subnets().next() {
-        Some(subnet) => all_taken(network, subnet),
+        Some(subnet) => no_free_address(network, subnet),
         None => WaitReason::permanent(format!("network `{}` has no addresses", network.spec.name)),
     })
 }
 
-fn all_taken(network: &Network, subnet: IpNet) -> WaitReason {
+fn no_free_address(network: &Network, subnet: IpNet) -> WaitReason {
     let name = &network.spec.name;
     WaitReason::transient(format!(
         "waiting for a free address in {subnet} of network `{name}`"
@@ -206,7 +206,7 @@ fn free6(
 }
 
 /// Returns all addresses as numbers, without the network and broadcast addresses.
-fn hosts(subnet: Ipv4Net) -> std::ops::Range<u32> {
+fn host_range(subnet: Ipv4Net) -> std::ops::Range<u32> {
     u32::from(subnet.network()).saturating_add(1)..u32::from(subnet.broadcast())
 }
 
@@ -218,7 +218,7 @@ fn hosts6(subnet: Ipv6Net) -> std::ops::Range<u32> {
 
 /// Returns the candidates for automatic IPv4 addresses, from `ip_range` or else the whole subnet.
 fn range(network: &Network, subnet: Ipv4Net) -> std::ops::Range<u32> {
-    let all = hosts(subnet);
+    let all = host_range(subnet);
     match ip_ranges(network).find(|range: &Ipv4Net| subnet.contains(range)) {
         Some(range) => {
             let (from, to) = (u32::from(range.network()), u32::from(range.broadcast()));

@@ -28,7 +28,8 @@ impl Pool {
             .entry(name.clone())
             .or_insert_with(|| {
                 let used = state.used_addresses(name).cloned().unwrap_or_default();
-                let (mut unavailable, reserved) = (used.clone(), reserved(state, network));
+                let (mut unavailable, reserved) =
+                    (used.clone(), reserved_addresses(state, network));
                 for address in &reserved {
                     unavailable.insert(*address);
                 }
@@ -65,7 +66,7 @@ pub(crate) fn check_limits(round: &Round<'_>, service: &Service) -> Result<(), W
 
 /// Returns addresses that are never chosen automatically: gateways, `aux_addresses` and fixed
 /// addresses.
-fn reserved(state: &State, network: &Network) -> BTreeSet<IpAddr> {
+fn reserved_addresses(state: &State, network: &Network) -> BTreeSet<IpAddr> {
     let name = &network.spec.name;
     let places = state
         .services_in(name)

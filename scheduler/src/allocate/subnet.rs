@@ -31,7 +31,7 @@ pub(crate) fn choose(
     let subnet4 = match asked4 {
         _ if !spec.has_ipv4() => None,
         Some(subnet) => Some(check_declared(round, spec, subnet.into(), 30).map(|()| subnet)?),
-        None => Some(free(round, spec, &taken(round, spec), 24)?),
+        None => Some(find_free_subnet(round, spec, &taken(round, spec), 24)?),
     };
     let subnet6 = match asked6 {
         _ if !spec.has_ipv6() => None,
@@ -109,7 +109,7 @@ pub(super) fn grow(round: &mut Round<'_>, network: &Network) {
     }
     let mut taken = taken(round, spec);
     taken.extend(network.subnets());
-    if let Ok(subnet) = free(round, spec, &taken, FURTHER_PREFIX) {
+    if let Ok(subnet) = find_free_subnet(round, spec, &taken, FURTHER_PREFIX) {
         round.grown.insert(name.clone(), subnet);
         round
             .changes
@@ -117,7 +117,7 @@ pub(super) fn grow(round: &mut Round<'_>, network: &Network) {
     }
 }
 
-fn free(
+fn find_free_subnet(
     round: &Round<'_>,
     spec: &NetworkSpec,
     taken: &[IpNet],

@@ -46,7 +46,7 @@ fn images_move_between_docker_and_orc() {
         .orc(&["image", "save", "-o", "image.tar", &format!("{name}:orc")])
         .ok();
     shell(format!(
-        "docker load -i image.tar; docker build -t {name} ."
+        "docker load -i image.tar; docker build --no-cache -t {name} ."
     ));
     let describe = |tag: &str| {
         shell(format!("docker inspect -f '{{{{json .Config}}}}' {name}:{tag}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use client::api::control::ApplyStackRequest;
+use client::api::convert::Wire;
 use client::api::convert::{Report, to_json};
 use client::api::dispatch::BlobRequest;
 use client::api::membership::AdmitRequest;

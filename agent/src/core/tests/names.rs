@@ -91,7 +91,7 @@ impl Scene {
     #[track_caller]
     fn check_names(&self, expected: &str) {
         let zone = self
-            .look(|sight| sight.zone(&network_name()))
+            .look(|view| view.zone(&network_name()))
             .expect("the service is in the network");
         let mut seen = String::new();
         for (name, addresses) in &zone.names {
@@ -110,7 +110,7 @@ impl Scene {
     #[track_caller]
     fn check_meaning(&self, name: &str, expected: &str) {
         let zone = self
-            .look(|sight| sight.zone(&network_name()))
+            .look(|view| view.zone(&network_name()))
             .expect("the service is in the network");
         assert_eq!(
             zone.names
@@ -177,7 +177,7 @@ fn a_name_resolves_to_the_virtual_address() {
     scene.check_meaning("web", "200");
     scene.check_meaning("www", "200");
     scene.check_meaning("tasks.web", "2 3");
-    let balance = scene.look(|sight| sight.balancer());
+    let balance = scene.look(|view| view.balancer());
     assert_eq!(list(&balance.vips[&vip].backends), "2 3");
 }
 
@@ -188,7 +188,7 @@ fn a_virtual_address_needs_its_network() {
         .service()
         .vips
         .insert(NetworkName("other".into()), "10.9.0.200".parse().unwrap());
-    assert!(scene.look(|sight| sight.balancer()).vips.is_empty());
+    assert!(scene.look(|view| view.balancer()).vips.is_empty());
 }
 
 #[track_caller]
@@ -201,7 +201,7 @@ pub(super) fn check_port(scene: &mut Scene, slot: Option<u32>, expected: &str) {
         slot,
     };
     scene.service().ports = vec![port];
-    let balance = scene.look(|sight| sight.balancer());
+    let balance = scene.look(|view| view.balancer());
     assert_eq!(list(&balance.published[0].backends), expected);
 }
 
@@ -230,7 +230,7 @@ fn ports_do_not_lead_to_internal_networks() {
 fn a_network_without_services_has_no_names() {
     assert!(
         scene("1R")
-            .look(|sight| sight.zone(&NetworkName("other".into())))
+            .look(|view| view.zone(&NetworkName("other".into())))
             .is_none()
     );
 }
@@ -270,7 +270,7 @@ fn services_prefer_the_names_of_their_own_stack() {
         .assigned
         .services
         .insert(ServiceKey::new(&StackName("blog".into()), "web"), other);
-    let zone = scene.look(|sight| sight.zone(&network_name())).unwrap();
+    let zone = scene.look(|view| view.zone(&network_name())).unwrap();
     for name in ["web", "www", "front"] {
         assert_eq!(list(&zone.names[name]), "2 8", "{name}");
         assert_eq!(list(&zone.groups["shop"][name]), "2", "{name}");

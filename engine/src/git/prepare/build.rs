@@ -256,8 +256,11 @@ impl Build {
             .run(client, &DiskFiles::default(), &report, &mut |_| {})
             .await;
         result.map(drop).map_err(|failure| match report.text.get() {
-            Some(text) => Failure::new(text.replace(&format!("{}/", root.display()), ""))
-                .while_doing(&self.failed()),
+            Some(text) => Failure::new(
+                text.replace(&format!("{}/", root.display()), "")
+                    .replace(&format!("{}: ", self.failed()), ""),
+            )
+            .while_doing(&self.failed()),
             None => failure,
         })
     }

@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Filter containers, e.g. `status=running`
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_filter)]
     filter: Vec<String>,
-    /// Include services that are no longer in the file
+    /// Include services that were removed from the file
     #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     orphans: bool,
     /// Do not shorten long texts

@@ -269,7 +269,7 @@ pub(super) fn random_suffix() -> Outcome<String> {
     let mut bytes = [0; 6];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
         .doing(|| "cannot generate a name".to_owned())?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(client::api::hex::encode(&bytes))
 }
 
 fn overrides(args: &Args) -> RunOverrides {

@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if on_cluster {
         pin::pin(&mut client, &mut request.put, global.dry_run, output).await?;
     } else if !global.dry_run {
-        newer_images::pull(&mut client, before.as_ref(), &request.put, output).await?;
+        newer_images::refresh(&mut client, before.as_ref(), &request.put, output).await?;
     }
     mark_newer_images(&mut client, before.as_ref(), &mut request.put).await?;
     if global.dry_run {

@@ -13,7 +13,7 @@ use client::nodes::Nodes;
 
 /// Pulls the images of services that have containers and `pull_policy: always` (or `--pull always`). For containers
 /// that are created or recreated in any case, the engine pulls the image.
-pub(super) async fn pull(
+pub(super) async fn refresh(
     client: &mut Client,
     before: Option<&StackView>,
     put: &ApplyStack,

@@ -1,4 +1,4 @@
-//! Orphans: services of a stack that are no longer in its file.
+//! Orphans: services of a stack that were removed from its file.
 
 use std::collections::BTreeSet;
 
