@@ -60,7 +60,9 @@ pub(crate) fn time_left(bundle: &Bundle) -> Option<(u64, u64)> {
     let lease: Lease = container_dirs::read_json(&file(run_dir))
         .transpose()?
         .unwrap_or_default();
-    let kill_ms = match lease.containers.contains(&bundle.config.id) {
+    // The id of a pre-start container begins with that of its container.
+    let mut ids = lease.containers.iter();
+    let kill_ms = match ids.any(|id| bundle.config.id.starts_with(id)) {
         true => lease.until_ms.saturating_sub(uptime_ms() + LEASE_KILL_MS),
         false => 0,
     };

@@ -38,7 +38,7 @@ pub struct NodeView {
     /// The number of its exclusive tasks.
     #[serde(default)]
     pub exclusive: usize,
-    /// Its tasks that wait, each with the reason: `db.1 waits: ...`.
+    /// Its tasks that wait, each with the reason: `db-1 waits: ...`.
     #[serde(default)]
     pub waiting: Vec<String>,
     /// The volumes that have their data there.
@@ -62,7 +62,7 @@ fn waiting(task: &Task, waits: &Waits) -> Option<String> {
         .iter()
         .find(|entry| entry.task == Some(task.id))?;
     Some(format!(
-        "{}.{} waits: {}",
+        "{}-{} waits: {}",
         task.service.service, task.slot, blocked.wait.reason
     ))
 }

@@ -81,15 +81,15 @@ pub(crate) async fn rebalance(global: &Global, output: &Output) -> Outcome {
     Ok(())
 }
 
-/// Returns `web.2`, or `shop/web.2` among the tasks of several stacks.
+/// Returns `web-2`, or `shop/web-2` among the tasks of several stacks.
 fn label(view: &TaskView, all: &[TaskView]) -> String {
     let (service, slot) = (&view.task.service, view.task.slot);
     match all
         .iter()
         .all(|other| other.task.service.stack == service.stack)
     {
-        true => format!("{}.{slot}", service.service),
-        false => format!("{service}.{slot}"),
+        true => format!("{}-{slot}", service.service),
+        false => format!("{service}-{slot}"),
     }
 }
 

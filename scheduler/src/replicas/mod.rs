@@ -149,7 +149,14 @@ impl ServicePass<'_> {
         match run {
             RunState::Stopped(options) => self.stop(round, task, options),
             _ if place::is_stopped_by_drain(round, task) => {
-                self.stop(round, task, &StopOptions::default())
+                self.stop(round, task, &StopOptions::default());
+                if task.final_exit().is_some() {
+                    let text = format!(
+                        "stopped until `orc node activate {}`",
+                        round.name_of(task.node)
+                    );
+                    self.add_task_wait(round, task, WaitReason::permanent(text));
+                }
             }
             // A rehearsal never starts. When the old task is gone, a complete successor takes its place.
             _ if task.is_rehearsal() && task_to_replace(round, task).is_none() => {

@@ -202,3 +202,33 @@ fn f46_tokens_cannot_be_guessed_or_used_twice() {
     n1.orc(&["node", "rm", "n9"]).ok();
     cluster.dissolves();
 }
+
+#[test]
+fn f50_malformed_and_cancelled_requests_do_not_disturb_the_manager() {
+    let cluster = Cluster::machines("malformed-requests", 3);
+    cluster.create(&[]);
+    let (attacker, token) = (cluster.on(3), cluster.token());
+    let nested = admit(attacker, &token, 1, |request| {
+        request.candidate_json = vec![b'['; 1 << 20]
+    });
+    assert!(nested.starts_with("InvalidArgument"), "{nested}");
+    let large = admit(attacker, &token, 1, |request| {
+        request.candidate_json.resize(9 << 20, b' ')
+    });
+    assert!(!large.starts_with("worker"), "{large}");
+    let token: JoinToken = token.parse().expect("a token");
+    run(attacker, async {
+        let contact = tls::first_contact(MANAGER.into(), &token.authority_hash).await;
+        let mut manager = api::admission_client(contact.expect("the manager answers").channel);
+        for _ in 0..2_000 {
+            // Dropping a request that was just sent resets its stream.
+            tokio::select! {
+                biased;
+                _ = manager.admit(AdmitRequest::default()) => {}
+                () = tokio::task::yield_now() => {}
+            }
+        }
+    });
+    crate::support::eventually("another machine joins", || cluster.join(2, &[]).code == 0);
+    cluster.dissolves();
+}

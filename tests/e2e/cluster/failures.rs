@@ -138,6 +138,7 @@ fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
             "  db{node}:
     image: orc/demo
     command: [demo, stubborn, db{node}]
+    pre_start: [{{command: [demo, echo]}}]
     deploy: {{labels: {{orc.exclusive: 'true'}}, placement: {{constraints: [node.labels.db{node} == yes]}}}}\n"
         )
     };

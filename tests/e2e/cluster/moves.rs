@@ -31,6 +31,8 @@ volumes: {{data: }}\n"
         .exits(0)
         .says("stopped");
     assert_eq!(n2.pids_of("demo s").len(), 0);
+    n1.orc(&["why", "db"])
+        .says("stopped until `orc node activate n2`");
     n1.orc(&["node", "activate", "n2"]).ok();
     eventually("db and log run again", || n2.pids_of("demo s").len() == 2);
     cluster.leaves_nothing();
@@ -48,7 +50,7 @@ fn a_new_node_gets_new_tasks_and_others_only_on_request() {
     cluster.join(2, &[]).ok();
     n1.orc(&["up", "-d", "--wait", "--scale", "web=6"]).ok();
     n1.orc(&["rebalance", "--dry-run"])
-        .says("web.5  n1 -> n2   n1 runs 5 replicas of web, n2 1");
+        .says("web-5  n1 -> n2   n1 runs 5 replicas of web, n2 1");
     assert_eq!(servers(&cluster, &[1]), before);
     n1.orc(&["rebalance"]).exits(0).says("moved to n2");
     assert_eq!([1, 2].map(|node| servers(&cluster, &[node]).len()), [3, 3]);
