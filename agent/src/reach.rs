@@ -15,7 +15,7 @@ use crate::limits::{PEER_ANSWER_MS, PORT_PROBE_ATTEMPTS, PORT_PROBE_MS};
 
 /// The time for each attempt, in milliseconds. The first ones may fail because the nodes have just learned each other's
 /// addresses.
-const ATTEMPTS_MS: [u64; 6] = [20, 40, 80, 200, 400, 800];
+const ATTEMPTS_MS: [u64; 9] = [2, 4, 8, 20, 40, 80, 200, 400, 800];
 /// Any port: a node accepts no connections at this address.
 const PORT: u16 = 9;
 

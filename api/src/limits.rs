@@ -35,3 +35,5 @@ pub const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client waits for one address of a node before it also tries the next one.
 pub const CONNECT_STAGGER: Duration = Duration::from_millis(100);
+/// The time between attempts to connect to a host that does not answer.
+pub const CONNECT_AGAIN: Duration = Duration::from_millis(250);

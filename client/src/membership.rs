@@ -21,7 +21,7 @@ use api::now_ms;
 /// The TCP and the UDP port of every node, unless the user chooses others.
 pub const PORT: u16 = 4790;
 /// The delay before the engine is asked again whether it has restarted its services.
-const RESTART_PAUSE: Duration = Duration::from_millis(20);
+const RESTART_PAUSE: Duration = Duration::from_millis(2);
 
 impl Client {
     /// Makes the engine the manager of a new cluster.

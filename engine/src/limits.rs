@@ -80,6 +80,8 @@ pub(crate) const ROUTE_RETRY: Duration = Duration::from_millis(50);
 pub(crate) const ROUTE_RETRY_LONGEST: Duration = Duration::from_secs(1);
 /// A node tries another manager if its own is silent for twice this time.
 pub(crate) const MANAGER_KEEP_ALIVE: Duration = Duration::from_millis(750);
+/// The same if the node cannot change to another manager. After a long cut, a new connection works sooner than the old one.
+pub(crate) const ONLY_MANAGER_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// The delay between two attempts to change the role of a node.
 pub(crate) const ROLE_RETRY: Duration = Duration::from_secs(5);
 /// How long the former address of a node may take to answer. If it does, this machine may be a copy.

@@ -19,7 +19,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::limits::{MANAGER_KEEP_ALIVE, ROUTE_RETRY, ROUTE_RETRY_LONGEST, ROUTE_WAIT};
+use crate::limits::{
+    MANAGER_KEEP_ALIVE, ONLY_MANAGER_KEEP_ALIVE, ROUTE_RETRY, ROUTE_RETRY_LONGEST, ROUTE_WAIT,
+};
 use crate::node_file::{NodeFile, Roster};
 
 /// The connection of a node to the leader. Clones share it.
@@ -96,9 +98,16 @@ impl Uplink {
                 _ => self.connect_to_any(),
             };
             let attempt = async {
+                let start = tokio::time::Instant::now();
                 let Err(status) = self.follow(channel).await;
                 failures = if self.fail(status) { 0 } else { failures + 1 };
-                tokio::time::sleep(retry_delay(failures)).await;
+                // An attempt that got no answer has waited long enough.
+                let waited = if failures > 0 {
+                    start.elapsed()
+                } else {
+                    Duration::ZERO
+                };
+                tokio::time::sleep(retry_delay(failures).saturating_sub(waited)).await;
             };
             let Some((group, _)) = &self.own else {
                 attempt.await;
@@ -136,17 +145,14 @@ impl Uplink {
                 .values()
                 .filter(|known| !self.joined_at.contains(known)),
         );
-        if managers.len() <= 1 {
-            return tls::connect(&self.identity, addresses, Expected::Manager);
-        }
+        let keep_alive = if managers.len() > 1 {
+            MANAGER_KEEP_ALIVE
+        } else {
+            ONLY_MANAGER_KEEP_ALIVE
+        };
         let order = RandomState::new();
         addresses.sort_by_key(|address| order.hash_one(address));
-        tls::connect_with_keep_alive(
-            &self.identity,
-            addresses,
-            Expected::Manager,
-            MANAGER_KEEP_ALIVE,
-        )
+        tls::connect_with_keep_alive(&self.identity, addresses, Expected::Manager, keep_alive)
     }
 
     /// Receives rosters over a channel until that fails. Managers of a lower epoch refuse the call.

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Uri};
 use tower::Service;
 
 use super::{HTTP2, KEEP_ALIVE, credentials, provider};
-use crate::limits::{CONNECT_STAGGER, CONNECT_TIMEOUT};
+use crate::limits::{CONNECT_AGAIN, CONNECT_STAGGER, CONNECT_TIMEOUT};
 use crate::pki::{node_name, role_name};
 use crate::{Identity, unix};
 
@@ -134,10 +134,29 @@ impl Target {
     }
 
     pub(super) async fn open_at(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = connect_tcp(address).await?;
         stream.set_nodelay(true)?;
         let connector = TlsConnector::from(self.config.clone());
         connector.connect(self.name.clone(), stream).await
+    }
+}
+
+/// Connects to a host. The kernel repeats a lost request only after seconds, so short attempts run beside the first one.
+/// They notice at once that a broken link works again.
+async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let again = async {
+        tokio::time::sleep(CONNECT_AGAIN).await;
+        loop {
+            if let Ok(result) =
+                tokio::time::timeout(CONNECT_AGAIN, TcpStream::connect(address)).await
+            {
+                return result;
+            }
+        }
+    };
+    tokio::select! {
+        result = TcpStream::connect(address) => result,
+        result = again => result,
     }
 }
 

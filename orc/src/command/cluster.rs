@@ -278,9 +278,10 @@ fn expiry(token: &Token, now: Timestamp) -> String {
 }
 
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
+    // This takes time, in which the states of nodes may change.
+    let mut problems = client.blocked_links().await?;
     let cluster = client.cluster().await?;
     let now = Timestamp(now_ms());
-    let mut problems = client.blocked_links().await?;
     problems.extend(cluster.group.problem_texts());
     problems.extend(membership::problems(&cluster, now));
     if !matches!(format, Form::Table) {

@@ -65,6 +65,7 @@ fn requests_and_replicas_avoid_a_worker_without_power() {
     cluster.leaves_nothing();
 }
 
+/// A worker is cut off for 10 s: its tasks run elsewhere. When it returns, it stops its own, and all ports reach all replicas.
 #[test]
 fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
     let cluster = cluster_with_web("cut-node");
@@ -158,10 +159,12 @@ fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| allow("n1", node));
 }
 
-/// Three clusters share the time of a lease: one loses workers, one loses its manager, and one stops it as planned.
+/// Workers with exclusive tasks are cut off, also with a killed or frozen engine: each container exits before its successor
+/// starts. A lost manager stops such tasks, and a planned stop does not.
 #[test]
 fn f18_exclusive_tasks_never_run_twice() {
     let pids = |machine: &Machine, node| machine.pids_of(&format!("stubborn db{node}"));
+    // Three clusters share the waiting time.
     let cluster = Cluster::new("leases", 3);
     let (lost, planned) = (
         Cluster::new("lost-manager", 1),
