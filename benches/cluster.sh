@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Measures a cluster with one manager and three workers, each in its own namespaces on this machine: how long a node takes
 # to join, how long `up` takes for 12 and 50 sleeping replicas, and the traffic between containers on two nodes.
+# Then it runs failover.sh.
 #
 #   benches/cluster.sh                   ORC=target/.../release/orc  RUNS=5
 #
@@ -101,3 +102,5 @@ done
 compare "traffic between containers on two nodes, Gbit/s" traffic
 columns "  compared with the bare link" "$(middle orc.share)" "$(middle swarm.share)" "" 0.80 0.95
 echo "One machine without a cluster: run start.sh, memory.sh and compose.sh."
+echo
+PEER=$peer "$(dirname "$script")/failover.sh"

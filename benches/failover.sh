@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Measures a cluster of four nodes: rolling updates of 10 replicas, how soon the tasks of a lost node run elsewhere, and
-# how soon that node knows of it after its return. For the other nodes, a cut link is the same as a power cut.
+# Measures a cluster of three managers and a worker: rolling updates of 10 replicas, a worker that is lost and returns,
+# and a leader that is killed or hands over. For the other nodes, a cut link is the same as a power cut.
 #
-#   benches/failover.sh                  ORC=target/.../release/orc  RUNS=5  MANAGERS=3
+#   benches/failover.sh                  ORC=target/.../release/orc  RUNS=5
 #
 # nodes.sh explains the comparison with Swarm, which is measured once, because it takes minutes.
 set -euo pipefail
 
 source "$(dirname "$0")/nodes.sh"
-managers=${MANAGERS:-3}
 
 # service ORDER : writes a new version of the service
 service() {
@@ -19,11 +18,67 @@ service() {
 # running COUNT NODE... : succeeds if the nodes have this number of replicas
 running() { [ "$(for node in "${@:2}"; do on "$node" pgrep -f 'demo sleep' || true; done | wc -l)" = "$1" ]; }
 
+# hand_over WHO COMMAND... : repeats `change` while a command ends the leadership. Notes the failures and the slowest call.
+hand_over() {
+    local failed=0 longest=0 from took
+    (sleep 0.5; quiet "${@:2}"; sleep 1) &
+    while kill -0 $! 2>/dev/null; do
+        from=$(now)
+        change || failed=$((failed + 1))
+        took=$((($(now) - from) / 1000))
+        longest=$((took > longest ? took : longest))
+    done
+    echo $failed >>"$work/$1.failed"
+    echo $longest >>"$work/$1.pause"
+}
+
+# restarts WHO BEFORE : notes how many of the earlier `containers` are gone
+restarts() { comm -23 <(sort <<<"$2") <(containers | sort) | wc -l >>"$work/$1.restarts"; }
+
+# choose COMMAND... : sets `leader` and `other` to the numbers of two managers; the command is orc or docker
+choose() {
+    leader=$("$@" node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/^n\(.\) Leader/\1/p')
+    other=$((leader % 3 + 1))
+}
+
+fail_leaders_of_orc() {
+    change() { on "n$other" orc node set n4 --label "at=$(now)" &>/dev/null; }
+    containers() { for node in n1 n2 n3 n4; do on $node pgrep -f 'demo sleep' | sed "s/^/$node /" || true; done; }
+    restart() { quiet on "n$leader" orc ls; sleep 2; }
+    before=$(containers)
+    for ((r = 0; r < runs; r++)); do
+        choose on n1 orc
+        hand_over orc on "n$leader" orc engine stop
+        restart
+        choose on n1 orc
+        on "n$leader" kill -KILL "$(tr -dc 0-9 <"$ORC_NODES/n$leader/data/engine.lock")"
+        sample orc.killed await change
+        restart
+    done
+    restarts orc "$before"
+}
+
+fail_leaders_of_swarm() {
+    change() { d "$other" node update --label-add "at=$(now)" n4 &>/dev/null; }
+    containers() { for i in 1 2 3; do d $i ps -q; done; }
+    before=$(containers)
+    choose d 1
+    hand_over swarm d "$other" node demote "n$leader"
+    sleep 10
+    quiet d "$other" node promote "n$leader"
+    sleep 10
+    choose d "$other"
+    kill -KILL "$(<"$S/n$leader/pid")"
+    sample swarm.killed await change
+    quiet start_node "$leader"
+    restarts swarm "$before"
+}
+
 measure_orc() {
     quiet "$nodes" up 4
     quiet on n1 orc cluster init
     for number in 2 3 4; do
-        role=$( ((number <= managers)) && echo manager || echo worker)
+        role=$( ((number <= 3)) && echo manager || echo worker)
         quiet on "n$number" orc join 10.0.0.11 --token "$(on n1 orc cluster token "$role" -q)"
     done
     service stop-first
@@ -46,6 +101,7 @@ measure_orc() {
         sample orc.back await has_new_routes
         await running 0 n4
     done
+    fail_leaders_of_orc
     quiet "$nodes" down
 }
 
@@ -61,12 +117,18 @@ measure_swarm() {
     done
     kill_node 4
     sample swarm.lost wait_live st_s1 10
+    fail_leaders_of_swarm
 }
 
 measure_orc
-with_swarm "$managers" $((4 - managers)) measure_swarm
+with_swarm 3 1 measure_swarm
 heading
 compare "a node is lost, until its tasks run elsewhere, ms" lost 6000 3000
 compare "it returns after 10 s, until it has routes, ms" back 1000
+compare "the leader is killed, until the next change, ms" killed 2000 800
+columns "  slowest run" "$(sort -n "$work/orc.killed" | tail -1)"
+compare "the leader hands over: failed calls" failed 0 0
+compare "  slowest call, with the start of the client, ms" pause 200 30
+compare "containers restarted by these faults" restarts 0 0
 compare "update of 10 replicas, stop-first, ms" stop-first 0.33 0.10
 compare "update of 10 replicas, start-first, ms" start-first 0.33 0.10

@@ -28,7 +28,7 @@ pub(crate) const STALL_MS: u64 = 500;
 pub(crate) const LEASE_MS: u64 = 30_000;
 /// The same before the planned stop of an engine.
 pub(crate) const EXTENDED_LEASE_MS: u64 = 10 * 60 * 1_000;
-/// Milliseconds in which a former leader may not know of its successor, and may still renew leases.
+/// Milliseconds in which a former leader may not know of its successor, and may still renew leases. Slow elections add to it.
 pub(crate) const LEASE_MARGIN_MS: u64 = 2_000;
 /// Milliseconds between scheduler runs while the state refuses all decisions. That indicates a bug, which must not
 /// cause a busy loop.

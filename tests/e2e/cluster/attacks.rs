@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::Cluster;
 
-/// F50: another host sends garbage to the port of the manager, and opens connections that it does not use.
+/// Another host sends garbage to the port of the manager, and opens connections that it does not use.
 #[test]
 fn f50_garbage_and_idle_connections_do_not_disturb_the_nodes() {
     let cluster = Cluster::machines("garbage", 3);

@@ -95,6 +95,8 @@ async fn allowed(
         .collect()
 }
 
+/// An attacker has the key of a worker: it gives access only to the secrets and images of its tasks, and to nothing after the
+/// node has left.
 #[test]
 fn f47_a_worker_reaches_only_what_its_tasks_need() {
     let cluster = Cluster::new("stolen-key", 1);
@@ -168,6 +170,7 @@ fn admit(machine: &Machine, token: &str, count: usize, change: fn(&mut AdmitRequ
     })
 }
 
+/// A host guesses tokens, repeats a used one, or has another version or time: the manager refuses it, and limits its attempts.
 #[test]
 fn f46_tokens_cannot_be_guessed_or_used_twice() {
     let cluster = Cluster::machines("guessed-tokens", 3);
@@ -203,6 +206,7 @@ fn f46_tokens_cannot_be_guessed_or_used_twice() {
     cluster.dissolves();
 }
 
+/// A host sends deeply nested, oversized and cancelled requests: the manager refuses them, and still admits nodes.
 #[test]
 fn f50_malformed_and_cancelled_requests_do_not_disturb_the_manager() {
     let cluster = Cluster::machines("malformed-requests", 3);

@@ -67,6 +67,7 @@ fn received(machine: &Machine, interface: &str) -> u64 {
     bytes.expect("the interface has counters")
 }
 
+/// Containers connect to the network of another stack, on their own node and on another: neither answers.
 #[test]
 fn f51_networks_are_separate_on_all_nodes() {
     let cluster = Cluster::new("separate-networks", 1);
@@ -90,7 +91,7 @@ fn f51_networks_are_separate_on_all_nodes() {
     cluster.leaves_nothing();
 }
 
-/// F51: a container sends packets that look like those between nodes. The other node would deliver them into any network.
+/// A container sends packets that look like those between nodes. The other node would deliver them into any network.
 #[test]
 fn f51_containers_cannot_send_packets_into_the_overlay() {
     let cluster = Cluster::new("forged-packets", 1);

@@ -11,13 +11,14 @@ fn the_page_lists_all_scenarios() {
         .parent()
         .expect("the workspace");
     let mut rows = Vec::new();
-    for entry in fs::read_dir(root.join("tests/e2e/survive")).expect("the directory of this file") {
+    let tests = root.join("tests/e2e");
+    let list = |name| fs::read_dir(tests.join(name)).expect("a directory of scenarios");
+    for entry in list("survive").chain(list("cluster")) {
         let path = entry.expect("an entry").path();
         let file = path
-            .file_name()
-            .expect("a name")
-            .to_string_lossy()
-            .into_owned();
+            .strip_prefix(&tests)
+            .expect("it is below")
+            .to_string_lossy();
         rows.extend(
             scenarios(&fs::read_to_string(&path).expect("a source")).map(|row| row.of(&file)),
         );
@@ -27,7 +28,7 @@ fn the_page_lists_all_scenarios() {
     for (number, description, name, file) in &rows {
         let _ = writeln!(
             page,
-            "| F{number} | {description} | `{name}` in [{file}](../tests/e2e/survive/{file}) |"
+            "| F{number} | {description} | `{name}` in [{file}](../tests/e2e/{file}) |"
         );
     }
     let path = root.join("docs/what-we-survive.md");
@@ -44,7 +45,7 @@ fn the_page_lists_all_scenarios() {
 const HEAD: &str = "\
 # Faults that stacks survive
 
-Each row is an end-to-end scenario with real containers. Run them with `cargo test -p orc --test e2e survive`.
+Each row is an end-to-end scenario with real containers. Run them with `cargo test -p orc --test e2e -- survive cluster`.
 The test `the_page_lists_all_scenarios` generates this page from their names and comments.
 
 | fault | what happens: what must hold | scenario |

@@ -124,7 +124,13 @@ impl Liveness {
             Lease::Extended => EXTENDED_LEASE_MS,
             Lease::Expired => return None,
         };
-        let end = contact.heard_at.plus_ms(length + LEASE_MARGIN_MS);
+        let election_ms = state
+            .cluster
+            .as_ref()
+            .map_or(0, |cluster| cluster.managers.election_ms);
+        let end = contact
+            .heard_at
+            .plus_ms(length + LEASE_MARGIN_MS.max(2 * election_ms));
         if now < end {
             return Some(end);
         }
