@@ -18,7 +18,7 @@ pub(super) struct Host {
     roster: (Option<u64>, Version),
     /// Writes that are not durable yet.
     writing: VecDeque<Persist>,
-    /// When the disk has finished all of these writes.
+    /// When the disk has finished these writes.
     pub(super) busy_until: Timestamp,
     pub(super) down_until: Timestamp,
     pub(super) starts: u64,
