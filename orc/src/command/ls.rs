@@ -1,6 +1,7 @@
 //! `orc ls`: lists stacks.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use client::cluster::Timestamp;
 use client::cluster::view::StackView;
@@ -13,6 +14,7 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use client::Client;
 use client::failure::Outcome;
+use client::limits::NODE_ANSWER;
 use client::now_ms;
 use client::task_text::describe;
 
@@ -56,7 +58,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         stacks.iter().for_each(|stack| output.line(&stack.name));
         return Ok(());
     }
-    for (name, _, followed) in client.followed_stacks().await {
+    // Only the leader answers for sources, and the list must also work without one.
+    let patience = if global.dirs()?.is_node() {
+        NODE_ANSWER
+    } else {
+        Duration::MAX
+    };
+    let followed = tokio::time::timeout(patience, client.followed_stacks()).await;
+    for (name, _, followed) in followed.unwrap_or_default() {
         let stack = stacks.iter_mut().find(|stack| stack.name == name.0);
         if let Some((stack, suspension)) = stack.zip(followed.suspension) {
             stack.status += &format!(
