@@ -119,7 +119,8 @@ impl ImageStore {
         let root = rustix::fs::open(&upper, OFlags::PATH | OFlags::DIRECTORY, Mode::empty())
             .map_err(Error::file("cannot open", &upper))?;
         for target in targets {
-            let mut path = Path::new(target.trim_start_matches('/'));
+            let resolved = lower::resolve(&layers, Path::new(target));
+            let mut path = resolved.as_path();
             while !path.as_os_str().is_empty() && lower::find(&layers, path).is_none() {
                 let parent = path.parent().unwrap_or(Path::new(""));
                 let name = path.file_name().unwrap_or_default();

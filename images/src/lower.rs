@@ -3,7 +3,7 @@
 use std::fs::{File, Metadata};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 
@@ -32,6 +32,32 @@ pub(crate) fn find(layers: &[PathBuf], path: &Path) -> Option<Metadata> {
         }
     }
     None
+}
+
+/// Returns the relative path that `path` leads to if all symbolic links in it are followed. It need not exist.
+pub(crate) fn resolve(layers: &[PathBuf], path: &Path) -> PathBuf {
+    let (mut path, mut resolved) = (path.to_owned(), PathBuf::new());
+    // Links may form a cycle.
+    for _ in 0..crate::limits::TREE_DEPTH {
+        let mut parts = path.components();
+        match parts.next() {
+            None => break,
+            Some(Component::Normal(name)) => resolved.push(name),
+            Some(Component::ParentDir) => _ = resolved.pop(),
+            Some(Component::RootDir) => resolved.clear(),
+            Some(_) => {}
+        }
+        path = parts.as_path().to_owned();
+        if find(layers, &resolved).is_some_and(|found| found.is_symlink())
+            && let Some(target) = layers
+                .iter()
+                .find_map(|layer| layer.join(&resolved).read_link().ok())
+        {
+            resolved.pop();
+            path = target.join(path);
+        }
+    }
+    resolved
 }
 
 /// Returns whether this is a whiteout. overlayfs marks deleted names with a character device 0:0.

@@ -57,7 +57,7 @@ impl Failure {
         let errors = serde_json::from_slice::<Errors>(text)
             .map(|body| body.errors)
             .unwrap_or_default();
-        if status == 401 || errors.iter().any(|error| error.code == "DENIED") {
+        if status == 401 || status == 403 && !errors.is_empty() {
             let answer: String = errors
                 .iter()
                 .map(|error| format!(" ({})", shorten(&describe(error))))

@@ -8,7 +8,7 @@ use client::cluster::{NetworkName, ServiceKey, StopOptions, VolumeName};
 use super::lifecycle;
 use crate::cli::Global;
 use crate::output::Output;
-use crate::output::progress::{Renderer, Status, Step};
+use crate::output::progress::{Renderer, Status, Step, Widths};
 use crate::project::{self, Stack};
 use crate::wait;
 use client::Client;
@@ -214,8 +214,14 @@ impl RemovalProgress {
     }
 
     fn update(&self, view: Option<&StackView>, renderer: &mut dyn Renderer) {
-        for object in &self.objects {
-            let (key, step) = object.step(view);
+        let steps: Vec<_> = self
+            .objects
+            .iter()
+            .map(|object| object.step(view))
+            .collect();
+        let labels = steps.iter().map(|(_, step)| step.label.as_str());
+        renderer.reserve(Widths::of(labels, std::iter::empty()));
+        for (key, step) in steps {
             renderer.update(&key, step);
         }
     }

@@ -70,9 +70,9 @@ fn secrets_and_proxies_reach_neither_the_disk_nor_the_image() {
         .compose("services: {web: {build: {secrets: [token]}}}\nsecrets: {token: {file: token}}");
     machine.file("token", "very-private");
     machine.file("Dockerfile", "FROM redis:7
-RUN --mount=type=secret,id=token,env=TOKEN --mount=type=secret,id=token --mount=target=/context \\
-    echo $TOKEN $(cat /run/secrets/token) ${#TOKEN} ${#HTTP_PROXY}; until test -e /context/done; do sleep 0.1; done
-RUN test -z \"$TOKEN\" && test ! -e /run/secrets
+RUN --mount=type=secret,id=token,env=TOKEN --mount=type=secret,id=token --mount=target=/var/run/context \\
+    echo $TOKEN $(cat /run/secrets/token) ${#TOKEN} ${#HTTP_PROXY}; until test -e /run/context/done; do sleep 0.1; done
+RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/context
 ");
     let mut build = machine.orc_command(&["build", "-q"]);
     let mut build = build
