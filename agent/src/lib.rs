@@ -165,7 +165,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         inbox,
         stopped: stopped.clone(),
     };
-    let builder = build::Builder::new(containers, &net, &tracker, config.data_dir.join("build"));
+    let builder = build::Builder::new(containers, &net, &tracker, &config);
     let node = NodeService {
         runtime,
         builder,

@@ -3,7 +3,9 @@
 use api::node::build_progress::Kind;
 use api::node::{BuildProgress, RunningPull};
 use dockerfile::{Base, Diagnostic, Location, Plan, Source};
-use images::{ARCHITECTURE, PullPolicy, PullProgress};
+use images::{
+    ARCHITECTURE, CommitOptions, DEMO_REFERENCE, Image, PullPolicy, PullProgress, Reference,
+};
 
 use super::{Build, Built, CACHE, Findings, config, key, platform};
 use crate::chain;
@@ -208,7 +210,32 @@ impl Build {
         if let Some(own) = architecture_of(&image.id).filter(|own| !own.is_empty()) {
             platform::runnable(&own, location)?;
         }
-        Ok(image.id)
+        let reference = |text: &str| text.parse::<Reference>().ok();
+        match self.builder.is_node && reference(name) == reference(DEMO_REFERENCE) {
+            true => self.portable_demo(&image, location),
+            false => Ok(image.id),
+        }
+    }
+
+    /// Returns a copy of the built-in image that other nodes can load. The original cannot leave its host.
+    fn portable_demo(&self, demo: &Image, location: Location) -> Result<String, Diagnostic> {
+        let key = key(&["portable", &demo.id]);
+        if let Some(copy) = self.find_cached(&key) {
+            return Ok(copy);
+        }
+        let (images, parent) = (&self.builder.images, self.empty_image(location)?);
+        let copy = tokio::task::block_in_place(|| {
+            let config = images.raw_config(&demo.id)?["config"].as_object().cloned();
+            let options = CommitOptions {
+                parent,
+                reference: Some(format!("{CACHE}:{key}")),
+                created: self.request.created.clone(),
+                config: config.unwrap_or_default(),
+                ..CommitOptions::default()
+            };
+            images.commit_changes(&demo.layers[0], &options)
+        });
+        copy.map_err(|error| Diagnostic::error(location, chain(&error)))
     }
 
     fn pull_reporter(&self, name: &str) -> impl Fn(PullProgress) + Send + Sync + use<> {

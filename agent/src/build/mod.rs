@@ -65,6 +65,8 @@ pub(crate) struct Builder {
     tracker: PullTracker,
     /// Content of cache mounts, logs and temporary files.
     directory: PathBuf,
+    /// Whether this host is a node of a cluster, whose other nodes need the images.
+    is_node: bool,
     /// Numbers that were given to builds, steps and containers.
     count: AtomicU64,
     digests: FileDigests,
@@ -127,8 +129,9 @@ impl Builder {
         runtime: Runtime,
         net: &Net,
         tracker: &PullTracker,
-        directory: PathBuf,
+        config: &crate::AgentConfig,
     ) -> Arc<Builder> {
+        let directory = config.data_dir.join("build");
         Arc::new(Builder {
             images: runtime.images().clone(),
             runtime,
@@ -136,6 +139,7 @@ impl Builder {
             tracker: tracker.clone(),
             digests: FileDigests::open(&directory.join("digests.json")),
             directory,
+            is_node: config.member.is_some(),
             count: AtomicU64::default(),
             locks: Locks::default(),
             addresses: tokio::sync::Mutex::default(),

@@ -112,6 +112,11 @@ impl Disk {
                 disk.last.1, disk.last.0, mark.1, mark.0
             )));
         }
+        if !new {
+            // After a crash, redb verifies the file only if its last commit is not the one that closed it.
+            let commit = || Ok::<_, redb::Error>(disk.database()?.begin_write()?.commit()?);
+            commit().map_err(|e| io_error("write", &disk.path, e))?;
+        }
         Ok((disk, stored))
     }
 

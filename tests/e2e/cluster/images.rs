@@ -98,3 +98,14 @@ fn an_image_is_built_once_and_runs_on_all_nodes() {
     assert!(!cluster.on(2).data().join("build/logs").exists());
     cluster.leaves_nothing();
 }
+
+#[test]
+fn an_image_that_builds_on_the_built_in_one_reaches_other_nodes() {
+    let cluster = Cluster::new("built-on-demo", 1);
+    let n1 = cluster.on(1);
+    n1.compose("services: {box: {build: ., command: [demo, sleep], deploy: {mode: global}}}");
+    n1.file("Dockerfile", "FROM orc/demo\nCOPY Dockerfile /\n");
+    n1.orc(&["up", "-d"]).ok();
+    assert_eq!(cluster.on(2).pids_of("demo sleep").len(), 1);
+    cluster.leaves_nothing();
+}

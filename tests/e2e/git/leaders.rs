@@ -1,7 +1,7 @@
 //! A followed repository while leaders keep failing.
 
 use super::{orc, row, write_stack};
-use crate::support::{Cluster, GitServer, eventually, eventually_some};
+use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
 
 /// `ORC_PUSHES=50` runs more rounds.
 #[test]
@@ -10,18 +10,7 @@ fn each_commit_is_applied_at_most_once_although_the_leader_is_killed_after_each_
     let cluster = Cluster::with_managers("git-failover", 3, 0);
     let n1 = cluster.on(1);
     let server = GitServer::new(n1, "10.0.0.11:3000");
-    n1.file(
-        "source/orc.yaml",
-        "stacks: {db: , shop: {timeout: 1h}, slow: {timeout: 1h}}",
-    )
-    .file("secret", "word");
-    // These two stacks never change, and the rollout of `slow` never ends.
-    write_stack(n1, "db", "command: [demo, sleep]");
-    write_stack(
-        n1,
-        "slow",
-        "command: [demo, sleep], healthcheck: {test: [CMD, demo, cat, /ready], start_period: 1h}",
-    );
+    write_unchanging_files(n1);
     let push = |round: usize| {
         let mistake = if round % 4 == 3 && round < pushes {
             "cache"
@@ -85,6 +74,28 @@ fn each_commit_is_applied_at_most_once_although_the_leader_is_killed_after_each_
         pushes.to_string()
     );
     assert_eq!((unchanged(), deadline()), before);
+    check_history(n1);
+    orc(n1, "git rm --down infra").ok();
+    cluster.dissolves();
+}
+
+fn write_unchanging_files(n1: &Machine) {
+    n1.file(
+        "source/orc.yaml",
+        "stacks: {db: , shop: {timeout: 1h}, slow: {timeout: 1h}}",
+    )
+    .file("secret", "word");
+    // These two stacks never change, and the rollout of `slow` never ends.
+    write_stack(n1, "db", "command: [demo, sleep]");
+    write_stack(
+        n1,
+        "slow",
+        "command: [demo, sleep], healthcheck: {test: [CMD, demo, cat, /ready], start_period: 1h}",
+    );
+}
+
+/// Checks that the history has no gaps and no duplicates.
+fn check_history(n1: &Machine) {
     let numbers = |field: &str| -> Vec<usize> {
         let history = orc(n1, &format!("-p shop history --format {{{{.{field}}}}}"));
         // The oldest of 20 revisions may be the last successful one, which is always kept.
@@ -95,6 +106,4 @@ fn each_commit_is_applied_at_most_once_although_the_leader_is_killed_after_each_
     };
     assert!(numbers("Message").is_sorted_by(|new, old| new > old));
     assert!(numbers("Revision").is_sorted_by(|new, old| *new == old + 1));
-    orc(n1, "git rm --down infra").ok();
-    cluster.dissolves();
 }
