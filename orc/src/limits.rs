@@ -16,3 +16,5 @@ pub(crate) const BUILD_LINE_BYTES: usize = 64 << 10;
 pub(crate) const NEWER_FILES_PATIENCE: Duration = Duration::from_millis(40);
 /// Images that `orc pull` pulls at the same time.
 pub(crate) const PULLS: usize = 4;
+/// Milliseconds after its stop signal at which `up` explains why an old container may still run.
+pub(crate) const SLOW_STOP_MS: u64 = 2_000;

@@ -95,7 +95,7 @@ impl WaitCondition {
         done: &mut BTreeSet<String>,
         now: Timestamp,
     ) -> Convergence {
-        let convergence = self.convergence_at(view, now);
+        let mut convergence = self.convergence_at(view, now);
         let Some(view) = view else { return convergence };
         renderer.reserve(self.widths(view));
         if self.goal != Goal::Stopped {
@@ -114,6 +114,7 @@ impl WaitCondition {
             let mut step = convergence::progress(service, self.goal, now).step(name);
             if step.status == Status::Working {
                 pulls.explain(service, &mut step);
+                suggest_init(service, &mut step, &mut convergence, now);
             } else {
                 done.insert(name.clone());
             }
@@ -205,6 +206,30 @@ impl WaitCondition {
 
 fn now() -> Timestamp {
     Timestamp(client::now_ms())
+}
+
+/// Suggests `init: true` while an old container does not exit. PID 1 ignores signals for which it has no handler.
+fn suggest_init(
+    service: &ServiceView,
+    step: &mut Step,
+    convergence: &mut Convergence,
+    now: Timestamp,
+) {
+    let mut old = service
+        .tasks
+        .values()
+        .filter(|view| is_alive(view) && !view.task.is_wanted());
+    let signal = old.find_map(|view| view.task.container()?.signal);
+    let Some(signal) = signal.filter(|_| service.spec.compose.init != Some(true)) else {
+        return;
+    };
+    let due = signal.at.plus_ms(crate::limits::SLOW_STOP_MS);
+    if due <= now {
+        "stopping the old container; if it ignores SIGTERM, set `init: true`"
+            .clone_into(&mut step.note);
+    } else if let Convergence::Pending { look_again } = convergence {
+        *look_again = Some(look_again.map_or(due, |at| at.min(due)));
+    }
 }
 
 fn is_alive(view: &TaskView) -> bool {

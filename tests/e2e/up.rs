@@ -245,3 +245,19 @@ services:
     }
     machine.leaves_nothing();
 }
+
+#[test]
+fn up_suggests_an_init_process_while_the_old_container_ignores_its_signal() {
+    let machine = Machine::new("suggest-init");
+    let file = "services: {a: {image: orc/demo, command: [demo, stubborn], stop_grace_period: 5s}}";
+    machine.compose(file);
+    machine
+        .orc(&["up", "-d", "--wait"])
+        .exits(0)
+        .never_says("init");
+    machine
+        .orc(&["up", "-d", "--force-recreate"])
+        .exits(0)
+        .says("set `init: true`");
+    machine.leaves_nothing();
+}

@@ -115,7 +115,8 @@ impl Disk {
         if !new {
             // After a crash, redb verifies the file only if its last commit is not the one that closed it.
             let commit = || Ok::<_, redb::Error>(disk.database()?.begin_write()?.commit()?);
-            commit().map_err(|e| io_error("write", &disk.path, e))?;
+            // A manager with a full disk must still start.
+            commit().or_else(|_| disk.reopen())?;
         }
         Ok((disk, stored))
     }
