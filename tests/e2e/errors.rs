@@ -18,8 +18,12 @@ const FAULTS: [(&str, &[&str]); 5] = [
     ),
     ("services:\n  web:\n    image: [\n", &["compose.yaml:"]),
     (
-        "services:\n  web:\n    build: {context: ., privileged: true}\n",
-        &["compose.yaml:3:", "build.privileged", "not supported yet"],
+        "services:\n  web:\n    build: {context: ., isolation: process}\n",
+        &[
+            "compose.yaml:3:",
+            "build.isolation",
+            "only applies to Windows",
+        ],
     ),
 ];
 

@@ -26,6 +26,16 @@ fn is_limited(machine: &Machine, v1: (&str, &str), v2: (&str, &str)) {
     assert_eq!(seen.exits(0).stdout.trim(), value, "{file}");
 }
 
+/// Checks the reserved memory of the container. Newer kernels accept the soft limit of cgroup v1, and discard it.
+#[track_caller]
+fn is_reserved(machine: &Machine, bytes: &str) {
+    let probe = machine.shell(&format!(
+        "d=$(mktemp -d -p /sys/fs/cgroup/memory) || exit; f=$d/memory.soft_limit_in_bytes; echo {bytes} > $f; cat $f; rmdir $d"
+    ));
+    let v1 = ("memory/memory.soft_limit_in_bytes", probe.stdout.trim());
+    is_limited(machine, v1, ("memory.low", bytes));
+}
+
 #[test]
 fn resource_limits_apply_in_every_syntax() {
     let machine = up(
@@ -69,11 +79,7 @@ services:
         ("memory/memory.memsw.limit_in_bytes", "134217728"),
         ("memory.swap.max", "67108864"),
     );
-    is_limited(
-        &machine,
-        ("memory/memory.soft_limit_in_bytes", "33554432"),
-        ("memory.low", "33554432"),
-    );
+    is_reserved(&machine, "33554432");
     inside(&machine, &["cat", "/proc/self/oom_score_adj"])
         .exits(0)
         .says("321");
@@ -252,11 +258,7 @@ services:
         ("memory/memory.limit_in_bytes", "50331648"),
         ("memory.max", "50331648"),
     );
-    is_limited(
-        &machine,
-        ("memory/memory.soft_limit_in_bytes", "16777216"),
-        ("memory.low", "16777216"),
-    );
+    is_reserved(&machine, "16777216");
     is_limited(&machine, ("pids/pids.max", "33"), ("pids.max", "33"));
     machine.leaves_nothing();
 }
