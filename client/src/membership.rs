@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
+use crate::recovery::with_silent_managers;
 use crate::task_text::span;
 use api::now_ms;
 
@@ -150,7 +151,8 @@ impl Client {
                 ),
             );
         }
-        convert::from_json(&json, "the cluster").map_err(|status| incompatible_reply(&status))
+        let cluster = convert::from_json(&json, "the cluster").map(with_silent_managers);
+        cluster.map_err(|status| incompatible_reply(&status))
     }
 
     /// Changes the membership. `doing` is the message of a failure: `cannot remove node n2`.

@@ -11,7 +11,7 @@ use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
 use api::membership::NodeOptions;
 use api::relay::STALE_HEADER;
 use cluster::view::ClusterView;
-use cluster::{ManagersAction, NodeId, Role};
+use cluster::{ManagersAction, NodeId, NodeState, Role};
 use tokio::time::Instant;
 use tonic::{Code, Response};
 
@@ -156,4 +156,17 @@ impl Client {
         let reply = reply.map_err(|status| refusal("cannot recover the cluster", &status))?;
         Ok(reply.into_inner())
     }
+}
+
+/// Shows managers that do not answer as suspect. The state says so only later, and never without a quorum.
+pub(crate) fn with_silent_managers(mut cluster: ClusterView) -> ClusterView {
+    for node in cluster.nodes.iter_mut().map(|view| &mut view.node) {
+        if let (NodeState::Ready, Some(&since)) = (node.state, cluster.group.silent.get(&node.id)) {
+            node.state = NodeState::Suspect {
+                since,
+                port_answers: false,
+            };
+        }
+    }
+    cluster
 }

@@ -168,3 +168,19 @@ fn a_failed_update_is_rolled_back_on_request() {
     eventually("the old revision runs again", succeeds);
     machine.leaves_nothing();
 }
+
+#[test]
+fn another_image_after_down_is_a_new_revision() {
+    let machine = Machine::new("history-rebuilt");
+    machine.compose("services: {web: {build: ., command: [demo, sleep]}}");
+    for (value, revisions) in [("old", 1), ("old", 1), ("new", 2)] {
+        machine.file("Dockerfile", &format!("FROM orc/demo\nENV VALUE={value}\n"));
+        machine.orc(&["up", "-d", "--build"]).ok();
+        assert_eq!(
+            machine.orc(&["history", "--format", "json"]).json().len(),
+            revisions
+        );
+        machine.orc(&["down", "-t", "1"]).ok();
+    }
+    machine.leaves_nothing();
+}

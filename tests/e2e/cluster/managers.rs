@@ -119,6 +119,7 @@ fn f15_a_minority_refuses_changes_and_answers_queries() {
             .says("containers keep running; if n2 and n3 never return, run `orc cluster recover`");
         start.elapsed() < Duration::from_secs(1)
     });
+    assert_eq!(n1.orc(&["node", "ls"]).ok().matches("ready").count(), 1);
     let ps = n1.orc(&["ps"]);
     assert!(
         ps.ok().contains("store") && ps.stderr.contains("s old: no quorum"),

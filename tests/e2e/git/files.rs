@@ -74,6 +74,10 @@ fn a_changed_file_replaces_only_the_services_that_mount_it() {
             .collect::<String>()
     };
     assert_eq!(replaced_by("echo '\n# note' >> app/edge.conf"), "edge");
+    push(&machine, &server, "mv app/site app/renamed")
+        .exits(1)
+        .says("cannot mount `app/site`: the commit lacks it");
+    assert_eq!(replaced_by("mv app/renamed app/site"), "");
     assert_eq!(
         replaced_by("mv app moved && sed -i s/app/moved/ orc.yaml"),
         ""

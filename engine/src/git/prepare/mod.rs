@@ -101,6 +101,9 @@ impl Prepared {
     /// Gives the engine the images and the files that the request refers to.
     pub(super) async fn provide(&mut self, client: &mut Client) -> Outcome {
         self.mounts.check_volumes(client).await?;
+        self.mounts
+            .check_missing(&self.request.put.spec.name.0, client)
+            .await?;
         // Builds come first, because they can take longer than the manager keeps unused blobs.
         for build in &self.builds {
             build.provide(&self.files, client).await?;

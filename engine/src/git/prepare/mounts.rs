@@ -26,6 +26,8 @@ pub(super) struct Mounts {
     bytes: u64,
     /// Mounted directories with files, by the name of the volume that they were while they had none.
     directories: BTreeMap<String, String>,
+    /// Mounted paths that the commit lacks, by service and target.
+    missing: BTreeMap<(String, String), String>,
 }
 
 impl Mounts {
@@ -81,12 +83,15 @@ impl Mounts {
                     mounts
                         .bundles
                         .push((name.clone(), Bundle { target, parts }));
-                    if files.is_dir(&path) {
-                        mounts
-                            .directories
-                            .insert(format!("{}_{key}", project.name), shown);
-                    }
+                    let volume = (format!("{}_{key}", project.name), shown);
+                    mounts
+                        .directories
+                        .extend(files.is_dir(&path).then_some(volume));
                 } else {
+                    if !files.exists(&path) {
+                        let place = (name.clone(), mount.target.clone());
+                        mounts.missing.insert(place, shown);
+                    }
                     (mount.kind, mount.source) = (MountKind::Volume, Some(key.clone()));
                     project.volumes.entry(key).or_default();
                 }
@@ -164,6 +169,34 @@ impl Mounts {
             if let Some(path) = self.directories.get(name).filter(|_| !view.volume.removing) {
                 return Err(Failure::new(format!("cannot mount the files in `{path}`: the directory is already the data volume `{name}`"))
                     .hint("remove the files from the repository, or move them to another directory"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses an empty volume in the place of files that a running service mounts. They were probably renamed.
+    pub(super) async fn check_missing(&self, stack: &str, client: &mut Client) -> Outcome {
+        if self.missing.is_empty() {
+            return Ok(());
+        }
+        for (name, service) in client
+            .stack(stack)
+            .await?
+            .into_iter()
+            .flat_map(|view| view.services)
+        {
+            let mut places = service
+                .spec
+                .bundles
+                .iter()
+                .map(|bundle| (name.clone(), bundle.target.clone()));
+            if let Some(path) = places.find_map(|place| self.missing.get(&place)) {
+                return Err(Failure::new(format!(
+                    "service `{name}` cannot mount `{path}`: the commit lacks it"
+                ))
+                .hint(format!(
+                    "correct the path, or commit `{path}/.gitkeep` for an empty volume"
+                )));
             }
         }
         Ok(())

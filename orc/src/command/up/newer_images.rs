@@ -47,8 +47,15 @@ pub(super) async fn outdated_services(
     let mut newer = BTreeSet::new();
     // Many services may have the same image, and each request takes time.
     let mut ids: BTreeMap<String, Option<String>> = BTreeMap::new();
+    // After `down`, only the history knows the former images. Another one needs its own revision.
+    let history = match before.filter(|view| !view.services.is_empty()) {
+        Some(_) => None,
+        None => client.history(&put.spec.name.0).await?,
+    };
+    let former = history.as_ref().and_then(|history| history.newest());
     for name in super::selected_services(put) {
-        let used = used(before, &name);
+        let mut used = used(before, &name);
+        used.extend(former.and_then(|revision| revision.services.get(&name)?.image.as_deref()));
         let image = put
             .spec
             .services
