@@ -61,7 +61,7 @@ impl Checks {
             ));
         }
         self.version = state.index;
-        state::check_allocations(state)?;
+        state::check_allocations(state, &self.moved)?;
         self.availability.check(state)?;
         self.stopped = state
             .tasks

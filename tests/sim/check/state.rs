@@ -1,21 +1,22 @@
 //! Checks that no slot, address, port or subnet is allocated twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{State, Task};
+use cluster::{State, Task, TaskId};
 
 use super::Violation;
 use super::update::starts_first;
 
-pub(super) fn check_allocations(state: &State) -> Result<(), Violation> {
-    check_slots(state)?;
+/// `moved` contains the tasks that had to leave their node at some time.
+pub(super) fn check_allocations(state: &State, moved: &BTreeSet<TaskId>) -> Result<(), Violation> {
+    check_slots(state, moved)?;
     check_addresses_and_ports(state)?;
     check_volumes(state)?;
     check_subnets(state)
 }
 
 /// Checks that each slot has one task, or two during a replacement.
-fn check_slots(state: &State) -> Result<(), Violation> {
+fn check_slots(state: &State, moved: &BTreeSet<TaskId>) -> Result<(), Violation> {
     let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks.values().filter(|task| task.holds_slot()) {
         slots
@@ -30,7 +31,9 @@ fn check_slots(state: &State) -> Result<(), Violation> {
                 .is_some_and(|service| service.is_current(task))
         };
         let succeeds = |one: &Task, other: &Task| {
-            (starts_first(&one.spec) || other.outdated) && !current(other)
+            let is_cancelled_move = moved.contains(&other.id) && !one.is_wanted();
+            is_cancelled_move
+                || (starts_first(&one.spec) || other.outdated) && !current(other)
                 || one.replaces == Some(other.id) && one.is_successor()
         };
         match tasks.as_slice() {
