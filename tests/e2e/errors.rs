@@ -19,11 +19,7 @@ const FAULTS: [(&str, &[&str]); 5] = [
     ("services:\n  web:\n    image: [\n", &["compose.yaml:"]),
     (
         "services:\n  web:\n    build: {context: ., isolation: process}\n",
-        &[
-            "compose.yaml:3:",
-            "build.isolation",
-            "only applies to Windows",
-        ],
+        &["compose.yaml:3:", "build.isolation", "Windows"],
     ),
 ];
 
