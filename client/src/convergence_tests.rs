@@ -331,11 +331,13 @@ fn an_update_fails_when_a_slot_can_never_start() {
 
 #[test]
 fn a_starting_task_is_waited_for_although_another_can_never_start() {
-    for (task, status, text) in [
-        (task(1, None), Status::Working, "0/2 pending"),
-        (running(1), Status::Failed, "1/2 running"),
+    for (replicas, tasks, status, text) in [
+        (2, vec![], Status::Working, "0/2 pending"),
+        (2, vec![task(1, None)], Status::Working, "0/2 pending"),
+        (2, vec![running(1)], Status::Failed, "1/2 running"),
+        (3, vec![running(1)], Status::Working, "1/3 running"),
     ] {
-        let mut service = service(2, vec![task]);
+        let mut service = service(replicas, tasks);
         let wait = Wait {
             permanent: true,
             ..wait("full")

@@ -146,13 +146,17 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
     let (mut class, word, mut note) = worst(&looks).unwrap_or_else(|| without_tasks(goal, wanted));
     let pending = service.pending.values().filter(|_| goal != Goal::Stopped);
     if let Some(wait) = pending.max_by_key(|wait| wait.permanent) {
-        let pending = if wait.permanent {
-            Class::Failed
-        } else {
-            Class::Waiting
+        let pending = match wait.permanent {
+            true => Class::Failed,
+            false => Class::Waiting,
         };
+        // Reasons are published before the tasks that were decided with them are committed.
+        let awaits_tasks = service.tasks.len() + service.pending.len() < wanted;
+        if awaits_tasks {
+            class = class.max(Class::Working);
+        }
         // Wait for the tasks that can still start, although others cannot.
-        let can_start = class == Class::Working && !looks.is_empty();
+        let can_start = class == Class::Working && (awaits_tasks || !looks.is_empty());
         if pending >= class || looks.is_empty() {
             note.clone_from(&wait.reason);
         }
@@ -164,19 +168,17 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
     {
         class = Class::Working;
     }
-    let text = if wanted == 0 {
-        word
-    } else {
-        format!("{done}/{wanted} {word}")
+    let text = match wanted {
+        0 => word,
+        _ => format!("{done}/{wanted} {word}"),
     };
-    let look_again = looks.iter().filter_map(|look| look.look_again).min();
     let progress = Progress {
         class,
         bad: looks.iter().any(|look| look.bad),
         text,
         note,
         nodes: nodes(&counted),
-        look_again,
+        look_again: looks.iter().filter_map(|look| look.look_again).min(),
     };
     if goal.is_start() && goal != Goal::Running {
         apply_update(service, progress)
