@@ -49,8 +49,17 @@ impl Cluster {
         })
     }
 
-    /// Waits until a manager sees a leader and so many voters, and all nodes are ready.
+    /// Waits until the cluster is healthy for this manager, and then for all voters, which are the first machines.
+    /// Each manager checks the others itself, so their views differ for a moment.
     pub(crate) fn becomes_healthy(&self, on: usize, voters: usize) {
+        self.sees_no_problem(on, voters);
+        if voters > 1 {
+            (1..=voters).for_each(|voter| self.sees_no_problem(voter, voters));
+        }
+    }
+
+    /// Waits until a manager sees a leader and so many voters, and all nodes are ready.
+    fn sees_no_problem(&self, on: usize, voters: usize) {
         eventually(
             &format!("n{on} sees {voters} voters and no problem"),
             || {
