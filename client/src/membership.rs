@@ -45,7 +45,11 @@ impl Client {
             .map_err(|status| refusal(&doing, &status))?
             .into_inner();
         self.wait_restarted(&joined.cluster, role).await?;
-        joined.warnings.extend(self.blocked_links().await?);
+        // The node has joined, even if this check fails because its engine restarts with another role.
+        match self.blocked_links().await {
+            Ok(blocked) => joined.warnings.extend(blocked),
+            Err(failure) => joined.warnings.push(failure.in_one_line()),
+        }
         Ok(joined)
     }
 
