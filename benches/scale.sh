@@ -13,5 +13,7 @@ work=$(mktemp -d /var/tmp/orc-bench.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 ulimit -n $((nodes + 1000))
 
+isolated() { unshare --net -- sh -c 'ip link set lo up && exec "$@"' sh "$SCALE" "$@"; }
+isolated commits "$work/commits"
 "$SCALE" place "$nodes"
-unshare --net -- sh -c 'ip link set lo up && exec "$@"' sh "$SCALE" agents "$nodes" "$work"
+isolated agents "$nodes" "$work/agents"

@@ -1,12 +1,13 @@
 //! The session with the manager, which carries assignments and reports. It is reopened until the
 //! agent stops.
 //!
-//! Nothing is kept for a lost session: the next one starts with complete assignments, from which
+//! No report is kept for a lost session: the next one starts with complete assignments, from which
 //! the core sees what it must report again.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::assignments::Incoming;
 use api::convert::{self, Wire};
 use cluster::feed::Received;
 use cluster::{NodeDescription, NodeId, Notice};
@@ -59,10 +60,10 @@ impl Session {
     }
 
     async fn keep_open(&mut self) {
-        let mut failures = 0_u32;
+        let (mut failures, mut incoming) = (0_u32, Incoming::default());
         loop {
             let mut connected = false;
-            match self.run_once(&mut connected).await {
+            match self.run_once(&mut incoming, &mut connected).await {
                 Ok(()) => tracing::debug!("the manager closed the session"),
                 Err(status) => tracing::debug!(%status, "the session with the manager was lost"),
             }
@@ -76,14 +77,18 @@ impl Session {
     }
 
     /// Runs one session. Sets `connected` when the manager sends a message.
-    async fn run_once(&mut self, connected: &mut bool) -> Result<(), Status> {
+    async fn run_once(
+        &mut self,
+        incoming: &mut Incoming,
+        connected: &mut bool,
+    ) -> Result<(), Status> {
         let (reports, outgoing) = mpsc::channel(STREAM_PARTS);
         let mut sequence = 1;
         let mut answer = None;
-        let mut incoming = api::assignments::Incoming::default();
         let mut provides = self.heartbeats.as_ref().map(|beats| beats.provides.clone());
         let mut description = self.describe();
         let first = convert::Report {
+            known_nodes: incoming.restart(),
             description: Some(description.clone()),
             ..self.report(OutgoingReport::default(), sequence)
         };

@@ -77,6 +77,12 @@ pub struct Incoming {
 }
 
 impl Incoming {
+    /// Prepares for the next session. Returns [`Reader::known_nodes`].
+    pub fn restart(&mut self) -> u64 {
+        self.update.clear();
+        self.reader.known_nodes()
+    }
+
     /// Reads a message. Returns the update that it completes, and its notice.
     ///
     /// # Errors

@@ -213,6 +213,7 @@ impl Wire for Report {
             resync: self.resync,
             heartbeat_json: self.heartbeat.as_ref().map(to_json).unwrap_or_default(),
             sequence: self.sequence,
+            known_nodes: self.known_nodes,
         }
     }
 
@@ -226,6 +227,7 @@ impl Wire for Report {
             resync: message.resync,
             heartbeat: optional(&message.heartbeat_json, "a heartbeat")?,
             sequence: message.sequence,
+            known_nodes: message.known_nodes,
         })
     }
 }

@@ -8,6 +8,7 @@ pub mod assignments;
 pub mod chunks;
 pub mod clients;
 mod clock;
+mod codec;
 pub mod convert;
 pub mod hex;
 pub mod identity;

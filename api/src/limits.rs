@@ -9,6 +9,10 @@ pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 pub const CHUNK_BYTES: usize = 128 * 1024;
 /// Bytes of assignments in one message. Each session keeps a buffer for its largest message.
 pub const ASSIGNMENT_BYTES: usize = 4_000;
+/// The first size in bytes of the buffers of a call.
+pub(crate) const FIRST_BUFFER_BYTES: usize = 256;
+/// Bytes up to which the waiting messages of a stream are sent together.
+pub(crate) const JOINED_MESSAGES_BYTES: usize = 32 * 1024;
 /// Maximum size of a secret or config in bytes. Docker Swarm has the same limit for configs.
 pub const MAX_BLOB_BYTES: usize = 1_000 * 1024;
 /// Maximum length of an error message in bytes. It is sent in a header, and all headers together are limited to 16

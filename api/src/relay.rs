@@ -3,11 +3,13 @@
 use std::future::poll_fn;
 
 use futures_util::{StreamExt, stream};
-use http_body_util::{BodyStream, StreamBody};
+use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::Service;
+
+use crate::Router;
 
 /// A gRPC request as it travels.
 pub type Request = http::Request<Body>;
@@ -24,18 +26,14 @@ pub const STALE_HEADER: &str = "orc-stale";
 /// # Errors
 /// `Unavailable`: the server does not answer, or the channel is outdated.
 pub async fn send(
-    mut channel: Channel,
+    channel: Channel,
     request: Request,
     outdated: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response, Status> {
     let lost = || Status::unavailable("lost the connection to the leader");
     let mut outdated = Box::pin(outdated);
-    let call = async {
-        poll_fn(|context| channel.poll_ready(context)).await?;
-        channel.call(request).await
-    };
     let response = tokio::select! {
-        response = call => response.map_err(|_| lost())?,
+        response = send_plain(channel, request) => response.map_err(|_| lost())?,
         () = &mut outdated => return Err(lost()),
     };
     // An error has no body, and its headers must end the stream.
@@ -47,4 +45,41 @@ pub async fn send(
         let frames = BodyStream::new(body).take_until(outdated);
         Body::new(StreamBody::new(frames.chain(stream::iter([Err(lost())]))))
     }))
+}
+
+/// Sends a query over a channel, as [`send`] does. Without a complete answer, `local` answers it.
+///
+/// # Errors
+/// The caller has not sent its whole request.
+pub async fn ask_or_answer(
+    channel: Channel,
+    request: Request,
+    outdated: impl Future<Output = ()>,
+    local: Router,
+) -> Result<Response, Status> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await?.to_bytes();
+    let copy = || Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
+    let ask = async {
+        let (head, body) = send_plain(channel, copy()).await.ok()?.into_parts();
+        let is_error = head.headers.contains_key(Status::GRPC_STATUS);
+        let body = body.collect().await.ok().filter(|_| !is_error)?;
+        Some(Response::from_parts(head, Body::new(body)))
+    };
+    let response = tokio::select! {
+        response = ask => response,
+        () = outdated => None,
+    };
+    match response {
+        Some(response) => Ok(response),
+        None => Ok(local.answer(copy()).await),
+    }
+}
+
+async fn send_plain(
+    mut channel: Channel,
+    request: Request,
+) -> Result<Response, tonic::transport::Error> {
+    poll_fn(|context| channel.poll_ready(context)).await?;
+    channel.call(request).await
 }

@@ -23,8 +23,9 @@ pub use self::server::{Members, Routers, ServeError, serve, serve_members};
 use crate::Identity;
 use crate::pki::{key_hash, node_name, parse_name, role_name};
 
-/// How long both ends wait for a sign of life before they send a ping, and then for its answer.
-const KEEP_ALIVE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
+/// How long both ends wait for a sign of life before they send a ping, and then for its answer. Heartbeats come more
+/// often even in the largest cluster, so they make pings unnecessary.
+const KEEP_ALIVE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 6 });
 /// The protocol that both ends agree on.
 const HTTP2: &[u8] = b"h2";
 

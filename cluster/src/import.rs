@@ -28,11 +28,11 @@ impl State {
     #[must_use]
     pub fn export(&self) -> Import {
         Import {
-            stacks: self.stacks.clone(),
-            histories: self.histories.clone(),
-            tasks: self.tasks.clone(),
-            networks: self.networks.clone(),
-            volumes: self.volumes.clone(),
+            stacks: BTreeMap::clone(&self.stacks),
+            histories: BTreeMap::clone(&self.histories),
+            tasks: BTreeMap::clone(&self.tasks),
+            networks: BTreeMap::clone(&self.networks),
+            volumes: BTreeMap::clone(&self.volumes),
         }
     }
 }

@@ -7,7 +7,7 @@
 //! and agents write statuses. The one exception is a rollback, which restores the old spec because the user asked for
 //! it (`failure_action: rollback`).
 //!
-//! The log and its snapshots store these types as JSON (see [`FORMAT_VERSION`]).
+//! The log and the [`rows`] store these types as JSON.
 
 mod apply;
 mod apply_stack;
@@ -35,6 +35,7 @@ mod pools;
 mod probe;
 mod refusal;
 mod rollout;
+pub mod rows;
 mod source;
 mod specs;
 mod stack;
@@ -82,7 +83,7 @@ pub use stack::{
     Addresses, Attachment, FileMount, Former, NetworkSpec, RunState, Service, ServiceSpec, Slot,
     Stack, StackSpec, VolumeSpec,
 };
-pub use state::{FORMAT_VERSION, State, Touched};
+pub use state::{State, Touched};
 pub use stored_file::{FileKind, StoredFile};
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
@@ -90,3 +91,7 @@ pub use task::{
 };
 pub use time::{Timestamp, age};
 pub use update::{Update, UpdateState, UpdateStep};
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all maps in this crate have text keys")
+}

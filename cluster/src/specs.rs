@@ -16,8 +16,7 @@ impl ServiceSpec {
     /// Returns the hash under which the spec is stored.
     #[must_use]
     pub fn id(&self) -> SpecId {
-        let json = serde_json::to_vec(self).expect("all maps in a spec have text keys");
-        SpecId(format!("{:.32x}", Sha256::digest(json)).into())
+        SpecId(format!("{:.32x}", Sha256::digest(crate::json(self))).into())
     }
 }
 
@@ -99,13 +98,9 @@ impl UsedSpecs {
         known.find(|used| used.is_of(task)).map(|used| &used.id)
     }
 
-    fn stored(&self, task: &Task) -> Task<SpecId> {
+    pub(crate) fn stored(&self, task: &Task) -> Task<SpecId> {
         let id = self.id_of(task).cloned().unwrap_or_else(|| task.spec.id());
         task.clone().with_spec(id)
-    }
-
-    fn all(&self) -> impl Iterator<Item = (&SpecId, &Arc<ServiceSpec>)> {
-        self.0.values().flatten().map(|used| (&used.id, &used.spec))
     }
 }
 
@@ -117,49 +112,12 @@ impl State {
     }
 
     /// Returns the specs of all tasks, once for each service that has such a task.
-    pub fn task_specs(&self) -> impl Iterator<Item = (&SpecId, &Arc<ServiceSpec>)> {
-        self.lookup.specs.all()
-    }
-}
-
-/// Serializes tasks as two lists: their specs by hash, and the tasks with these hashes.
-pub(crate) mod shared {
-    use serde::de::Error;
-    use serde::{Deserializer, Serializer};
-
-    use super::{Arc, BTreeMap, Deserialize, Serialize, ServiceSpec, SpecId, Task, UsedSpecs};
-    use crate::TaskId;
-
-    #[derive(Serialize, Deserialize)]
-    struct Lists {
-        specs: BTreeMap<SpecId, Arc<ServiceSpec>>,
-        tasks: Vec<Task<SpecId>>,
-    }
-
-    pub(crate) fn serialize<S: Serializer>(
-        tasks: &BTreeMap<TaskId, Task>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        let mut used = UsedSpecs::default();
-        tasks.values().for_each(|task| used.add(task));
-        let lists = Lists {
-            specs: used
-                .all()
-                .map(|(id, spec)| (id.clone(), spec.clone()))
-                .collect(),
-            tasks: tasks.values().map(|task| used.stored(task)).collect(),
-        };
-        lists.serialize(serializer)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<BTreeMap<TaskId, Task>, D::Error> {
-        let Lists { specs, tasks } = Lists::deserialize(deserializer)?;
-        let complete = |task: Task<SpecId>| match specs.get(&task.spec) {
-            Some(spec) => Ok((task.id, task.with_spec(spec.clone()))),
-            None => Err(D::Error::custom(format!("task {} has no spec", task.id))),
-        };
-        tasks.into_iter().map(complete).collect()
+    pub fn task_specs(&self) -> impl Iterator<Item = &Arc<ServiceSpec>> {
+        self.lookup
+            .specs
+            .0
+            .values()
+            .flatten()
+            .map(|used| &used.spec)
     }
 }

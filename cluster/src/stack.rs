@@ -25,7 +25,7 @@ pub struct StackSpec {
 
 /// The spec of a service. `compose` holds the resolved Compose attributes; the other fields add what Compose leaves
 /// open.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceSpec {
     /// The resolved Compose attributes.
     pub compose: compose_spec::Service,
@@ -128,7 +128,7 @@ pub struct VolumeSpec {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stack {
     /// The services, including one-offs, orphans and services that are being removed.
-    pub services: BTreeMap<String, Service>,
+    pub services: crate::rows::Table<String, Service>,
     /// The declared networks, by their key in the file.
     pub networks: BTreeMap<String, NetworkSpec>,
     /// The declared volumes, by their key in the file.

@@ -1,26 +1,19 @@
 //! The state of the cluster as one value.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 use crate::index::Index;
+use crate::rows::Table;
 use crate::{
     Cluster, History, Network, NetworkName, Node, NodeId, Service, ServiceKey, Source, Stack,
     StackName, StoredFile, Task, TaskId, Version, Volume, VolumeName,
 };
 
-/// The format of a serialized [`State`] and of [`crate::Change`]. A state of any other format is refused.
-pub const FORMAT_VERSION: u32 = 2;
-
 /// The state that all managers agree on. Only [`State::apply`] changes it.
 ///
 /// Equality ignores `touched` and the lookup tables.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(try_from = "Stored")]
+#[derive(Clone, Debug, Default)]
 pub struct State {
-    /// See [`FORMAT_VERSION`].
-    pub format_version: u32,
     /// The number of applied changes. Versions of objects come from it.
     pub index: Version,
     /// Distinguishes clusters, so that their task ids and subnets differ.
@@ -28,33 +21,26 @@ pub struct State {
     /// The number of tasks created so far.
     pub task_count: u64,
     /// All stacks with their services.
-    pub stacks: BTreeMap<StackName, Stack>,
+    pub stacks: Table<StackName, Stack>,
     /// The histories of all stacks, and of stacks that were removed recently.
-    #[serde(default)]
-    pub histories: BTreeMap<StackName, History>,
+    pub histories: Table<StackName, History>,
     /// The repositories that the engine follows, by name.
-    #[serde(default)]
-    pub sources: BTreeMap<String, Source>,
+    pub sources: Table<String, Source>,
     /// All tasks that agents have not removed completely.
-    #[serde(with = "crate::specs::shared")]
-    pub tasks: BTreeMap<TaskId, Task>,
+    pub tasks: Table<TaskId, Task>,
     /// The cluster; `None` on a single machine.
-    #[serde(default)]
     pub cluster: Option<Cluster>,
     /// The nodes of the cluster.
-    pub nodes: BTreeMap<NodeId, Node>,
+    pub nodes: Table<NodeId, Node>,
     /// Networks with their subnets.
-    pub networks: BTreeMap<NetworkName, Network>,
+    pub networks: Table<NetworkName, Network>,
     /// Named volumes.
-    pub volumes: BTreeMap<VolumeName, Volume>,
+    pub volumes: Table<VolumeName, Volume>,
     /// Secrets and configs that users created by hand, by [`crate::FileKind::key`].
-    #[serde(default)]
-    pub files: BTreeMap<String, StoredFile>,
+    pub files: Table<String, StoredFile>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
-    #[serde(skip)]
     pub touched: Touched,
     /// Lookup tables for frequent queries.
-    #[serde(skip)]
     pub(crate) lookup: Index,
 }
 
@@ -78,67 +64,9 @@ pub struct Touched {
     pub nodes_changed: bool,
 }
 
-/// The stored part of a [`State`].
-#[derive(Deserialize)]
-struct Stored {
-    format_version: u32,
-    index: Version,
-    #[serde(default)]
-    salt: u64,
-    task_count: u64,
-    stacks: BTreeMap<StackName, Stack>,
-    #[serde(default)]
-    histories: BTreeMap<StackName, History>,
-    #[serde(default)]
-    sources: BTreeMap<String, Source>,
-    #[serde(with = "crate::specs::shared")]
-    tasks: BTreeMap<TaskId, Task>,
-    #[serde(default)]
-    cluster: Option<Cluster>,
-    nodes: BTreeMap<NodeId, Node>,
-    networks: BTreeMap<NetworkName, Network>,
-    volumes: BTreeMap<VolumeName, Volume>,
-    #[serde(default)]
-    files: BTreeMap<String, StoredFile>,
-}
-
-impl TryFrom<Stored> for State {
-    type Error = String;
-
-    fn try_from(stored: Stored) -> Result<Self, String> {
-        if stored.format_version != FORMAT_VERSION {
-            return Err(format!(
-                "the state has format {}, and this version of orc can only read format {FORMAT_VERSION}",
-                stored.format_version
-            ));
-        }
-        let mut state = Self {
-            format_version: FORMAT_VERSION,
-            index: stored.index,
-            salt: stored.salt,
-            task_count: stored.task_count,
-            stacks: stored.stacks,
-            histories: stored.histories,
-            sources: stored.sources,
-            tasks: stored.tasks,
-            cluster: stored.cluster,
-            nodes: stored.nodes,
-            networks: stored.networks,
-            volumes: stored.volumes,
-            files: stored.files,
-            touched: Touched::default(),
-            lookup: Index::default(),
-        };
-        state.lookup = Index::of(&state);
-        state.touched = Touched::everything(&state);
-        Ok(state)
-    }
-}
-
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
-        self.format_version == other.format_version
-            && self.index == other.index
+        self.index == other.index
             && self.salt == other.salt
             && self.task_count == other.task_count
             && self.stacks == other.stacks
@@ -150,12 +78,6 @@ impl PartialEq for State {
             && self.networks == other.networks
             && self.volumes == other.volumes
             && self.files == other.files
-    }
-}
-
-impl Default for State {
-    fn default() -> Self {
-        Self::new()
     }
 }
 
@@ -194,23 +116,7 @@ impl State {
     /// Creates an empty state.
     #[must_use]
     pub fn new() -> Self {
-        Self {
-            format_version: FORMAT_VERSION,
-            index: Version::default(),
-            salt: 0,
-            task_count: 0,
-            stacks: BTreeMap::new(),
-            histories: BTreeMap::new(),
-            sources: BTreeMap::new(),
-            tasks: BTreeMap::new(),
-            cluster: None,
-            nodes: BTreeMap::new(),
-            networks: BTreeMap::new(),
-            volumes: BTreeMap::new(),
-            files: BTreeMap::new(),
-            touched: Touched::default(),
-            lookup: Index::default(),
-        }
+        Self::default()
     }
 
     /// Returns the objects that were touched since the last call, for the scheduler to check.

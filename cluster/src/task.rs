@@ -157,7 +157,8 @@ pub struct ContainerStatus {
     pub state: ContainerState,
     /// The task's generation at the last start.
     pub generation: u64,
-    /// The pid of the main process in the node's own pid namespace.
+    /// The pid of the main process in the node's own pid namespace. The log does not hold it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
     /// When the container was last started.
     pub started_at: Option<Timestamp>,
@@ -170,8 +171,8 @@ pub struct ContainerStatus {
     pub signal: Option<SentSignal>,
     /// The result of the health checks.
     pub health: Health,
-    /// The last health checks when the result last changed, oldest first.
-    #[serde(default)]
+    /// The last health checks when the result last changed, oldest first. The log does not hold them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckResult>,
     /// The digest of the image's configuration (`sha256:...`).
     pub image: String,

@@ -45,6 +45,9 @@ pub(crate) struct Roster {
     pub(crate) managers: BTreeMap<String, SocketAddr>,
     /// The member number of this node; `None` on a worker.
     pub(crate) number: Option<u64>,
+    /// The time between the heartbeats of a node.
+    #[serde(default)]
+    pub(crate) heartbeat_seconds: u32,
 }
 
 impl Roster {
@@ -67,6 +70,7 @@ impl From<RosterReply> for Roster {
                 .filter_map(|one| Some((one.name, one.address.parse().ok()?)))
                 .collect(),
             number: reply.number,
+            heartbeat_seconds: reply.heartbeat_seconds,
         }
     }
 }

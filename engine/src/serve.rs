@@ -178,6 +178,11 @@ pub(crate) fn manager_failure(data_dir: &Path, error: &ManagerError) -> Failure 
                 "write this id to `{data_dir}/engine.id`; or remove `{data_dir}/manager` if this machine is a copy"
             ));
     }
+    if error.is_damage() {
+        return Failure::new("cannot start the manager").because(error).hint(format!(
+            "restore `{data_dir}/manager` from a copy, or run `orc cluster restore FILE` with an empty data directory"
+        ));
+    }
     let ManagerError::Disk(error @ DiskError::OtherFormat { .. }) = error else {
         return Failure::new("cannot start the manager").because(error);
     };
@@ -249,7 +254,7 @@ mod tests {
         };
         assert_eq!(
             problem.message,
-            "cannot open the data directory: it has format 1, and this version needs format 3"
+            "cannot open the data directory: it has format 1, and this version needs format 2"
         );
         let hint = problem.hint.unwrap_or_default();
         assert!(

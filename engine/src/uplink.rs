@@ -145,10 +145,11 @@ impl Uplink {
                 .values()
                 .filter(|known| !self.joined_at.contains(known)),
         );
-        let keep_alive = if managers.len() > 1 {
-            MANAGER_KEEP_ALIVE
-        } else {
-            ONLY_MANAGER_KEEP_ALIVE
+        let keep_alive = match self.roster.borrow().heartbeat_seconds {
+            // A large cluster cannot afford pings between its heartbeats.
+            seconds @ 2.. => Duration::from_secs(seconds.into()) + MANAGER_KEEP_ALIVE,
+            _ if managers.len() > 1 => MANAGER_KEEP_ALIVE,
+            _ => ONLY_MANAGER_KEEP_ALIVE,
         };
         let order = RandomState::new();
         addresses.sort_by_key(|address| order.hash_one(address));

@@ -2,10 +2,11 @@
 
 use api::hex;
 use cluster::State;
+use cluster::rows::Rows;
 
 use crate::cipher::{Cipher, KEY_BYTES, random};
 
-const FIRST_LINE: &str = "orc backup 1\n";
+const FIRST_LINE: &str = "orc backup 2\n";
 const KEY_PREFIX: &str = "orck-";
 /// The length of empty content after its encryption. It follows the first line, and tells a wrong key from damage.
 const KEY_CHECK_BYTES: usize = 28;
@@ -23,7 +24,7 @@ pub struct Backup {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// The file has another format.
-    #[error("it is not a backup of orc")]
+    #[error("it is not a backup of this version of orc")]
     OtherFile,
     /// The key does not belong to the file.
     #[error("wrong key")]
@@ -43,7 +44,7 @@ impl Backup {
         let key = random::<KEY_BYTES>();
         let cipher = Cipher::new(&key).expect("the key has the right length");
         let mut content = Vec::new();
-        for part in std::iter::once(api::convert::to_json(&self.state)).chain(self.blobs) {
+        for part in std::iter::once(self.state.into_rows().0).chain(self.blobs) {
             content.extend((part.len() as u64).to_le_bytes());
             content.extend(part);
         }
@@ -80,9 +81,11 @@ impl Backup {
             rest = after;
             rest.split_off(..usize::try_from(u64::from_le_bytes(*length)).ok()?)
         });
-        let state = serde_json::from_slice(parts.next().unwrap_or_default());
+        let state = State::from_rows(&Rows(parts.next().unwrap_or_default().to_vec()));
         Ok(Self {
-            state: state.map_err(|error| BackupError::State(error.to_string()))?,
+            state: state
+                .map_err(|error| BackupError::State(error.to_string()))?
+                .0,
             blobs: parts.map(<[u8]>::to_vec).collect(),
         })
     }

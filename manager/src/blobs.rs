@@ -219,7 +219,7 @@ impl Blobs {
 /// Returns the digests that services, tasks, sources and stored revisions use.
 pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
     let services = state.services().map(|(_, service)| service.spec.clone());
-    let tasks = state.task_specs().map(|(_, spec)| spec.clone());
+    let tasks = state.task_specs().cloned();
     let sources = state.sources.values();
     let credentials = sources.flat_map(|source| source.settings.credentials.digests());
     let histories = state.histories.values();
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(blobs.put(b"secret").unwrap(), digest);
         assert_eq!(blobs.get(&digest).unwrap().unwrap(), b"secret");
         assert!(blobs.has(&digest));
-        for unknown in ["0".repeat(64).as_str(), "../log.redb", ""] {
+        for unknown in ["0".repeat(64).as_str(), "../rows.redb", ""] {
             assert_eq!(blobs.get(unknown).unwrap(), None);
             assert!(!blobs.has(unknown));
         }

@@ -33,7 +33,7 @@ impl Cipher {
     }
 
     /// Encrypts content. `name` says where it belongs, so that misplaced content is detected.
-    pub(crate) fn encrypt(&self, name: &str, mut content: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn encrypt(&self, name: impl AsRef<[u8]>, mut content: Vec<u8>) -> Vec<u8> {
         let nonce = random::<NONCE_LEN>();
         self.0
             .seal_in_place_append_tag(
@@ -47,7 +47,7 @@ impl Cipher {
     }
 
     /// Returns `None` if the content is damaged, or was encrypted with another key or name.
-    pub(crate) fn decrypt(&self, name: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+    pub(crate) fn decrypt(&self, name: impl AsRef<[u8]>, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (content, nonce) = bytes.split_last_chunk_mut()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let length = self

@@ -238,6 +238,7 @@ async fn forward_report(
         let opened = Event::SessionOpened {
             session,
             node: sender,
+            known_nodes: report.known_nodes,
             agent: agent.clone(),
         };
         if events.send(opened).await.is_err() {

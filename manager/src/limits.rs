@@ -6,10 +6,18 @@ use std::time::Duration;
 pub(crate) const MAX_BATCH_CHANGES: usize = 2_048;
 /// Queued requests and reports. Further requests are refused.
 pub(crate) const MAX_QUEUE: usize = 16_384;
-/// Log entries after which a snapshot replaces the log.
-pub(crate) const SNAPSHOT_AFTER_ENTRIES: u64 = 4_096;
-/// Bytes of log entries after which a snapshot replaces the log.
-pub(crate) const SNAPSHOT_AFTER_BYTES: u64 = 16 * 1024 * 1024;
+/// Log entries after which the changed rows are saved. A row that changes often is then written once.
+pub(crate) const SAVE_AFTER_ENTRIES: u64 = 100;
+/// Changed rows after which they are saved earlier, so that the main loop never spends long on them.
+pub(crate) const SAVE_AFTER_ROWS: usize = 256;
+/// Bytes of log entries after which the changed rows are saved earlier.
+pub(crate) const SAVE_AFTER_BYTES: usize = 1024 * 1024;
+/// Entries that stay in memory for followers that are behind, and their bytes. Other followers need a snapshot.
+pub(crate) const KEPT_ENTRIES: (usize, u64) = (1_000, 16 * 1024 * 1024);
+/// The same while a follower receives a snapshot, because it needs all later entries.
+pub(crate) const KEPT_ENTRIES_FOR_SNAPSHOT: (usize, u64) = (100_000, 64 * 1024 * 1024);
+/// Entries after which the managers compare the checksums of their rows.
+pub(crate) const COMPARE_AFTER_ENTRIES: u64 = 1_000;
 /// Milliseconds between the heartbeats of a node.
 pub(crate) const HEARTBEAT_MS: u64 = 1_000;
 /// Heartbeats of all nodes in that time. In larger clusters, they come less often.
@@ -18,6 +26,9 @@ pub(crate) const MAX_HEARTBEATS: u64 = 2_000;
 pub(crate) const MISSED_HEARTBEATS: u64 = 2;
 /// Nodes that probe the port of a suspect node, besides the leader.
 pub(crate) const OTHER_PROBERS: usize = 2;
+/// Nodes that are probed within [`PROBE_BATCH_MS`]. More questions could overflow the sessions of the probers.
+pub(crate) const MAX_PROBES: usize = 50;
+pub(crate) const PROBE_BATCH_MS: u64 = 100;
 /// Milliseconds that the leader waits for the results of a probe.
 pub(crate) const PROBE_MS: u64 = 1_500;
 /// Milliseconds of silence after which a node is down, although its machine may be alive.
@@ -62,6 +73,8 @@ pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(300);
 pub(crate) const REJOIN_MS: u64 = 10 * 60 * 1_000;
 /// Bytes in one part of a snapshot.
 pub(crate) const SNAPSHOT_PART_BYTES: usize = 1024 * 1024;
+/// Attempts to send one part of a snapshot.
+pub(crate) const SNAPSHOT_PART_ATTEMPTS: usize = 10;
 /// Bytes in a snapshot or a backup.
 pub const MAX_STATE_BYTES: usize = 2 * 1024 * 1024 * 1024 - 1;
 /// Entries that a standby may lack when it gets a vote.
@@ -72,6 +85,9 @@ pub(crate) const HEARTBEAT_TICKS: usize = 2;
 pub(crate) const MAX_PEER_MESSAGE_BYTES: u64 = 1024 * 1024;
 /// Unconfirmed messages to one manager.
 pub(crate) const MAX_PEER_MESSAGES: usize = 256;
+/// Connections over which a manager forwards the calls of nodes. Each node has two open calls, and a connection carries
+/// at most [`api::limits::MAX_CONCURRENT_REQUESTS`].
+pub(crate) const FORWARDING_CONNECTIONS: u64 = 64;
 /// Attempts to join the cluster within one second, from all addresses and from one.
 pub(crate) const MAX_ADMISSIONS: usize = 50;
 pub(crate) const MAX_ADMISSIONS_OF_ADDRESS: usize = 5;
@@ -97,5 +113,5 @@ pub(crate) const MAX_ASSIGNMENT_BACKLOG: usize = 256;
 pub(crate) const BLOB_GRACE_MS: u64 = 10 * 60 * 1_000;
 /// Stored blobs.
 pub(crate) const MAX_BLOBS: usize = 16_384;
-/// Bytes of the store's memory cache.
+/// Bytes of the memory cache of each file.
 pub(crate) const STORE_CACHE_BYTES: usize = 1024 * 1024;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use api::tls::Members;
 use cluster::NodeId;
+use cluster::rows::RowsError;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::admission::AdmissionService;
@@ -64,6 +65,18 @@ pub enum ManagerError {
     Ended(String),
 }
 
+impl ManagerError {
+    /// Returns whether the manager's files are damaged, so that only other managers or a backup can help.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Disk(DiskError::Damaged { .. })
+                | Self::Stored(StartError::State(RowsError::Damaged))
+        )
+    }
+}
+
 /// A running manager. It stops when this value is dropped.
 pub struct Manager {
     config: ManagerConfig,
@@ -85,11 +98,12 @@ pub struct Manager {
 /// Another manager uses the directory, or its content is damaged or cannot be written.
 pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
     let directory = &config.data_dir;
-    if config.group.is_some() {
-        // An empty log would start a second cluster, or let a member vote twice.
-        Disk::check_exists(directory)?;
-    }
-    let (disk, stored) = open_disk(directory, || Stored::first(&[config.node.0]))?;
+    // In a cluster, an empty log would start a second cluster, or let a member vote twice.
+    let first = config
+        .group
+        .is_none()
+        .then(|| Stored::first(&[config.node.0]));
+    let (disk, stored) = open_disk(directory, first)?;
     let blobs = open_blobs(directory).map_err(directory_error(directory))?;
     let number = stored.member;
     if NodeId::of_member(number) != config.node {
@@ -155,7 +169,7 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
 /// # Errors
 /// The directory cannot be written.
 pub fn create_member(directory: &Path, number: u64) -> Result<(), ManagerError> {
-    open_disk(directory, || Stored::joining(number)).map(drop)
+    open_disk(directory, Some(Stored::joining(number))).map(drop)
 }
 
 /// Reads a blob in the directory of a manager that does not run.
@@ -167,10 +181,7 @@ pub fn read_blob(directory: &Path, digest: &str) -> std::io::Result<Vec<u8>> {
     content.ok_or_else(|| std::io::ErrorKind::NotFound.into())
 }
 
-fn open_disk(
-    directory: &Path,
-    first: impl FnOnce() -> Stored,
-) -> Result<(Disk, Stored), ManagerError> {
+fn open_disk(directory: &Path, first: Option<Stored>) -> Result<(Disk, Stored), ManagerError> {
     let created = DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -315,7 +315,7 @@ async fn secrets_are_stored_outside_the_log() {
     assert_eq!(blob.message().await.unwrap().unwrap().data, b"top secret");
     let unknown = dispatch
         .get_blob(BlobRequest {
-            digest: "../log.redb".into(),
+            digest: "../rows.redb".into(),
         })
         .await;
     assert_eq!(unknown.unwrap_err().code(), Code::NotFound);

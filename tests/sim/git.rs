@@ -8,17 +8,16 @@ use cluster::{
     RolloutPolicy, SourceAction, SourceSettings, StackName, StackSpec, State, SyncState, SyncStep,
     Timestamp,
 };
-use manager::core::Input;
 use serde_json::json;
 
 use crate::check::Violation;
+use crate::phases::{FAULTS_MS, REQUEST_MS};
 use crate::user::MISSING;
-use crate::world::{CONVERGE_MS, FAULTS_MS, World};
+use crate::world::{Setup, World};
 
 const SOURCE: &str = "infra";
 /// The second stack depends on the first.
 const STACKS: [&str; 2] = ["db", "app"];
-const SEEDS: u64 = 8;
 const STEP_MS: u64 = 200;
 
 /// The files of a stack in a commit.
@@ -51,14 +50,19 @@ fn change(action: SourceAction) -> ChangeKind {
 
 impl Run {
     fn state(&self) -> Option<&State> {
-        let core = self.world.manager.core.as_ref();
-        core.filter(|core| core.is_leading())
-            .map(|core| core.state())
+        self.world.leader().map(|(_, core)| core.state())
+    }
+
+    /// Returns the time according to the leader.
+    fn now(&self) -> Timestamp {
+        self.world
+            .clock(self.world.leader().map_or(0, |(host, _)| host))
     }
 
     /// Pushes during the faults. Afterwards a good commit must become healthy, and an empty one must remove everything.
     fn run(&mut self) -> Result<(), Violation> {
         use Files::{Good, Mistake, Unplaceable, Unpullable};
+        self.world.start_faults();
         for _ in 0..FAULTS_MS / STEP_MS {
             if self.world.rng.percent(3) {
                 let kinds = [Good, Good, Good, Mistake, Unplaceable, Unpullable];
@@ -70,8 +74,7 @@ impl Run {
             }
             self.step()?;
         }
-        self.world.faults = false;
-        self.world.activate_nodes()?;
+        self.world.heal()?;
         self.converge(vec![Good, Good])?;
         self.converge(Vec::new())?;
         let runs = |state: &State| {
@@ -89,11 +92,11 @@ impl Run {
     fn converge(&mut self, stacks: Vec<Files>) -> Result<(), Violation> {
         let (id, mut view) = (self.commits.len().to_string(), None);
         self.commits.push(stacks);
-        for _ in 0..CONVERGE_MS / STEP_MS {
+        for _ in 0..REQUEST_MS / STEP_MS {
             self.step()?;
             view = self
                 .state()
-                .and_then(|state| state.source_view(SOURCE, self.world.now));
+                .and_then(|state| state.source_view(SOURCE, self.now()));
             if view.as_ref().is_some_and(|view| {
                 view.stacks.values().all(|stack| {
                     stack.state == SyncState::Healthy
@@ -129,10 +132,9 @@ impl Run {
             self.late.push((now.plus_ms(delay), kind));
         }
         for (_, kind) in self.late.extract_if(.., |(at, _)| *at <= now) {
-            let id = self.world.user.next_id();
-            self.world.step_manager(Input::Request { id, kind });
+            self.world.submit(&kind);
         }
-        self.world.run_until(now.plus_ms(STEP_MS), |_| false)?;
+        self.world.run_for(STEP_MS)?;
         self.check()
     }
 
@@ -151,7 +153,7 @@ impl Run {
                 source.read(commit, Ok((self.definitions(newest), true))),
             )];
         }
-        let steps = state.decide_sync(source, self.world.now).steps.into_iter();
+        let steps = state.decide_sync(source, self.now()).steps.into_iter();
         let steps = steps.filter_map(|step| match step {
             SyncStep::Apply { stack, inputs } => Some(self.load(&stack, inputs)),
             other => other.action().map(change),
@@ -171,11 +173,7 @@ impl Run {
 
     fn definitions(&self, commit: usize) -> BTreeMap<StackName, Definition> {
         let name = |index: usize| StackName(STACKS[index].to_owned());
-        let timeout_ms = if self.world.faults {
-            8_000
-        } else {
-            CONVERGE_MS
-        };
+        let timeout_ms = if self.world.faults { 8_000 } else { REQUEST_MS };
         let stacks = self.commits[commit]
             .iter()
             .enumerate()
@@ -269,17 +267,24 @@ impl Run {
 
 #[test]
 fn followed_stacks_reach_the_newest_good_commit_despite_faults() {
-    let (seeds, mut has_rolled_back) = (crate::seeds(SEEDS), false);
-    for seed in &seeds {
+    let rollbacks = crate::run_seeds(4, |seed| {
         let mut run = Run {
-            world: World::new(*seed, None),
+            world: World::new(
+                seed,
+                Setup {
+                    managers: 3,
+                    ..Setup::SMALL
+                },
+            ),
             commits: vec![vec![Files::Good; 2]],
             late: Vec::new(),
             healthy: BTreeSet::new(),
-            has_rolled_back,
+            has_rolled_back: false,
         };
-        assert_eq!(run.run(), Ok(()), "repeat it with ORC_SIM_SEED={seed}");
-        has_rolled_back = run.has_rolled_back;
-    }
-    assert!(has_rolled_back || seeds.len() == 1, "no run had a rollback");
+        run.run().map(|()| run.has_rolled_back)
+    });
+    assert!(
+        rollbacks.len() < 8 || rollbacks.contains(&true),
+        "no run had a rollback"
+    );
 }

@@ -18,6 +18,8 @@ use crate::rng::Rng;
 /// The time in milliseconds until a server passes its health check.
 const SERVER_READY_MS: u64 = 300;
 const SIGKILL: i32 = 9;
+/// The exit code that stands for the end of a lease.
+const LEASE_CODE: i32 = 99;
 
 /// A change of a container that is visible from outside.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub(crate) struct Container {
     pub(crate) state: FoundState,
     /// The number of the start on this machine. An exit belongs to one start.
     run: u64,
+    /// The true time from which it passes its health check.
+    ready_at: Timestamp,
 }
 
 /// The state of a machine. It survives the agent.
@@ -56,6 +60,12 @@ pub(crate) struct Machine {
     pub(crate) seen: Vec<Seen>,
     pub(crate) planned_exits: Vec<PlannedExit>,
     runs: u64,
+    /// The exclusive tasks that may run, and when their shims kill them.
+    pub(crate) lease: (BTreeSet<TaskId>, Timestamp),
+    /// The difference between the clock of the machine and the true time.
+    pub(crate) clock_error_ms: i64,
+    /// Until when containers exit right after their start.
+    pub(crate) crashes_until: Timestamp,
 }
 
 impl Machine {
@@ -81,6 +91,26 @@ impl Machine {
         self.containers
             .get(&task)
             .is_some_and(|c| matches!(c.state, FoundState::Running(_)))
+    }
+
+    pub(crate) fn running(&self) -> impl Iterator<Item = TaskId> {
+        self.containers
+            .keys()
+            .copied()
+            .filter(|task| self.is_running(*task))
+    }
+
+    /// Kills the exclusive containers that have no lease, as their shims do. Returns whether there were any.
+    pub(crate) fn enforce_lease(&mut self, now: Timestamp) -> bool {
+        let (tasks, end) = &self.lease;
+        let has_ended = |task: &TaskId| {
+            self.containers[task].config.leased.is_some() && (now >= *end || !tasks.contains(task))
+        };
+        let ended = Vec::from_iter(self.running().filter(has_ended));
+        ended
+            .iter()
+            .for_each(|task| self.plan_exit(*task, 0, LEASE_CODE));
+        !ended.is_empty()
     }
 
     /// Returns whether nothing of tasks and networks is left. Volumes may remain.
@@ -223,6 +253,7 @@ impl Machine {
             config: config.clone(),
             state: FoundState::Created,
             run: 0,
+            ready_at: Timestamp(0),
         };
         // An existing container keeps its state and gets the new configuration.
         self.containers.entry(task).or_insert_with(new).config = config.clone();
@@ -240,17 +271,19 @@ impl Machine {
             });
         }
         self.runs += 1;
-        container.run = self.runs;
+        (container.run, container.ready_at) = (self.runs, now.plus_ms(SERVER_READY_MS));
         let pid = u32::try_from(self.runs).unwrap_or(u32::MAX);
         let started = Started {
             pid,
-            started_at_ms: now.0,
+            started_at_ms: now.0.saturating_add_signed(self.clock_error_ms),
             joined: JoinedRuns::default(),
         };
         container.state = FoundState::Running(started);
         let job = container.config.image.contains("job");
         self.seen.push(Seen::Started(task));
-        if job {
+        if now < self.crashes_until {
+            self.plan_exit(task, 10, 1);
+        } else if job {
             self.plan_exit(task, rng.range(20, 400), 0);
         }
         Ok(Outcome::Started(started))
@@ -258,8 +291,8 @@ impl Machine {
 
     fn probe(&mut self, task: TaskId, now: Timestamp) -> Result<Outcome, Failure> {
         match self.containers.get(&task).map(|container| &container.state) {
-            Some(FoundState::Running(started)) => {
-                let ready = now.0 >= started.started_at_ms + SERVER_READY_MS;
+            Some(FoundState::Running(_)) => {
+                let ready = now >= self.containers[&task].ready_at;
                 if ready {
                     self.seen.push(Seen::Healthy(task));
                 }
@@ -303,9 +336,9 @@ impl Machine {
             code: planned.code,
             signal: (planned.code > 128).then_some(planned.code - 128),
             oom: false,
-            error: None,
+            error: (planned.code == LEASE_CODE).then(|| runtime::LEASE_ENDED.to_owned()),
             started_at_ms: started.started_at_ms,
-            finished_at_ms: now.0,
+            finished_at_ms: now.0.saturating_add_signed(self.clock_error_ms),
         };
         container.state = FoundState::Exited(exit.clone());
         self.seen.push(Seen::Ended(planned.task, planned.code));
@@ -314,13 +347,7 @@ impl Machine {
 
     /// Simulates a power failure: all containers stop, and everything in memory is lost.
     pub(crate) fn reboot(&mut self, now: Timestamp) {
-        let running: Vec<TaskId> = self
-            .containers
-            .keys()
-            .copied()
-            .filter(|task| self.is_running(*task))
-            .collect();
-        for task in running {
+        for task in Vec::from_iter(self.running()) {
             let run = self.containers[&task].run;
             self.exit_run(
                 PlannedExit {

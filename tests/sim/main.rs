@@ -1,23 +1,44 @@
-//! Simulates a cluster with faults. The cores of the manager and the agents are real; disks,
-//! networks and containers are simulated. The same seed gives the same run. `ORC_SIM_SEED=7`
-//! repeats one seed, and `ORC_SIM_SEEDS=1000` runs more of them.
+//! Simulates a cluster with faults. The cores of the managers and the agents are real; disks, networks, clocks and
+//! containers are simulated. The same seed gives the same run.
+//!
+//! `ORC_SIM_SEED=7` repeats one seed and prints its steps. `ORC_SIM_SEEDS=2000` runs more of them, best with `--release`. `--nocapture`
+//! shows what each seed chose.
+
+#![allow(clippy::print_stdout, reason = "the test runner captures the output")]
 
 mod agents;
 mod check;
 mod faults;
 mod git;
-mod group;
 mod machine;
 mod managers;
+mod phases;
 mod rng;
+mod sabotage;
+mod sessions;
 mod user;
 mod world;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Instant;
 
-use world::{Sabotage, World};
+use cluster::{ApplyStack, ChangeKind, FileDigests, NetworkName, StackSpec};
+use serde_json::json;
+use world::{Setup, World};
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 40;
+
+/// The effects that some run must reach, besides all faults.
+const EFFECTS: [&str; 8] = [
+    "a write is lost",
+    "a disk loses its data",
+    "a snapshot arrives incomplete",
+    "a lease ends",
+    "a task is given up with its node",
+    "a request is refused as stale",
+    "a voter is lost forever",
+    "a worker is lost forever",
+];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name)
@@ -25,83 +46,128 @@ fn number(name: &str) -> Option<u64> {
         .map(|text| text.parse().expect("a number"))
 }
 
-/// Returns the seeds that the environment asks for, or else the first `count`.
-fn seeds(count: u64) -> Vec<u64> {
-    match number("ORC_SIM_SEED") {
-        Some(seed) => vec![seed],
-        None => (0..number("ORC_SIM_SEEDS").unwrap_or(count)).collect(),
-    }
+/// Runs one in `step` of the seeds that the environment selects, on all processors.
+fn run_seeds<T: Send>(step: usize, run: fn(u64) -> Result<T, String>) -> Vec<T> {
+    let all = 0..number("ORC_SIM_SEEDS").unwrap_or(SEEDS);
+    let seeds = number("ORC_SIM_SEED")
+        .map_or(all, |seed| seed..seed + 1)
+        .step_by(step);
+    let run = move |seed| {
+        let result =
+            std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| Err("a panic".to_owned()));
+        result.map_err(|why| format!("ORC_SIM_SEED={seed} fails {why}"))
+    };
+    let count = std::thread::available_parallelism().map_or(1, usize::from);
+    let results: Vec<_> = std::thread::scope(|scope| {
+        let parts = (0..count).map(|part| seeds.clone().skip(part).step_by(count));
+        let threads: Vec<_> = parts
+            .map(|seeds| scope.spawn(move || Vec::from_iter(seeds.map(run))))
+            .collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("panics are caught"))
+            .collect()
+    });
+    let failures = Vec::from_iter(
+        results
+            .iter()
+            .filter_map(|result| result.as_ref().err().cloned()),
+    );
+    assert!(
+        failures.is_empty(),
+        "{} of {} runs:\n{}",
+        failures.len(),
+        results.len(),
+        failures.join("\n")
+    );
+    results.into_iter().flatten().collect()
+}
+
+fn run(seed: u64, setup: Setup) -> Result<World, String> {
+    println!("seed {seed}: {setup:?}");
+    let mut world = World::new(seed, setup);
+    world.run().map(|()| world)
 }
 
 #[test]
-fn all_requests_are_fulfilled_despite_faults() {
-    run_seeds(SEEDS, |seed| World::new(seed, None).run().map(drop));
-}
-
-/// Runs the seeds that the environment selects, or else `count` of them, on all processors.
-fn run_seeds(count: u64, run: fn(u64) -> Result<(), String>) {
-    let seeds = seeds(count);
-    let threads = std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(seeds.len());
-    let failures: Vec<String> = std::thread::scope(|scope| {
-        let parts: Vec<_> = (0..threads)
-            .map(|part| {
-                let mine: Vec<u64> = seeds.iter().copied().skip(part).step_by(threads).collect();
-                scope.spawn(move || -> Vec<String> {
-                    let fails =
-                        |seed: u64| run(seed).err().map(|why| format!("seed {seed}: {why}"));
-                    mine.into_iter().filter_map(fails).collect()
-                })
-            })
-            .collect();
-        parts
-            .into_iter()
-            .flat_map(|part| part.join().expect("no panic in a core"))
-            .collect()
-    });
+fn a_cluster_survives_all_faults() {
+    let runs = run_seeds(1, |seed| Ok(run(seed, Setup::choose(seed))?.occurred));
+    let occurred = BTreeSet::from_iter(runs.iter().flatten());
+    let faults = faults::FAULTS
+        .iter()
+        .chain(&faults::MANAGER_FAULTS)
+        .map(|(name, _)| name);
+    let missing = Vec::from_iter(
+        faults
+            .chain(&EFFECTS)
+            .filter(|name| !occurred.contains(name)),
+    );
     assert!(
-        failures.is_empty(),
-        "{} of {} worlds (repeat one with ORC_SIM_SEED=N):\n{}",
-        failures.len(),
-        seeds.len(),
-        failures.join("\n")
+        missing.is_empty() || (runs.len() as u64) < SEEDS,
+        "no run has reached {missing:?}"
     );
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
-    for seed in [1, 2, 3] {
-        let run = || World::new(seed, None).run();
-        assert_eq!(run(), run(), "seed {seed}");
+fn a_cluster_with_one_manager_survives_all_faults() {
+    run_seeds(2, |seed| run(seed, Setup::SMALL).map(drop));
+}
+
+/// Also prints the speed for `benches/scale.sh`.
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    let (began, mut simulated_ms) = (Instant::now(), 0);
+    let traces = [1, 2, 1, 2].map(|seed| {
+        let world = run(
+            seed,
+            Setup {
+                managers: 3,
+                ..Setup::choose(seed)
+            },
+        )
+        .unwrap();
+        simulated_ms += world.now.ms_since(World::START);
+        world.trace
+    });
+    println!(
+        "simulated seconds per second: {}",
+        u128::from(simulated_ms) / began.elapsed().as_millis()
+    );
+    assert_eq!(traces[..2], traces[2..]);
+    assert_ne!(traces[0], traces[1]);
+}
+
+#[test]
+fn no_address_is_in_use_after_10000_starts_and_stops() {
+    const REPLICAS: usize = 20;
+    let mut world = World::new(1, Setup::SMALL);
+    world.run_for(2_000).unwrap();
+    for replicas in [REPLICAS, 0].repeat(10_000 / REPLICAS) {
+        let web = json!({"image": "web", "scale": replicas, "stop_grace_period": "0s"});
+        let project =
+            serde_json::from_value(json!({"name": "shop", "services": {"web": web}})).unwrap();
+        let spec = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+        world.submit(&ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec))));
+        let is_done = |world: &mut World| {
+            let state = world.leader_state()?;
+            let running = state
+                .tasks
+                .values()
+                .filter(|task| task.is_running())
+                .count();
+            let addresses = state.used_addresses(&NetworkName("shop_default".into()));
+            let is_done = running == replicas && addresses.is_some() == (replicas > 0);
+            is_done
+                .then_some(())
+                .ok_or_else(|| format!("{running} tasks run, and {addresses:?} are in use"))
+        };
+        world.converge(30_000, is_done).unwrap();
     }
-    assert_ne!(World::new(1, None).run(), World::new(2, None).run());
-}
-
-#[test]
-fn every_kind_of_fault_occurs() {
-    let mut tally: BTreeMap<&str, usize> = BTreeMap::new();
-    for seed in 0..10 {
-        for (name, count) in World::new(seed, None).run().expect("no violation").tally {
-            *tally.entry(name).or_default() += count;
-        }
-    }
-    assert_eq!(tally.len(), 10, "{tally:?}");
-    assert!(tally.values().all(|count| *count > 0), "{tally:?}");
-}
-
-#[test]
-fn a_broken_gate_is_caught() {
-    let caught = World::new(1, Some(Sabotage::OpenGates))
-        .run()
-        .expect_err("a check notices the sabotage");
-    assert!(caught.contains("started before"), "{caught}");
-}
-
-#[test]
-fn a_duplicate_address_is_caught() {
-    let caught = World::new(1, Some(Sabotage::OneAddress))
-        .run()
-        .expect_err("a check notices the sabotage");
-    assert!(caught.contains("is used by"), "{caught}");
+    assert!(world.leader_state().unwrap().task_count >= 10_000);
+    assert!(
+        world
+            .agents
+            .iter()
+            .all(|agent| agent.machine.namespaces.is_empty())
+    );
 }

@@ -26,6 +26,11 @@ impl Rng {
         usize::try_from(self.next() % u64::try_from(length).expect("a length")).expect("an index")
     }
 
+    /// Returns one of these values.
+    pub(crate) fn choose<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.index(values.len())]
+    }
+
     /// Returns true with this probability.
     pub(crate) fn percent(&mut self, percent: u64) -> bool {
         self.next() % 100 < percent

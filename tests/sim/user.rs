@@ -2,19 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use cluster::compose_spec::{
-    Condition, Dependency, Deploy, Duration, Healthcheck, Mount, MountKind, Port, Project, Service,
-    UpdateConfig, Volume,
-};
+use cluster::compose_spec::Project;
 use cluster::{
-    ApplyStack, ChangeKind, FileDigests, Refusal, RunAction, ServiceKey, StackName, StackSpec,
-    StopOptions, Version,
+    ApplyStack, ChangeKind, FileDigests, Refusal, ResourceAction, RunAction, ServiceKey, StackName,
+    StackSpec, StopOptions, StoredFile, Version,
 };
-use manager::core::{Applied, Failure, RequestId};
+use manager::core::{Applied, Failure, Input, RequestId};
+use serde_json::json;
 
 use crate::rng::Rng;
+use crate::sabotage::Sabotage;
+use crate::world::World;
 
 pub(crate) const STACKS: [&str; 2] = ["shop", "blog"];
+/// The service in each stack that must never run twice.
+pub(crate) const EXCLUSIVE: &str = "writer";
+/// The hosts that store volumes. They never stay broken, because their tasks could not move.
+pub(crate) const DISK_HOSTS: [usize; 2] = [5, 6];
+/// The first id of a request about a stack. Lower ids are the numbers of secrets.
+const FIRST_ID: u64 = 1 << 32;
 /// The tag of an image that does not exist, and its number.
 pub(crate) const MISSING: &str = ":9";
 const MISSING_IMAGE: u8 = 9;
@@ -43,6 +49,8 @@ pub(crate) enum UserRequest {
 #[derive(Clone, Debug)]
 pub(crate) struct Sent {
     pub(crate) id: RequestId,
+    /// The host of the leader that got it, and the number of its stops.
+    leader: (usize, u64),
     pub(crate) stack: usize,
     pub(crate) request: UserRequest,
 }
@@ -51,12 +59,10 @@ pub(crate) struct Sent {
 pub(crate) struct User {
     requests: u64,
     pub(crate) sent: Option<Sent>,
-    /// The newest version that the manager confirmed.
-    pub(crate) confirmed: Version,
+    /// The number of a secret that is requested after the last change of a role.
+    pub(crate) roles_known_at: u64,
     /// The versions at which confirmed requests changed each stack.
     changes: BTreeMap<usize, Vec<Version>>,
-    /// The number of requests refused because they expected an old version.
-    pub(crate) stale: usize,
     /// The last confirmed request for each stack.
     pub(crate) goals: BTreeMap<usize, UserRequest>,
 }
@@ -98,19 +104,6 @@ impl User {
         (stack, request)
     }
 
-    pub(crate) fn next_id(&mut self) -> RequestId {
-        self.requests += 1;
-        RequestId(self.requests)
-    }
-
-    /// Records a request as sent, and returns its change.
-    pub(crate) fn send(&mut self, stack: usize, request: UserRequest) -> (RequestId, ChangeKind) {
-        let id = self.next_id();
-        let kind = change(stack, &request);
-        self.sent = Some(Sent { id, stack, request });
-        (id, kind)
-    }
-
     /// Handles an answer. Returns an error if the answer breaks a rule.
     pub(crate) fn answered(
         &mut self,
@@ -120,11 +113,7 @@ impl User {
         let Some(sent) = self.sent.take_if(|sent| sent.id == id) else {
             return Ok(());
         };
-        if matches!(result, Err(Failure::Refused(Refusal::Stale { .. }))) {
-            self.stale += 1;
-        }
         let Ok(applied) = result else { return Ok(()) };
-        self.confirmed = self.confirmed.max(applied.version);
         let changes = self.changes.entry(sent.stack).or_default();
         if let UserRequest::Up {
             expected: Some(expected),
@@ -154,6 +143,89 @@ impl User {
             self.goals.insert(sent.stack, sent.request);
         }
         Ok(())
+    }
+}
+
+impl World {
+    pub(crate) fn send_random_requests(&mut self) {
+        if self.faults {
+            let (stack, request) = self.user.choose_request(&mut self.rng);
+            self.send_request(stack, request);
+            self.within(6_000, Self::send_random_requests);
+        }
+    }
+
+    /// Sends a request to the leader, unless the last one may still be answered.
+    pub(crate) fn send_request(&mut self, stack: usize, request: UserRequest) {
+        self.user
+            .sent
+            .take_if(|sent| self.managers[sent.leader.0].stops != sent.leader.1);
+        if let Some((host, _)) = self.leader().filter(|_| self.user.sent.is_none()) {
+            self.user.requests += 1;
+            let (id, kind) = (
+                RequestId(FIRST_ID + self.user.requests),
+                change(stack, &request),
+            );
+            self.user.sent = Some(Sent {
+                id,
+                leader: (host, self.managers[host].stops),
+                stack,
+                request,
+            });
+            self.step_manager(host, Input::Request { id, kind });
+        }
+    }
+
+    /// Creates one secret after the other, and repeats each request until it is acknowledged. A second effect would be refused.
+    pub(crate) fn create_secrets(&mut self) {
+        let number = self.checks.group.acknowledged + 1;
+        let file = StoredFile {
+            digest: "content".to_owned(),
+            size: 0,
+            created_at: self.now,
+        };
+        let mut kind = ChangeKind::SetResource(ResourceAction::CreateFile {
+            key: format!("secret/{number}"),
+            file,
+        });
+        if !self.has(Sabotage::NoRequestIds) {
+            kind = ChangeKind::Once(number, Box::new(kind));
+        }
+        self.checks.group.acknowledged += u64::from(self.has(Sabotage::EarlyAnswers));
+        self.request(RequestId(number), &kind);
+        self.within(2_000, Self::create_secrets);
+    }
+
+    pub(crate) fn handle_answer(
+        &mut self,
+        host: usize,
+        id: RequestId,
+        result: &Result<Applied, Failure>,
+    ) {
+        if matches!(result, Err(Failure::Refused(Refusal::Stale { .. }))) {
+            self.occurred.insert("a request is refused as stale");
+        }
+        let (manager, before) = (&self.managers[host], self.checks.group.acknowledged);
+        let (core, disk) = manager
+            .core
+            .as_ref()
+            .zip(manager.disk.as_ref())
+            .expect("a manager has answered");
+        let mut checked = match id.0 {
+            0 => Ok(()),
+            FIRST_ID.. => self.user.answered(id, result),
+            number => self.checks.group.answer(number, result, disk),
+        };
+        // The leader has committed another entry, so it had the chance to decide.
+        if self.checks.group.acknowledged > before {
+            let waits = if self.has(Sabotage::HiddenReasons) {
+                &Default::default()
+            } else {
+                core.waits()
+            };
+            checked = self.checks.reasons.check(core.state(), waits);
+        }
+        self.require(checked);
     }
 }
 
@@ -204,104 +276,38 @@ fn change(stack: usize, request: &UserRequest) -> ChangeKind {
 }
 
 fn all(stack: &StackName) -> Vec<ServiceKey> {
-    ["seed", "store", "web"]
+    ["seed", "store", "web", EXCLUSIVE]
         .map(|service| ServiceKey::new(stack, service))
         .into()
 }
 
-/// Returns a project with a store that has a volume and a health check, a job that fills it, and
-/// web servers that wait for both.
+/// Returns a project with a store that has a volume and a health check, a job that fills it, web servers that wait for
+/// both, and an exclusive service.
 fn project(stack: usize, web: u32, image: u8) -> Project {
-    let mut project = Project {
-        name: STACKS[stack].to_owned(),
-        ..Project::default()
-    };
-    let always = Some("always".to_owned());
-    let healthcheck = Healthcheck {
-        test: vec!["CMD".to_owned(), "check".to_owned()],
-        interval: Some(Duration::from_secs(1)),
-        retries: Some(3),
-        ..Healthcheck::default()
-    };
-    let depends = |name: &str, condition| {
-        (
-            name.to_owned(),
-            Dependency {
-                condition,
-                restart: false,
-                required: true,
-            },
-        )
-    };
-    let store = Service {
-        image: Some("store".to_owned()),
-        restart: always.clone(),
-        healthcheck: Some(healthcheck),
-        volumes: vec![volume_mount()],
-        ..Service::default()
-    };
-    let seed = Service {
-        image: Some("job".to_owned()),
-        restart: Some("on-failure".to_owned()),
-        depends_on: [depends("store", Condition::Healthy)].into(),
-        ..Service::default()
-    };
-    let web = Service {
-        image: Some(format!("web:{image}")),
-        scale: Some(web),
-        restart: always,
-        ports: vec![Port {
-            target: 80,
-            published: (stack == 0).then(|| "8080".to_owned()),
-            ..Port::default()
-        }],
-        depends_on: [
-            depends("seed", Condition::CompletedSuccessfully),
-            depends("store", Condition::Healthy),
-        ]
-        .into(),
-        deploy: Some(Box::new(Deploy {
-            update_config: Some(update_config(stack)),
-            ..Deploy::default()
-        })),
-        ..Service::default()
-    };
-    for (name, service) in [("store", store), ("seed", seed), ("web", web)] {
-        project.services.insert(name.to_owned(), Box::new(service));
-    }
-    project.volumes.insert("data".to_owned(), Volume::default());
-    project
-}
-
-/// Replaces one container at a time. The first stack uses `start-first`, the second one
-/// `stop-first`. Requests must succeed despite all faults, so a failure does not stop an update.
-fn update_config(stack: usize) -> UpdateConfig {
-    UpdateConfig {
-        order: Some(
-            if stack == 0 {
-                "start-first"
-            } else {
-                "stop-first"
-            }
-            .to_owned(),
-        ),
-        failure_action: Some("continue".to_owned()),
-        monitor: Some(Duration::from_secs(1)),
-        delay: (stack == 1).then(|| Duration::from_secs(1)),
-        ..UpdateConfig::default()
-    }
-}
-
-fn volume_mount() -> Mount {
-    Mount {
-        kind: MountKind::Volume,
-        source: Some("data".to_owned()),
-        target: "/data".to_owned(),
-        read_only: false,
-        consistency: None,
-        bind: None,
-        volume: None,
-        tmpfs: None,
-        image: None,
-    }
+    let needs = |condition| json!({"condition": condition, "required": true});
+    // Requests must succeed despite all faults, so a failure does not stop an update.
+    let (order, delay, port) = [
+        ("start-first", "0s", Some("8080")),
+        ("stop-first", "1s", None),
+    ][stack];
+    let update =
+        json!({"order": order, "delay": delay, "monitor": "1s", "failure_action": "continue"});
+    let services = json!({
+        "store": {
+            "image": "store", "restart": "always",
+            "healthcheck": {"test": ["CMD", "check"], "interval": "1s", "retries": 3},
+            "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
+            "deploy": {"placement": {"constraints": ["node.labels.disk==true"]}},
+        },
+        "seed": {"image": "job", "restart": "on-failure", "depends_on": {"store": needs("service_healthy")}},
+        "web": {
+            "image": format!("web:{image}"), "restart": "always", "scale": web,
+            "ports": [{"target": 80, "published": port}],
+            "depends_on": {"seed": needs("service_completed_successfully"), "store": needs("service_healthy")},
+            "deploy": {"update_config": update},
+        },
+        EXCLUSIVE: {"image": "writer", "restart": "always", "deploy": {"labels": {"orc.exclusive": "true"}}},
+    });
+    let project = json!({"name": STACKS[stack], "services": services, "volumes": {"data": {}}});
+    serde_json::from_value(project).expect("a project")
 }

@@ -23,6 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let made = tempfile::tempdir()?;
     let descriptors = protox::compile(PROTOS, [api.join("proto")])?;
     tonic_prost_build::configure()
+        .codec_path("crate::codec::SmallCodec")
         .out_dir(made.path())
         .compile_fds(descriptors)?;
     let checks = std::env::args().any(|word| word == "--check");

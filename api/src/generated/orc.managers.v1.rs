@@ -50,6 +50,22 @@ pub struct RaftMessage {
     pub entries: ::prost::alloc::vec::Vec<RaftEntry>,
     #[prost(message, optional, tag = "13")]
     pub snapshot: ::core::option::Option<RaftSnapshot>,
+    #[prost(uint64, tag = "14")]
+    pub request_snapshot: u64,
+    /// the sender's latest
+    #[prost(message, optional, tag = "15")]
+    pub own_checksum: ::core::option::Option<Checksum>,
+    /// the latest that most voters have
+    #[prost(message, optional, tag = "16")]
+    pub agreed_checksum: ::core::option::Option<Checksum>,
+}
+/// The checksum of all rows after an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Checksum {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(fixed64, tag = "2")]
+    pub sum: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -70,29 +86,26 @@ pub struct RaftSnapshot {
     pub voters: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "4")]
     pub standbys: ::prost::alloc::vec::Vec<u64>,
+    /// cluster::rows::Rows
     #[prost(bytes = "vec", tag = "5")]
-    pub state: ::prost::alloc::vec::Vec<u8>,
+    pub rows: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotPart {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// without the state
+    /// without the rows
     #[prost(message, optional, tag = "2")]
     pub message: ::core::option::Option<RaftMessage>,
-    /// of the whole state, in bytes
-    #[prost(uint64, tag = "3")]
-    pub size: u64,
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
     #[prost(uint64, tag = "4")]
     pub offset: u64,
     #[prost(bytes = "vec", tag = "5")]
     pub data: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SnapshotOffset {
-    #[prost(uint64, tag = "1")]
-    pub offset: u64,
-}
+pub struct PartReceived {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Proposal {
     #[prost(uint64, tag = "1")]
@@ -128,6 +141,9 @@ pub struct RosterReply {
     /// the member number of the calling node, if it must run a manager
     #[prost(uint64, optional, tag = "4")]
     pub number: ::core::option::Option<u64>,
+    /// between the heartbeats of a node, rounded up
+    #[prost(uint32, tag = "5")]
+    pub heartbeat_seconds: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerAddress {
@@ -298,7 +314,7 @@ pub mod replication_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Replication/Deliver",
             );
@@ -307,11 +323,11 @@ pub mod replication_client {
                 .insert(GrpcMethod::new("orc.managers.v1.Replication", "Deliver"));
             self.inner.unary(req, path, codec).await
         }
-        /// Delivers a part of a snapshot. The reply says where the sender must continue.
+        /// Delivers a part of a snapshot. Parts come in order, and may be repeated.
         pub async fn put_snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotPart>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotOffset>, tonic::Status> {
+        ) -> std::result::Result<tonic::Response<super::PartReceived>, tonic::Status> {
             self.inner
                 .ready()
                 .await
@@ -320,7 +336,7 @@ pub mod replication_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Replication/PutSnapshot",
             );
@@ -342,7 +358,7 @@ pub mod replication_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Replication/Submit",
             );
@@ -364,7 +380,7 @@ pub mod replication_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Replication/ShareBlob",
             );
@@ -393,11 +409,11 @@ pub mod replication_server {
             &self,
             request: tonic::Request<super::Batch>,
         ) -> std::result::Result<tonic::Response<super::Delivered>, tonic::Status>;
-        /// Delivers a part of a snapshot. The reply says where the sender must continue.
+        /// Delivers a part of a snapshot. Parts come in order, and may be repeated.
         async fn put_snapshot(
             &self,
             request: tonic::Request<super::SnapshotPart>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotOffset>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::PartReceived>, tonic::Status>;
         /// Asks the leader to apply a change. Without a change, it only returns the version of its state.
         async fn submit(
             &self,
@@ -514,7 +530,7 @@ pub mod replication_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeliverSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -534,7 +550,7 @@ pub mod replication_server {
                     struct PutSnapshotSvc<T: Replication>(pub Arc<T>);
                     impl<T: Replication> tonic::server::UnaryService<super::SnapshotPart>
                     for PutSnapshotSvc<T> {
-                        type Response = super::SnapshotOffset;
+                        type Response = super::PartReceived;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -557,7 +573,7 @@ pub mod replication_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutSnapshotSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -600,7 +616,7 @@ pub mod replication_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SubmitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -643,7 +659,7 @@ pub mod replication_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ShareBlobSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -806,7 +822,7 @@ pub mod roster_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Roster/Watch",
             );
@@ -828,7 +844,7 @@ pub mod roster_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Roster/Locate",
             );
@@ -850,7 +866,7 @@ pub mod roster_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Roster/Certify",
             );
@@ -1004,7 +1020,7 @@ pub mod roster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WatchSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1047,7 +1063,7 @@ pub mod roster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LocateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1090,7 +1106,7 @@ pub mod roster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CertifySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1253,7 +1269,7 @@ pub mod recovery_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Recovery/Backup",
             );
@@ -1275,7 +1291,7 @@ pub mod recovery_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Recovery/Restore",
             );
@@ -1297,7 +1313,7 @@ pub mod recovery_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/orc.managers.v1.Recovery/Recover",
             );
@@ -1451,7 +1467,7 @@ pub mod recovery_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1496,7 +1512,7 @@ pub mod recovery_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1539,7 +1555,7 @@ pub mod recovery_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecoverSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

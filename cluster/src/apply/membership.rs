@@ -253,7 +253,7 @@ impl Step<'_> {
         let networks: Vec<_> = self
             .state
             .networks
-            .iter_mut()
+            .select_mut(|network| network.nodes.contains(&id))
             .filter_map(|(name, network)| network.nodes.remove(&id).then(|| name.clone()))
             .collect();
         networks.iter().for_each(|name| self.touch_network(name));

@@ -128,7 +128,7 @@ impl Step<'_> {
         let is_late = status.phase < task.status.phase
             || (status.phase == task.status.phase
                 && generation(&status) < generation(&task.status));
-        shorten(&mut status);
+        status.shorten();
         if is_late || task.status == status {
             return;
         }
@@ -202,21 +202,23 @@ impl Step<'_> {
     }
 }
 
-/// Cuts texts that come from containers to their limit.
-fn shorten(status: &mut TaskStatus) {
-    if let Some(problem) = &mut status.problem {
-        cut(&mut problem.message);
-    }
-    if let Some(container) = &mut status.container {
-        if let crate::Health::Unhealthy { output, .. } = &mut container.health {
-            cut(output);
+impl TaskStatus {
+    /// Cuts texts that come from containers to their limit.
+    pub fn shorten(&mut self) {
+        if let Some(problem) = &mut self.problem {
+            cut(&mut problem.message);
         }
-        container
-            .checks
-            .iter_mut()
-            .for_each(|check| cut(&mut check.output));
-        if let Some(error) = container.exit.as_mut().and_then(|exit| exit.error.as_mut()) {
-            cut(error);
+        if let Some(container) = &mut self.container {
+            if let crate::Health::Unhealthy { output, .. } = &mut container.health {
+                cut(output);
+            }
+            container
+                .checks
+                .iter_mut()
+                .for_each(|check| cut(&mut check.output));
+            if let Some(error) = container.exit.as_mut().and_then(|exit| exit.error.as_mut()) {
+                cut(error);
+            }
         }
     }
 }

@@ -113,11 +113,16 @@ impl Step<'_> {
             return Ok(());
         }
         // The scheduler would recreate the network for a stack that still declares it.
-        let declaring_stacks = self.state.stacks.iter_mut().filter_map(|(stack, value)| {
-            let before = value.networks.len();
-            value.networks.retain(|_, spec| spec.name != *name);
-            (value.networks.len() != before).then(|| stack.clone())
-        });
+        let declares =
+            |stack: &crate::Stack| stack.networks.values().any(|spec| spec.name == *name);
+        let declaring_stacks = self
+            .state
+            .stacks
+            .select_mut(declares)
+            .map(|(stack, value)| {
+                value.networks.retain(|_, spec| spec.name != *name);
+                stack.clone()
+            });
         let declaring_stacks: Vec<StackName> = declaring_stacks.collect();
         declaring_stacks
             .iter()

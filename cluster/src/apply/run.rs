@@ -129,8 +129,12 @@ impl Step<'_> {
 
     fn remove_networks(&mut self, name: &StackName) {
         let mut changed = Vec::new();
-        for (network, value) in &mut self.state.networks {
-            if value.stack == *name && !value.removing {
+        for (network, value) in self
+            .state
+            .networks
+            .select_mut(|network| network.stack == *name)
+        {
+            if !value.removing {
                 value.removing = true;
                 value.version = self.version;
                 changed.push(network.clone());

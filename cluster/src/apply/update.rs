@@ -207,7 +207,11 @@ impl Step<'_> {
                 .any(|spec| spec.name == *name && !spec.compose.external)
         };
         let mut changed = Vec::new();
-        for (network, value) in &mut self.state.networks {
+        for (network, value) in self
+            .state
+            .networks
+            .select_mut(|network| network.removing || network.stack == *name)
+        {
             let removing = !declared.contains(network);
             if value.removing && value.stack != *name && own(network) {
                 value.stack = name.clone();

@@ -22,6 +22,8 @@ pub(super) struct List {
 pub(super) struct Content {
     name: ListName,
     nodes: BTreeMap<NodeId, u64>,
+    /// See [`super::Reader::known_nodes`].
+    all_nodes: u64,
     pub(super) services: BTreeMap<ServiceKey, SentService>,
     /// The entries of the next change.
     entries: Vec<Entry>,
@@ -63,8 +65,11 @@ impl List {
         }
     }
 
-    /// Returns the full copy. The list must be up to date with `state`.
-    pub(super) fn copy(&mut self, state: &State) -> Encoded {
+    /// Returns the full copy, unless the reader has it. The list must be up to date with `state`.
+    pub(super) fn copy(&mut self, state: &State, known_nodes: u64) -> Encoded {
+        if known_nodes != 0 && known_nodes == self.content.all_nodes {
+            return Part::SameNodes(self.id, self.number).encode();
+        }
         let encode = || {
             let all = Content::of(state, &self.content.name);
             Part::Copy(self.id, self.number, all.name, all.entries).encode()
@@ -97,6 +102,7 @@ impl Content {
         let mut content = Self {
             name: name.clone(),
             nodes: BTreeMap::new(),
+            all_nodes: 0,
             services: BTreeMap::new(),
             entries: Vec::new(),
         };
@@ -118,8 +124,12 @@ impl Content {
 
     pub(super) fn update_node(&mut self, state: &State, node: NodeId) {
         let addresses = state.node_addresses(node);
-        let new = addresses.as_ref().map(fingerprint);
-        if replace(&mut self.nodes, node, new) != new {
+        let new = addresses
+            .as_ref()
+            .map(|addresses| fingerprint(&(node, addresses)));
+        let old = replace(&mut self.nodes, node, new);
+        if old != new {
+            self.all_nodes ^= old.unwrap_or_default() ^ new.unwrap_or_default();
             self.entries.push(Entry::Node(node, addresses));
         }
     }

@@ -23,7 +23,7 @@ pub use self::reader::{ReadError, Reader, Received};
 use crate::view::{NodeAddresses, PublishedPort, ServiceEndpoints, TaskEndpoint};
 use crate::{
     Network, NetworkName, NodeId, ServiceKey, ServiceSpec, SpecId, Task, TaskId, Version, Volume,
-    VolumeName,
+    VolumeName, json,
 };
 
 /// An encoded part of an update. All nodes that get the part share its bytes.
@@ -52,6 +52,8 @@ enum Part {
     Own(Box<OwnChanges>),
     /// The full copy of a list, with the number of its last change.
     Copy(ListId, u64, ListName, Vec<Entry>),
+    /// Stands for a copy of the nodes, if they are the same as in the last session.
+    SameNodes(ListId, u64),
     /// A change of a list, with its number.
     Change(ListId, u64, Vec<Entry>),
     /// The node no longer needs a list.
@@ -98,10 +100,6 @@ struct ListedService {
     endpoints: ServiceEndpoints,
     /// The ports that each node publishes only for its own tasks.
     host_mode: Vec<PublishedPort>,
-}
-
-fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("all maps in assignments have text keys")
 }
 
 impl Part {

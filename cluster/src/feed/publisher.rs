@@ -11,8 +11,8 @@ use crate::{Event, NodeId, ServiceKey, State, TaskId};
 #[derive(Default)]
 pub struct Publisher {
     nodes: BTreeMap<NodeId, Subscriber>,
-    /// The nodes that need complete assignments.
-    new: BTreeSet<NodeId>,
+    /// The nodes that need complete assignments, each with its [`super::Reader::known_nodes`].
+    new: BTreeMap<NodeId, u64>,
     lists: BTreeMap<ListName, List>,
     next_list: ListId,
     /// The lists that may contain each service.
@@ -31,9 +31,9 @@ struct Subscriber {
 
 impl Publisher {
     /// Begins to send assignments to a node, or begins again. Its next update is complete.
-    pub fn subscribe(&mut self, node: NodeId) {
+    pub fn subscribe(&mut self, node: NodeId, known_nodes: u64) {
         self.unsubscribe(node);
-        self.new.insert(node);
+        self.new.insert(node, known_nodes);
     }
 
     /// Stops sending assignments to a node.
@@ -60,13 +60,13 @@ impl Publisher {
     ) -> BTreeMap<NodeId, Vec<Encoded>> {
         if std::mem::replace(&mut self.is_cluster, state.cluster.is_some()) != self.is_cluster {
             for node in Vec::from_iter(self.nodes.keys().copied()) {
-                self.subscribe(node);
+                self.subscribe(node, 0);
             }
         }
         self.update_lists(state, events, &mut touched);
         let (mut changed, mut all) = (Further::default(), None);
         // A node that has changed may have brought networks and volumes of its own.
-        let mut unknown = self.new.clone();
+        let mut unknown: BTreeSet<NodeId> = self.new.keys().copied().collect();
         for event in events {
             match event {
                 Event::Network(name) => changed.networks.extend(state.networks.get(name)),
@@ -151,7 +151,8 @@ impl Publisher {
         node: NodeId,
         further: &Further<'_>,
     ) -> Option<Vec<Encoded>> {
-        let is_new = self.new.remove(&node);
+        let known_nodes = self.new.remove(&node);
+        let is_new = known_nodes.is_some();
         let mut subscriber = self
             .nodes
             .remove(&node)
@@ -168,7 +169,7 @@ impl Publisher {
                     Some(number) => parts.extend_from_slice(list.changes_after(number)),
                     None => {
                         list.readers.insert(node);
-                        parts.push(list.copy(state));
+                        parts.push(list.copy(state, known_nodes.unwrap_or_default()));
                     }
                 }
                 subscriber.lists.insert(name, list.number);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Entry, ListId, ListName, ListedService, OwnChanges, Part, replace};
-use crate::view::{Assignments, AssignmentsDelta, ServiceEndpoints};
+use super::{Entry, ListId, ListName, ListedService, OwnChanges, Part, fingerprint, replace};
+use crate::view::{Assignments, AssignmentsDelta, NodeAddresses, ServiceEndpoints};
 use crate::{NodeId, ServiceKey, ServiceSpec, SpecId, TaskId, Version};
 
-/// The lists and specs that an agent has got in one session.
+/// The lists and specs that an agent has got.
 #[derive(Default)]
 pub struct Reader {
     /// The agent's node; `None` until complete assignments have begun.
@@ -15,6 +15,8 @@ pub struct Reader {
     version: Version,
     specs: BTreeMap<SpecId, Arc<ServiceSpec>>,
     lists: BTreeMap<ListId, List>,
+    /// The only part that is still of use in the next session.
+    nodes: BTreeMap<NodeId, NodeAddresses>,
 }
 
 #[derive(Default)]
@@ -46,19 +48,38 @@ pub enum ReadError {
 }
 
 impl Reader {
+    /// Returns a fingerprint of the known nodes. A new leader sends that long list only to agents that lack it.
+    #[must_use]
+    pub fn known_nodes(&self) -> u64 {
+        self.nodes
+            .iter()
+            .fold(0, |all, node| all ^ fingerprint(&node))
+    }
+
     /// Reads an update: the bytes of all its parts.
     ///
     /// # Errors
     /// The update is invalid, or does not follow the last one.
     pub fn read(&mut self, update: &[u8]) -> Result<Received, ReadError> {
         let (mut node, mut is_complete) = (self.node.take(), false);
+        let mut former_nodes = BTreeMap::new();
         let mut delta = AssignmentsDelta {
             from: self.version,
             ..AssignmentsDelta::default()
         };
         for part in serde_json::Deserializer::from_slice(update).into_iter() {
             match part? {
-                Part::Start(own) => (*self, node, is_complete) = (Self::default(), Some(own), true),
+                Part::Start(own) => {
+                    (former_nodes, node, is_complete) =
+                        (std::mem::take(self).nodes, Some(own), true);
+                }
+                Part::SameNodes(id, number) => {
+                    self.lists.entry(id).or_default().number = number;
+                    let nodes = std::mem::take(&mut former_nodes).into_iter();
+                    delta
+                        .nodes
+                        .extend(nodes.map(|(id, addresses)| (id, Some(addresses))));
+                }
                 Part::Own(changes) => self.read_own(*changes, &mut delta).ok_or(ReadError::Gap)?,
                 Part::Copy(id, number, name, entries) => {
                     let list = self.lists.entry(id).or_default();
@@ -83,6 +104,9 @@ impl Reader {
         }
         let node = *self.node.insert(node.ok_or(ReadError::Gap)?);
         delta.version = self.version;
+        for (id, addresses) in &delta.nodes {
+            replace(&mut self.nodes, *id, addresses.clone());
+        }
         for (key, service) in &mut delta.services {
             *service = self.service(node, key);
         }

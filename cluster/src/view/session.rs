@@ -9,6 +9,8 @@ pub struct Report {
     pub node: u64,
     /// The description of the node, in the first report of a session.
     pub description: Option<NodeDescription>,
+    /// See [`crate::feed::Reader::known_nodes`]; in the first report of a session.
+    pub known_nodes: u64,
     /// The statuses that changed.
     pub statuses: Vec<(TaskId, TaskStatus)>,
     /// Networks and volumes that the agent removed.

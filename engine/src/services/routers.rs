@@ -65,7 +65,8 @@ impl Services {
             routers.workers = routers.workers.with_all(&for_nodes);
             routers.managers = (routers.managers.with_all(&for_nodes))
                 .with_all(&group.on_leader(self.sources()))
-                .with_all(&group.replication_service());
+                .with_all(&group.replication_service())
+                .with(manager.control_service());
         }
         routers
     }

@@ -10,7 +10,7 @@ use client::engine::identity;
 use client::failure::{Context, Failure, Outcome};
 use client::project;
 use cluster::NodeId;
-use manager::{DiskError, GroupConfig, Manager, ManagerConfig, ManagerError};
+use manager::{GroupConfig, Manager, ManagerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -113,8 +113,9 @@ async fn start_manager(
         refuse_lost_state(dirs)?;
     }
     match manager::start(config).await {
-        Err(ManagerError::Disk(error @ DiskError::Damaged { .. })) if is_replicated => {
-            tracing::error!("{error}; this node fetches the state from the other managers");
+        Err(error) if error.is_damage() && is_replicated => {
+            let cause = std::error::Error::source(&error).unwrap_or(&error);
+            tracing::error!("{cause}; this node fetches the state from the other managers");
             Ok(None)
         }
         started => started

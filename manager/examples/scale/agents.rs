@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::assignments::Incoming;
 use api::convert::{Report, Wire};
 use api::dispatch::Assignment;
-use cluster::{Heartbeat, NodeId, Notice, TaskId};
+use api::managers::RosterRequest;
+use cluster::{Heartbeat, NodeId, Notice, Role, TaskId};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 
@@ -57,20 +60,25 @@ impl Agents {
         self.orders.len()
     }
 
-    /// Connects agents until there are `total` of them.
+    /// Connects agents until there are `total` of them. They know the other nodes, as after a change of leader.
     pub(crate) async fn connect(&mut self, leader: &Leader, total: usize) {
+        let known_nodes = known_nodes(leader, fixtures::worker(self.count())).await;
         while self.count() < total {
             let more = CONNECTING.min(total - self.count());
             for _ in 0..more {
                 let node = fixtures::worker(self.count());
                 let (sender, orders) = mpsc::unbounded_channel();
                 self.orders.push(sender);
-                self.sessions
-                    .spawn(run(node, leader.connect(node), orders, self.sender.clone()));
+                self.sessions.spawn(run(
+                    node,
+                    known_nodes,
+                    leader.connect(node, Role::Worker),
+                    orders,
+                    self.sender.clone(),
+                ));
             }
             self.wait_for_updates(more).await;
         }
-        self.wait_for_silence().await;
     }
 
     pub(crate) async fn disconnect(mut self) {
@@ -116,6 +124,25 @@ impl Agents {
     }
 }
 
+/// Opens a session for a moment, and returns the fingerprint of the nodes.
+async fn known_nodes(leader: &Leader, node: NodeId) -> u64 {
+    let first = Report {
+        node: node.0,
+        ..Report::default()
+    };
+    let reports = tokio_stream::once(first.to_message()).chain(tokio_stream::pending());
+    let mut client = api::dispatch_client(leader.connect(node, Role::Worker));
+    let mut messages = client.session(reports).await.unwrap().into_inner();
+    let mut incoming = Incoming::default();
+    while incoming
+        .read(&messages.message().await.unwrap().unwrap())
+        .unwrap()
+        .0
+        .is_none()
+    {}
+    incoming.restart()
+}
+
 struct Agent {
     node: NodeId,
     reports: mpsc::UnboundedSender<api::dispatch::Report>,
@@ -128,6 +155,7 @@ struct Agent {
 
 async fn run(
     node: NodeId,
+    known_nodes: u64,
     channel: Channel,
     mut orders: mpsc::UnboundedReceiver<Order>,
     updates: mpsc::UnboundedSender<Update>,
@@ -143,9 +171,14 @@ async fn run(
     };
     agent.send(Report {
         sequence: 1,
+        known_nodes,
         description: Some(fixtures::description(node)),
         ..Report::default()
     });
+    let _roster = api::roster_client(channel.clone())
+        .watch(RosterRequest {})
+        .await
+        .unwrap();
     let mut client = api::dispatch_client(channel);
     let mut messages = client
         .session(UnboundedReceiverStream::new(outgoing))

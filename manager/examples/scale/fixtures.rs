@@ -1,12 +1,33 @@
 //! The simulated nodes, stacks and containers.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use cluster::{ApplyStack, FileDigests, NodeDescription, NodeId, StackSpec, TaskStatus};
+use api::Identity;
+use api::pki::{Authority, NodeKey};
+use cluster::{ApplyStack, FileDigests, NodeDescription, NodeId, Role, StackSpec, TaskStatus};
 use serde_json::{from_value, json};
 
 /// The manager's node. It runs no tasks.
 pub(crate) const MANAGER: NodeId = NodeId(0x7000_0000);
+
+pub(crate) const AUTHORITY_FILE: &str = "authority.json";
+
+pub(crate) fn identity(
+    authority: &Authority,
+    key: &NodeKey,
+    node: NodeId,
+    role: Role,
+) -> Arc<Identity> {
+    Arc::new(Identity {
+        node,
+        role,
+        cluster: authority.id(),
+        certificate: authority.issue(&key.public_key(), node, role).unwrap(),
+        key: key.key.clone(),
+        authority: authority.certificate.clone(),
+    })
+}
 
 pub(crate) fn worker(number: usize) -> NodeId {
     NodeId(MANAGER.0 + 1 + number as u64)

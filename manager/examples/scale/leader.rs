@@ -1,112 +1,68 @@
-//! Runs the manager in a process of its own, so that its memory and processor time can be measured.
+//! Runs managers in processes of their own, so that their memory and processor time can be measured.
 
-use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::control::{ApplyStackRequest, SetMembershipRequest};
-use api::convert::{Report, Wire, from_json, to_json};
+use api::convert::to_json;
 use api::pki::{Authority, NodeKey, key_hash};
-use api::tls::{Expected, Routers, connect, serve_members};
-use api::{Identity, Router};
-use cluster::{ApplyStack, NodeId, Role};
+use api::tls::{Expected, connect};
+use cluster::{ApplyStack, ManagersAction, NodeId, Role};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 
-use crate::fixtures::{self, MANAGER};
+use crate::fixtures::{self, AUTHORITY_FILE, MANAGER, identity};
+use crate::server::address;
 
-const AUTHORITY_FILE: &str = "authority.json";
+/// The process of a manager. It is killed when this value is dropped.
+struct Process(Child);
 
-/// The manager's process. It ends when this value is dropped.
+impl Process {
+    fn start(directory: &Path, node: NodeId) -> Self {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.arg("serve").arg(directory).arg(node.0.to_string());
+        let mut process = Self(
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        );
+        process.read_line();
+        process
+    }
+
+    fn read_line(&mut self) -> String {
+        BufReader::new(self.0.stdout.as_mut().unwrap())
+            .lines()
+            .next()
+            .unwrap()
+            .unwrap()
+    }
+
+    fn kill(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The first manager of a cluster.
 pub(crate) struct Leader {
     directory: PathBuf,
-    process: Child,
-    address: SocketAddr,
+    process: Process,
     authority: Authority,
     /// The key of all nodes.
     key: NodeKey,
     control: Channel,
-}
-
-fn identity(authority: &Authority, key: &NodeKey, node: NodeId) -> Arc<Identity> {
-    let role = if node == MANAGER {
-        Role::Manager
-    } else {
-        Role::Worker
-    };
-    Arc::new(Identity {
-        node,
-        role,
-        cluster: authority.id(),
-        certificate: authority.issue(&key.public_key(), node, role).unwrap(),
-        key: key.key.clone(),
-        authority: authority.certificate.clone(),
-    })
-}
-
-/// Runs the manager. Prints its address when it has committed a first change, and ends with its standard input.
-pub(crate) async fn serve(directory: &Path) {
-    let config = manager::ManagerConfig {
-        data_dir: directory.join("manager"),
-        engine_id: MANAGER.to_string(),
-        node: MANAGER,
-        program: String::new(),
-        build_id: String::new(),
-        group: None,
-    };
-    let manager = manager::start(config).await.unwrap();
-    let workers = Router::new().with(manager.dispatch_service());
-    let (channel, server) = api::in_process::pair();
-    tokio::spawn(server.serve(workers.clone()));
-    // Without processors, the manager's own node gets no tasks.
-    let first = Report {
-        node: MANAGER.0,
-        sequence: 1,
-        description: Some(Default::default()),
-        ..Report::default()
-    };
-    let reports = tokio_stream::once(first.to_message()).chain(tokio_stream::pending());
-    let mut own = api::dispatch_client(channel)
-        .session(reports)
-        .await
-        .unwrap()
-        .into_inner();
-    while own.message().await.unwrap().unwrap().acknowledged == 0 {}
-    tokio::spawn(async move { while own.next().await.is_some() {} });
-
-    let stored = std::fs::read(directory.join(AUTHORITY_FILE)).unwrap();
-    let stored: cluster::Authority = from_json(&stored, "the authority").unwrap();
-    let identity = identity(
-        &(&stored).try_into().unwrap(),
-        &NodeKey::generate().unwrap(),
-        MANAGER,
-    );
-    let routers = Routers {
-        workers,
-        managers: Router::new().with(manager.control_service()),
-        ..Routers::default()
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    println!("{}", listener.local_addr().unwrap());
-    let end = async { _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await };
-    serve_members(listener, identity, routers, manager.members(), end)
-        .await
-        .unwrap();
-}
-
-fn start(directory: &Path) -> (Child, SocketAddr) {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.arg("serve").arg(directory).stdin(Stdio::piped());
-    let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-    let line = BufReader::new(process.stdout.take().unwrap())
-        .lines()
-        .next();
-    (process, line.unwrap().unwrap().parse().unwrap())
 }
 
 impl Leader {
@@ -117,11 +73,12 @@ impl Leader {
             cluster::Authority::from(&authority),
             key_hash(&key.public_key()),
         );
+        std::fs::create_dir(directory).unwrap();
         std::fs::write(directory.join(AUTHORITY_FILE), to_json(&stored)).unwrap();
-        let (process, address) = start(directory);
+        let process = Process::start(directory, MANAGER);
         let control = connect(
-            &identity(&authority, &key, MANAGER),
-            vec![address],
+            &identity(&authority, &key, MANAGER, Role::Manager),
+            vec![address(MANAGER)],
             Expected::Manager,
         );
         let change = |action: Value| {
@@ -153,22 +110,43 @@ impl Leader {
             }
         }
         requests.join_all().await;
-        Self {
+        let mut leader = Self {
             directory: directory.into(),
             process,
-            address,
             authority,
             key,
             control,
-        }
+        };
+        leader.restart();
+        leader
     }
 
-    pub(crate) fn connect(&self, node: NodeId) -> Channel {
+    pub(crate) fn connect(&self, node: NodeId, role: Role) -> Channel {
         connect(
-            &identity(&self.authority, &self.key, node),
-            vec![self.address],
+            &identity(&self.authority, &self.key, node, role),
+            vec![address(MANAGER)],
             Expected::Manager,
         )
+    }
+
+    /// Promotes two workers, and returns the commits per second of the three managers.
+    pub(crate) async fn measure_commits(&mut self) -> String {
+        let mut followers = Vec::new();
+        for (issued, node) in (1..).zip([0, 1].map(fixtures::worker)) {
+            manager::create_member(
+                &self.directory.join(node.to_string()),
+                issued << 32 | node.0,
+            )
+            .unwrap();
+            followers.push(Process::start(&self.directory, node));
+            let action_json = to_json(&ManagersAction::SetRole(node, Role::Manager));
+            api::control_client(self.control.clone())
+                .set_managers(SetMembershipRequest { action_json })
+                .await
+                .unwrap();
+        }
+        writeln!(self.process.0.stdin.as_ref().unwrap()).unwrap();
+        self.process.read_line()
     }
 
     pub(crate) async fn apply(&self, stack: ApplyStack) {
@@ -184,9 +162,10 @@ impl Leader {
 
     /// Kills the manager. Returns how long the next one takes to start.
     pub(crate) fn restart(&mut self) -> Duration {
-        self.kill();
+        self.process.kill();
+        self.control = self.connect(MANAGER, Role::Manager);
         let began = Instant::now();
-        (self.process, self.address) = start(&self.directory);
+        self.process = Process::start(&self.directory, MANAGER);
         began.elapsed()
     }
 
@@ -205,19 +184,9 @@ impl Leader {
 
     /// Returns one of the numbers after a label in a file about the process.
     fn figure(&self, file: &str, label: &str, index: usize) -> u64 {
-        let text = std::fs::read_to_string(format!("/proc/{}/{file}", self.process.id())).unwrap();
+        let text =
+            std::fs::read_to_string(format!("/proc/{}/{file}", self.process.0.id())).unwrap();
         let mut words = text.split_once(label).unwrap().1.split_whitespace();
         words.nth(index).unwrap().parse().unwrap()
-    }
-
-    fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Drop for Leader {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -11,6 +11,7 @@ mod agents;
 mod fixtures;
 mod leader;
 mod placement;
+mod server;
 
 use std::time::{Duration, Instant};
 
@@ -20,14 +21,30 @@ use leader::Leader;
 /// Tasks on each node, and replicas in each stack.
 const TASKS_PER_NODE: usize = 10;
 const REPLICAS: usize = 100;
-/// More entries than the log holds before a snapshot replaces it.
-const ENTRIES: usize = 4_200;
+/// Enough entries for many saves of the rows, and for a comparison of their checksums.
+const ENTRIES: usize = 1_100;
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
-        ["serve", directory] => leader::serve(directory.as_ref()).await,
+        ["serve", directory, node] => {
+            server::serve(directory.as_ref(), cluster::NodeId(node.parse().unwrap())).await
+        }
+        ["commits", directory] => {
+            let commits = Leader::create(directory.as_ref(), 3)
+                .await
+                .measure_commits()
+                .await;
+            row(
+                &format!(
+                    "commits per second, 3 managers, {} writers",
+                    server::WRITERS
+                ),
+                &commits,
+                "15000",
+            );
+        }
         ["place", nodes] => placement::measure(nodes.parse().unwrap()),
         ["agents", nodes, directory] => measure(nodes.parse().unwrap(), directory).await,
         _ => panic!("run benches/scale.sh"),
@@ -41,14 +58,8 @@ async fn measure(nodes: usize, directory: &str) {
     spread_of_a_state(&leader, &mut agents).await;
     agents.connect(&leader, nodes / 2).await;
     new_services(&leader, &mut agents).await;
-    let began = Instant::now();
     // The manager's own node has a session, too.
     agents.connect(&leader, nodes - 1).await;
-    row(
-        &format!("{} more simulated agents connect", nodes / 2),
-        &time(began.elapsed()),
-        "-",
-    );
 
     let (began, tasks) = (Instant::now(), nodes * TASKS_PER_NODE);
     while agents.running < tasks {
@@ -71,13 +82,13 @@ async fn measure(nodes: usize, directory: &str) {
     );
     heartbeats(&leader).await;
     let mut longest = Duration::ZERO;
-    for _ in 0..ENTRIES {
+    for entry in 0..ENTRIES {
         let began = Instant::now();
-        agents.report(true).await;
+        agents.report(entry % 2 == 1).await;
         longest = longest.max(began.elapsed());
     }
     row(
-        &format!("longest of {ENTRIES} commits, which include a snapshot"),
+        &format!("longest of {ENTRIES} commits, with their snapshots"),
         &time(longest),
         "50 ms",
     );
@@ -92,6 +103,14 @@ async fn measure(nodes: usize, directory: &str) {
         &leader.memory(),
         "-",
     );
+    let (began, mut agents) = (Instant::now(), Agents::new());
+    agents.connect(&leader, nodes - 1).await;
+    row(
+        &format!("{nodes} simulated agents reconnect, and get their tasks"),
+        &time(began.elapsed()),
+        "-",
+    );
+    agents.disconnect().await;
 }
 
 /// Measures how a task's new state reaches all nodes. Each of them has two tasks in its network.
@@ -118,6 +137,7 @@ async fn spread_of_a_state(leader: &Leader, agents: &mut Agents) {
 
 /// Measures the time from the request for a new stack, with its network, until an agent has its task.
 async fn new_services(leader: &Leader, agents: &mut Agents) {
+    agents.wait_for_silence().await;
     let mut times = Vec::new();
     for number in 0..200 {
         let (stack, began) = (fixtures::stack(&format!("new{number}"), 1), Instant::now());

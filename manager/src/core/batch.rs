@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use cluster::ChangeKind;
+use cluster::{ChangeKind, NodeId};
 
 use super::io::{RequestId, SessionId};
 use crate::limits::{MAX_BATCH_CHANGES, MAX_QUEUE};
@@ -14,7 +14,7 @@ pub(super) enum Origin {
     /// A client waits for the result.
     Request(RequestId),
     /// An agent keeps its report until it is durable.
-    Report(SessionId, u64),
+    Report(NodeId, SessionId, u64),
     /// The scheduler checks the result itself.
     Decision,
     /// The manager itself made the change, and needs no answer.

@@ -1,14 +1,14 @@
-//! The core's part in a group of managers: leadership, members, snapshots of other managers, and recovery.
+//! The core's part in a group of managers: leadership, members, and recovery.
 
 use std::collections::BTreeMap;
 
 use cluster::view::{MemberView, Waits};
-use cluster::{ChangeKind, Event, ManagersAction, NodeId, State, Timestamp, Touched};
+use cluster::{ChangeKind, ManagersAction, NodeId, State, Timestamp, Touched};
 
 use super::batch::Origin;
-use super::io::{Failure, Output, StateChanges};
+use super::io::{Failure, Output};
 use super::members::Members;
-use super::stored::{changes_of, encode};
+use super::stored::changes_of;
 use super::{ManagerCore, fail_requests};
 use crate::limits::ELECTION_TICKS;
 
@@ -73,38 +73,16 @@ impl ManagerCore {
         Ok((state, changed_at))
     }
 
+    /// Returns the index of the last entry that the state and the members include.
+    #[must_use]
+    pub fn applied(&self) -> u64 {
+        self.group.applied()
+    }
+
     /// Returns whether the state includes all entries from before the start. The last ones must be committed again.
     #[must_use]
     pub fn has_replayed_log(&self) -> bool {
         self.group.has_replayed_log()
-    }
-
-    /// Leaves the group, and continues alone with this state.
-    pub(super) fn restart_alone(&mut self, state: State, now: Timestamp, out: &mut Vec<Output>) {
-        self.group.step_down();
-        self.update_leadership(now, out);
-        match self.group.restart_alone(encode(&state)) {
-            Ok(persist) => out.push(Output::Persist(persist)),
-            Err(error) => return self.stop(format!("cannot start a new group: {error}"), out),
-        }
-        self.replace_state(state, out);
-    }
-
-    /// Replaces the whole state, and notifies watchers.
-    pub(super) fn replace_state(&mut self, state: State, out: &mut Vec<Output>) {
-        let old = std::mem::replace(&mut self.state, state);
-        self.decide_everything();
-        let stacks = &self.state.stacks;
-        let removed = old.stacks.keys().filter(|name| !stacks.contains_key(*name));
-        let sources = old.sources.keys().chain(self.state.sources.keys());
-        let events = (removed.cloned().map(Event::StackGone))
-            .chain(stacks.keys().cloned().map(Event::Stack))
-            .chain(sources.cloned().map(Event::Source))
-            .chain([Event::Membership, Event::Files]);
-        out.push(Output::Publish(StateChanges {
-            events: events.collect(),
-            ..StateChanges::default()
-        }));
     }
 
     /// Makes the members of the group match the managers in the state, one step at a time.
@@ -137,13 +115,14 @@ impl ManagerCore {
             }
             fail_requests(self.queue.take_origins(), &Failure::NotLeader, out);
             self.liveness.clear();
+            self.reports = Default::default();
             out.extend(self.sessions.close_all().map(Output::EndSession));
         }
         self.is_leading = is_leading;
     }
 
     /// Lets the next run of the scheduler look at all objects.
-    fn decide_everything(&mut self) {
+    pub(super) fn decide_everything(&mut self) {
         self.state.touched = Touched::everything(&self.state);
         self.waits = Waits::default();
         self.next_check = None;

@@ -53,6 +53,8 @@ pub enum Input {
         session: SessionId,
         /// The agent's node.
         node: NodeId,
+        /// See [`Report::known_nodes`].
+        known_nodes: u64,
     },
     /// An agent sent a report.
     Report {

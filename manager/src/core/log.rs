@@ -3,13 +3,14 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
+use cluster::rows::Rows;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot as RaftSnapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::members::Members;
 use super::stored::{LogEntry, Snapshot, Stored, Vote, is_member_change};
 
-/// The entries since the last snapshot, and the vote.
+/// The latest entries, and the vote.
 pub(super) struct Log {
     /// Index and term of the last entry that a snapshot has replaced.
     base: (u64, u64),
@@ -19,10 +20,10 @@ pub(super) struct Log {
     bytes: u64,
     members: Members,
     vote: Vote,
-    /// Whether a follower needs a snapshot.
+    /// Whether a follower needs a newer snapshot.
     wanted: Cell<bool>,
-    /// The snapshot for followers, as long as one of them needs it.
-    offered: Option<Snapshot>,
+    /// The snapshot on the disk, without its rows. The shell adds them when it sends the snapshot.
+    saved: Snapshot,
 }
 
 impl Log {
@@ -34,7 +35,7 @@ impl Log {
             members: members_in(&stored.snapshot),
             vote: stored.vote,
             wanted: Cell::new(false),
-            offered: None,
+            saved: without_rows(&stored.snapshot),
         };
         log.append(stored.entries.iter().map(to_raft).collect());
         log
@@ -54,14 +55,10 @@ impl Log {
         self.entries.extend(entries);
     }
 
-    /// Removes the entries up to `index`, which a snapshot has replaced.
-    pub(super) fn compact(&mut self, index: u64) {
-        self.offered = None;
-        while self
-            .entries
-            .front()
-            .is_some_and(|first| first.index <= index)
-        {
+    /// Records a new snapshot. Removes entries that it replaces, until at most this number and size remain.
+    pub(super) fn compact(&mut self, snapshot: &Snapshot, (count, bytes): (usize, u64)) {
+        self.saved = without_rows(snapshot);
+        while self.base.0 < snapshot.index && (self.entries.len() > count || self.bytes > bytes) {
             if let Some(entry) = self.entries.pop_front() {
                 self.bytes -= size(&entry);
                 self.base = (entry.index, entry.term);
@@ -75,6 +72,7 @@ impl Log {
         self.bytes = 0;
         self.base = (snapshot.index, snapshot.term);
         self.members = members_in(snapshot);
+        self.saved = without_rows(snapshot);
         self.vote.committed = self.vote.committed.max(snapshot.index);
     }
 
@@ -94,7 +92,6 @@ impl Log {
         &self.members
     }
 
-    /// Changes the members. A snapshot for followers must list all members, so an older one is of no use now.
     pub(super) fn set_members(&mut self, state: &ConfState) {
         self.members = Members {
             voters: state.voters.clone(),
@@ -102,12 +99,11 @@ impl Log {
         };
         self.members.voters.sort_unstable();
         self.members.standbys.sort_unstable();
-        self.offered = None;
     }
 
-    /// Returns the number and size of the entries.
-    pub(super) fn size(&self) -> (u64, u64) {
-        (self.entries.len() as u64, self.bytes)
+    /// Returns the last entry that the rows on the disk include.
+    pub(super) fn saved_index(&self) -> u64 {
+        self.saved.index
     }
 
     pub(super) fn entries_after(&self, index: u64) -> impl Iterator<Item = LogEntry> {
@@ -129,10 +125,6 @@ impl Log {
     /// Returns whether a follower needs a snapshot, once per request.
     pub(super) fn take_wanted(&self) -> bool {
         self.wanted.take()
-    }
-
-    pub(super) fn offer(&mut self, snapshot: Snapshot) {
-        self.offered = Some(snapshot);
     }
 
     fn position(&self, index: u64) -> Option<usize> {
@@ -168,9 +160,18 @@ impl Storage for Log {
         if to > self.entries.len() {
             return Err(Error::Store(StorageError::Unavailable));
         }
-        let mut entries: Vec<Entry> = self.entries.range(from..to).cloned().collect();
-        raft::util::limit_size(&mut entries, max_size.into());
-        Ok(entries)
+        let (limit, mut bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
+        // The first entry is returned whatever its size.
+        let fits = |entry: &&Entry| {
+            bytes += size(entry);
+            entry.index == low || bytes <= limit
+        };
+        Ok(self
+            .entries
+            .range(from..to)
+            .take_while(fits)
+            .cloned()
+            .collect())
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -189,17 +190,23 @@ impl Storage for Log {
         Ok(self.last())
     }
 
-    /// Returns the snapshot for a follower. The first call requests it; a later call returns it.
+    /// Returns the snapshot for a follower, or requests a newer one. A follower refuses a snapshot that does not list it.
     fn snapshot(&self, request_index: u64, _: u64) -> raft::Result<RaftSnapshot> {
-        match &self.offered {
-            Some(snapshot) if snapshot.index >= request_index.max(self.base.0) => {
-                Ok(snapshot_to_raft(snapshot))
-            }
-            _ => {
-                self.wanted.set(true);
-                Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
-            }
+        if self.saved.index >= request_index && members_in(&self.saved) == self.members {
+            return Ok(snapshot_to_raft(self.saved.clone()));
         }
+        self.wanted.set(true);
+        Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
+    }
+}
+
+fn without_rows(snapshot: &Snapshot) -> Snapshot {
+    let Members { voters, standbys } = members_in(snapshot);
+    Snapshot {
+        voters,
+        standbys,
+        rows: Rows::default(),
+        ..*snapshot
     }
 }
 
@@ -248,15 +255,13 @@ pub(super) fn from_raft(entry: &Entry) -> LogEntry {
     }
 }
 
-pub(super) fn snapshot_to_raft(snapshot: &Snapshot) -> RaftSnapshot {
-    let mut raft = RaftSnapshot {
-        data: snapshot.state.clone().into(),
-        ..RaftSnapshot::default()
-    };
+pub(super) fn snapshot_to_raft(snapshot: Snapshot) -> RaftSnapshot {
+    let mut raft = RaftSnapshot::default();
     let metadata = raft.mut_metadata();
     metadata.index = snapshot.index;
     metadata.term = snapshot.term;
-    metadata.set_conf_state(conf_state(&members_in(snapshot)));
+    metadata.set_conf_state(conf_state(&members_in(&snapshot)));
+    raft.data = snapshot.rows.0.into();
     raft
 }
 
@@ -267,6 +272,6 @@ pub(super) fn snapshot_from_raft(snapshot: &RaftSnapshot) -> Snapshot {
         term: metadata.term,
         voters: metadata.get_conf_state().voters.clone(),
         standbys: metadata.get_conf_state().learners.clone(),
-        state: snapshot.data.to_vec(),
+        rows: Rows(snapshot.data.to_vec()),
     }
 }

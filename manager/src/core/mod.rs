@@ -6,6 +6,7 @@
 //! Invariant: a request succeeds only after its change is durable and part of the state.
 
 mod batch;
+mod checksums;
 mod group;
 mod io;
 mod liveness;
@@ -14,9 +15,12 @@ mod members;
 mod peer_message;
 mod propose;
 mod raft;
+mod reports;
+mod rows;
 mod sessions;
 mod stored;
 
+use cluster::rows::{KnownRows, RowsError};
 use cluster::view::Waits;
 use cluster::{Change, ChangeKind, Refusal, State, Timestamp};
 
@@ -24,20 +28,20 @@ use self::batch::{InFlight, Origin, Queue};
 pub use self::io::{
     Applied, AssignmentsMessage, Failure, Input, Output, Report, RequestId, SessionId, StateChanges,
 };
+pub(crate) use self::liveness::period_ms;
 pub use self::members::Members;
 pub use self::peer_message::PeerMessage;
 use self::raft::{Group, RaftOutput};
 use self::sessions::Sessions;
+use self::stored::changes_of;
 pub use self::stored::{LogEntry, Persist, Snapshot, Stored, Vote};
-use self::stored::{changes_of, encode, state_of};
-use crate::limits::{SNAPSHOT_AFTER_BYTES, SNAPSHOT_AFTER_ENTRIES};
 
 /// The reason why a manager cannot start with its stored data.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The stored state is invalid, or another version of orc wrote it.
     #[error("cannot read the stored state")]
-    State(#[source] serde_json::Error),
+    State(#[source] RowsError),
     /// Vote, snapshot and log contradict each other.
     #[error("the stored log contradicts itself")]
     Log(#[source] ::raft::Error),
@@ -47,12 +51,16 @@ pub enum StartError {
 pub struct ManagerCore {
     group: Group,
     state: State,
+    rows: rows::StateRows,
+    /// The state in a snapshot, while raft decides whether to accept it.
+    received: Option<Box<(State, KnownRows)>>,
     waits: Waits,
     /// Changes that wait for the log.
     queue: Queue,
     /// The entry that was proposed and is not committed yet.
     in_flight: Option<InFlight>,
     sessions: Sessions,
+    reports: reports::Reports,
     liveness: liveness::Liveness,
     /// Whether this manager leads and has applied all entries of earlier leaders. Only then does it make decisions.
     is_leading: bool,
@@ -76,8 +84,12 @@ impl ManagerCore {
     /// # Errors
     /// The stored data is invalid.
     pub fn new(id: u64, seed: u64, stored: &Stored) -> Result<Self, StartError> {
+        let (state, known) = State::from_rows(&stored.snapshot.rows).map_err(StartError::State)?;
         Ok(Self {
-            state: state_of(&stored.snapshot).map_err(StartError::State)?,
+            state,
+            rows: rows::StateRows::new(known),
+            received: None,
+            reports: reports::Reports::default(),
             group: Group::new(id, seed, stored).map_err(StartError::Log)?,
             waits: Waits::default(),
             queue: Queue::default(),
@@ -121,11 +133,15 @@ impl ManagerCore {
                 self.group.step_down();
             }
             Input::RestartAlone(state) => self.restart_alone(*state, now, &mut out),
-            Input::Peer(message) => self.group.receive(message),
+            Input::Peer(message) => self.receive(message, &mut out),
             Input::Unreachable(id) => self.group.report_unreachable(id),
             Input::SnapshotSent { to, arrived } => self.group.report_snapshot(to, arrived),
             Input::Request { id, kind } => self.queue_request(id, kind, &mut out),
-            Input::SessionOpened { session, node } => self.open_session(session, node, &mut out),
+            Input::SessionOpened {
+                session,
+                node,
+                known_nodes,
+            } => self.open_session(session, node, known_nodes, &mut out),
             Input::Report { session, report } => self.queue_report(session, report, now, &mut out),
             Input::SessionClosed { session } => self.close_session(session, now),
             Input::Persisted(sequence) => {
@@ -179,56 +195,6 @@ impl ManagerCore {
         }
     }
 
-    fn open_session(&mut self, session: SessionId, node: cluster::NodeId, out: &mut Vec<Output>) {
-        if !self.group.is_leader() || !self.state.is_member(node) {
-            out.push(Output::EndSession(session));
-            return;
-        }
-        out.extend(self.sessions.open(session, node).map(Output::EndSession));
-    }
-
-    fn queue_report(
-        &mut self,
-        session: SessionId,
-        report: Report,
-        now: Timestamp,
-        out: &mut Vec<Output>,
-    ) {
-        let Some(node) = self.sessions.node_of(session) else {
-            return;
-        };
-        self.liveness
-            .hear(&self.state, (node, session), report.heartbeat, now);
-        if !self.queue.has_room() {
-            // The agent reports everything again in its next session.
-            self.close_session(session, now);
-            out.push(Output::EndSession(session));
-            return;
-        }
-        if report.resync {
-            self.sessions.resync(session);
-        }
-        let put = |description| ChangeKind::PutNode { node, description };
-        let mut kinds = Vec::from_iter(report.description.map(put));
-        let has_news = !report.statuses.is_empty() || report.ended != Default::default();
-        if has_news || report.sequence > 1 && self.is_returning(node) {
-            kinds.push(ChangeKind::Report {
-                node,
-                statuses: report.statuses,
-                ended: report.ended,
-            });
-        }
-        let Some(last) = kinds.pop() else {
-            self.sessions.acknowledge(session, report.sequence);
-            return;
-        };
-        for kind in kinds {
-            self.queue.push(kind, Origin::Manager);
-        }
-        self.queue
-            .push(last, Origin::Report(session, report.sequence));
-    }
-
     /// Handles outputs of raft and proposes entries until only new inputs can cause further progress.
     fn run_until_idle(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         loop {
@@ -250,7 +216,7 @@ impl ManagerCore {
             self.sessions.send_assignments(&mut self.state, now, out);
             self.liveness.send_notices(&self.state, now, out);
         }
-        self.maintain_log(out);
+        self.save_rows(out);
         self.schedule_wake(out);
     }
 
@@ -258,12 +224,11 @@ impl ManagerCore {
         for output in outputs {
             match output {
                 RaftOutput::Persist(persist) => out.push(Output::Persist(persist)),
-                RaftOutput::Send(message) => out.push(Output::Send(message)),
+                RaftOutput::Send(message) => {
+                    out.push(Output::Send(self.rows.checksums.add_to(message)))
+                }
                 RaftOutput::Committed(entries) => self.apply(&entries, out),
-                RaftOutput::Restored(snapshot) => match state_of(&snapshot) {
-                    Ok(state) => self.replace_state(state, out),
-                    Err(e) => self.stop(format!("cannot read another manager's state: {e}"), out),
-                },
+                RaftOutput::Restored => self.restore(out),
             }
         }
     }
@@ -281,7 +246,9 @@ impl ManagerCore {
                     );
                 }
             }
+            self.rows.follow(entry, &mut self.state);
         }
+        self.reports.follow(&changes.events);
         self.sessions.follow(&self.state, &changes.events, out);
         if !changes.events.is_empty() {
             out.push(Output::Publish(changes));
@@ -315,7 +282,9 @@ impl ManagerCore {
                     let result = result.map_err(|refusal| Failure::Refused(refusal.clone()));
                     out.push(Output::Reply { id: *id, result });
                 }
-                Origin::Report(session, sequence) => self.sessions.acknowledge(*session, *sequence),
+                Origin::Report(node, session, sequence) => {
+                    self.finish_report(*node, *session, *sequence)
+                }
                 Origin::Decision => {
                     decisions += 1;
                     refused += u32::from(!changed);
@@ -346,19 +315,6 @@ impl ManagerCore {
         }
         fail_requests(proposal.origins, &Failure::Unconfirmed, out);
         Vec::new()
-    }
-
-    /// Replaces a long log with a snapshot, and provides a snapshot to followers that need one.
-    fn maintain_log(&mut self, out: &mut Vec<Output>) {
-        let (entries, bytes) = self.group.log_size();
-        let is_long = entries > SNAPSHOT_AFTER_ENTRIES || bytes > SNAPSHOT_AFTER_BYTES;
-        if is_long && self.group.may_compact() {
-            let persist = self.group.compact(encode(&self.state));
-            out.push(Output::Persist(persist));
-        }
-        if self.group.take_snapshot_wanted() {
-            self.group.offer(encode(&self.state));
-        }
     }
 
     fn stop(&mut self, reason: String, out: &mut Vec<Output>) {

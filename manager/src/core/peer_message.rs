@@ -2,6 +2,7 @@
 //! reads bytes from outside.
 
 use api::managers::{RaftEntry, RaftMessage, RaftSnapshot};
+use cluster::rows::Rows;
 use raft::eraftpb::{Message, MessageType};
 
 use super::log::{from_raft, snapshot_from_raft, snapshot_to_raft, to_raft};
@@ -21,7 +22,8 @@ const KINDS: [MessageType; 10] = [
     MessageType::MsgTimeoutNow,
 ];
 
-/// A message between managers. One with a snapshot must be followed by [`super::Input::SnapshotSent`].
+/// A message between managers. The shell replaces the snapshot in a message with the one on its disk, and reports the
+/// result with [`super::Input::SnapshotSent`].
 pub type PeerMessage = RaftMessage;
 
 pub(super) fn encode(message: &Message) -> PeerMessage {
@@ -40,13 +42,21 @@ pub(super) fn encode(message: &Message) -> PeerMessage {
         reject_hint: message.reject_hint,
         context: message.context.to_vec(),
         entries: message.entries.iter().map(from_raft).map(entry).collect(),
-        snapshot: snapshot.map(|snapshot| RaftSnapshot {
+        snapshot: snapshot.map(Into::into),
+        request_snapshot: message.request_snapshot,
+        ..RaftMessage::default()
+    }
+}
+
+impl From<Snapshot> for RaftSnapshot {
+    fn from(snapshot: Snapshot) -> Self {
+        Self {
             index: snapshot.index,
             term: snapshot.term,
             voters: snapshot.voters,
             standbys: snapshot.standbys,
-            state: snapshot.state,
-        }),
+            rows: snapshot.rows.0,
+        }
     }
 }
 
@@ -58,7 +68,7 @@ pub(super) fn decode(message: PeerMessage) -> Option<Message> {
         term: snapshot.term,
         voters: snapshot.voters,
         standbys: snapshot.standbys,
-        state: snapshot.state,
+        rows: Rows(snapshot.rows),
     });
     Some(Message {
         msg_type: KINDS
@@ -75,7 +85,8 @@ pub(super) fn decode(message: PeerMessage) -> Option<Message> {
         reject_hint: message.reject_hint,
         context: message.context.into(),
         entries: message.entries.into_iter().map(entry).collect(),
-        snapshot: snapshot.as_ref().map(snapshot_to_raft).into(),
+        snapshot: snapshot.map(snapshot_to_raft).into(),
+        request_snapshot: message.request_snapshot,
         ..Message::default()
     })
 }

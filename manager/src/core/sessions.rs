@@ -30,9 +30,14 @@ struct Session {
 
 impl Sessions {
     /// Opens a session. Returns the node's previous session, which must end.
-    pub(super) fn open(&mut self, id: SessionId, node: NodeId) -> Option<SessionId> {
+    pub(super) fn open(
+        &mut self,
+        id: SessionId,
+        node: NodeId,
+        known_nodes: u64,
+    ) -> Option<SessionId> {
         self.open.insert(id, node);
-        self.publisher.subscribe(node);
+        self.publisher.subscribe(node, known_nodes);
         let earlier = self.by_node.insert(node, Session { id, durable: 0 })?;
         self.open.remove(&earlier.id);
         Some(earlier.id)
@@ -81,7 +86,7 @@ impl Sessions {
     /// Requests complete assignments for an agent that has lost track.
     pub(super) fn resync(&mut self, session: SessionId) {
         if let Some(node) = self.node_of(session) {
-            self.publisher.subscribe(node);
+            self.publisher.subscribe(node, 0);
         }
     }
 

@@ -1,7 +1,9 @@
 //! The data that a manager keeps on disk. These types are independent of raft, whose parser never reads data from
 //! outside.
 
+use cluster::rows::Rows;
 use cluster::{Change, State};
+use serde::{Deserialize, Serialize};
 
 use super::members::MemberChange;
 
@@ -19,7 +21,7 @@ pub struct Stored {
 }
 
 /// The vote of a manager, and the last entry that it knew to be committed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     /// The newest term that the manager has seen.
     pub term: u64,
@@ -30,7 +32,7 @@ pub struct Vote {
 }
 
 /// The state after a certain log entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The index of the last entry that the state includes.
     pub index: u64,
@@ -40,8 +42,9 @@ pub struct Snapshot {
     pub voters: Vec<u64>,
     /// The ids of the managers that follow the log without a vote.
     pub standbys: Vec<u64>,
-    /// The JSON of a `cluster::State`.
-    pub state: Vec<u8>,
+    /// The rows of the state. See [`Persist::replaces_all`].
+    #[serde(skip)]
+    pub rows: Rows,
 }
 
 /// An entry of the log.
@@ -56,15 +59,15 @@ pub struct LogEntry {
     pub data: Vec<u8>,
 }
 
-/// Data to write in one transaction, in the order of the fields. [`super::Input::Persisted`] confirms it.
+/// Data to write: first the snapshot, then entries and vote. [`super::Input::Persisted`] confirms it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
     /// The number of this write, from 1.
     pub sequence: u64,
     /// A new snapshot. It replaces the old one and all entries up to its index.
     pub snapshot: Option<Snapshot>,
-    /// Whether to discard the whole log, because the snapshot comes from another manager.
-    pub discard_log: bool,
+    /// Whether the snapshot replaces all rows and the whole log. Otherwise it has only the rows that changed.
+    pub replaces_all: bool,
     /// New entries. They replace all entries from the index of the first one.
     pub entries: Vec<LogEntry>,
     /// The current vote.
@@ -84,7 +87,7 @@ impl Stored {
             term: 1,
             voters: voters.to_vec(),
             standbys: Vec::new(),
-            state: encode(&State::with_salt(salt)),
+            rows: Rows::default().with(&State::with_salt(salt).into_rows()),
         };
         Self {
             member: salt,
@@ -111,8 +114,16 @@ impl Stored {
     pub fn apply(&mut self, persist: Persist) {
         if let Some(snapshot) = persist.snapshot {
             self.entries
-                .retain(|entry| !persist.discard_log && entry.index > snapshot.index);
-            self.snapshot = snapshot;
+                .retain(|entry| !persist.replaces_all && entry.index > snapshot.index);
+            let kept = if persist.replaces_all {
+                &Rows::default()
+            } else {
+                &self.snapshot.rows
+            };
+            self.snapshot = Snapshot {
+                rows: kept.with(&snapshot.rows),
+                ..snapshot
+            };
         }
         if let Some(first) = persist.entries.first() {
             self.entries.retain(|entry| entry.index < first.index);
@@ -120,11 +131,6 @@ impl Stored {
         self.entries.extend(persist.entries);
         self.vote = persist.vote;
     }
-}
-
-/// Parses the state in a snapshot.
-pub(super) fn state_of(snapshot: &Snapshot) -> Result<State, serde_json::Error> {
-    serde_json::from_slice(&snapshot.state)
 }
 
 /// Parses the changes in an entry.
@@ -148,7 +154,7 @@ pub(super) fn is_member_change(data: &[u8]) -> bool {
     data.starts_with(b"{")
 }
 
-/// Serializes a value for a snapshot or entry.
+/// Serializes a value for an entry.
 pub(super) fn encode<T: serde::Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value)
         .expect("all maps in cluster types have text keys, so they can be serialized as JSON")

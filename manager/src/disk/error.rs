@@ -3,8 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use redb::DatabaseError;
-
 use super::FORMAT;
 
 /// The reason why the file cannot be used.
@@ -17,7 +15,7 @@ pub enum DiskError {
         path: PathBuf,
     },
     /// The content is damaged or incomplete.
-    #[error("{} is damaged: {what}; nothing was changed; restore the file from a backup", path.display())]
+    #[error("{} is damaged: {what}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -49,42 +47,38 @@ impl DiskError {
         let Self::Io { source, .. } = self else {
             return false;
         };
-        let cause = match source.downcast_ref() {
-            Some(redb::Error::Io(cause)) => Some(cause),
-            _ => source.downcast_ref::<io::Error>(),
-        };
+        let cause = source.downcast_ref::<io::Error>();
         let kinds = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
         cause.is_some_and(|cause| kinds.contains(&cause.kind()))
     }
 }
 
-pub(super) fn open_error(path: &Path, error: DatabaseError) -> DiskError {
-    match error {
-        DatabaseError::DatabaseAlreadyOpen => DiskError::InUse { path: path.into() },
-        DatabaseError::Storage(redb::StorageError::Corrupted(what)) => DiskError::Damaged {
-            path: path.into(),
-            what,
-        },
-        DatabaseError::Storage(redb::StorageError::Io(e))
-            if e.kind() == io::ErrorKind::InvalidData =>
-        {
-            DiskError::Damaged {
-                path: path.into(),
-                what: e.to_string(),
-            }
-        }
-        error => io_error("open", path, redb::Error::from(error)),
+pub(super) fn damaged(path: &Path, what: &str) -> DiskError {
+    DiskError::Damaged {
+        path: path.into(),
+        what: what.to_owned(),
     }
 }
 
-pub(crate) fn io_error(
+/// Tells damage from errors of the operating system.
+pub(super) fn failure(
     operation: &'static str,
     path: &Path,
-    source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    error: impl Into<redb::Error>,
 ) -> DiskError {
+    use io::ErrorKind::{InvalidData, UnexpectedEof};
+    let source = match error.into() {
+        redb::Error::Io(error) if !matches!(error.kind(), InvalidData | UnexpectedEof) => {
+            error.into()
+        }
+        error @ (redb::Error::Io(_)
+        | redb::Error::Corrupted(_)
+        | redb::Error::UpgradeRequired(_)) => return damaged(path, &error.to_string()),
+        error => error.into(),
+    };
     DiskError::Io {
         operation,
         path: path.into(),
-        source: source.into(),
+        source,
     }
 }

@@ -1,341 +1,218 @@
-//! Stores log, vote and snapshot in one file.
+//! Stores the log with the vote in one file, and the rows of the state in another.
 //!
-//! The file is a redb database, which commits with one fsync and rolls back incomplete commits after a crash. orc
-//! encrypts each value with a checksum, rejects gaps in the log, and compares the end of the log with [`integrity`]. If anything is
-//! wrong, the manager refuses to start, because it would otherwise forget acknowledged changes.
+//! Both are redb databases, which commit with one fsync and roll back an incomplete commit. The rows may be older than
+//! the log, but the log always reaches back to them. If anything acknowledged is missing, the manager refuses to start.
 
-mod encoding;
 mod error;
-mod integrity;
+mod file;
+mod mark;
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use redb::{Database, Durability, ReadableDatabase, TableDefinition};
-use sha2::{Digest, Sha256};
+use serde::{Deserialize, Serialize};
 
-use self::encoding::{
-    entry_bytes, read_entry, read_snapshot, read_vote, snapshot_bytes, vote_bytes,
-};
 pub use self::error::DiskError;
-use self::error::{io_error, open_error};
-use self::integrity::{AcknowledgedMark, Seal};
+use self::error::{damaged, failure};
+use self::file::DataFile;
+pub(crate) use self::file::Reader;
+use self::mark::Mark;
 use crate::cipher::Cipher;
-use crate::core::{Persist, Stored};
-use crate::limits::STORE_CACHE_BYTES;
+use crate::core::{LogEntry, Persist, Snapshot, Stored, Vote};
 
-const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// Version of everything stored in the file. Raise it whenever this program could misread an older file.
-pub(crate) const FORMAT: u64 = 3;
-/// The length of a checksum in bytes.
-pub(crate) const SUM: usize = 8;
+/// Version of everything stored in the files. Raise it whenever this program could misread older ones.
+const FORMAT: u64 = 2;
+const LOG_FILE: &str = "entries.redb";
+const ROWS_FILE: &str = "rows.redb";
+const MARK_FILE: &str = "entries.mark";
+/// Format 1 had the log and the whole state in this file.
+const FORMAT_1_FILE: &str = "log.redb";
 
-/// The open file of a manager.
+/// The open files of a manager.
 pub(crate) struct Disk {
-    path: PathBuf,
-    /// Always present until the file is closed.
-    database: Option<Database>,
-    mark: AcknowledgedMark,
-    last: (u64, u64),
-    cipher: Cipher,
-    member: u64,
-    /// Keeps other managers away until the file is sealed.
+    log: DataFile,
+    rows: DataFile,
+    mark: Mark,
+    header: LogHeader,
+    /// The last entry that the rows include.
+    saved: u64,
+    /// Whether a snapshot has replaced all entries in the file. The next write removes them.
+    is_log_replaced: bool,
+    /// Keeps other managers away.
     _lock: File,
 }
 
-impl Disk {
-    /// Refuses a directory without the file.
-    pub(crate) fn check_exists(directory: &Path) -> Result<(), DiskError> {
-        let (path, what) = (directory.join("log.redb"), "it is missing".to_owned());
-        let exists = path.metadata().is_ok_and(|file| file.len() > 0);
-        exists
-            .then_some(())
-            .ok_or(DiskError::Damaged { path, what })
-    }
+#[derive(Default, Serialize, Deserialize)]
+struct LogHeader {
+    member: u64,
+    vote: Vote,
+    /// The last entry that was removed, because the rows include it.
+    base: u64,
+    /// See [`Mark`].
+    writes: u64,
+}
 
-    /// Opens the file, or creates it with the content that `first` returns.
+impl Disk {
+    /// Opens the files. If there are none, it creates them with the content of `first`.
     ///
     /// # Errors
-    /// The file cannot be used, or lacks entries that were acknowledged.
+    /// The files cannot be used, or lack data that was acknowledged.
     pub(crate) fn open(
         directory: &Path,
-        first: impl FnOnce() -> Stored,
+        first: Option<Stored>,
     ) -> Result<(Self, Stored), DiskError> {
-        let path = directory.join("log.redb");
-        let new = !path.exists();
-        let lock = File::open(directory).map_err(|e| io_error("open", directory, e))?;
+        let cannot_open = |error| failure("open", directory, error);
+        let lock = File::open(directory).map_err(cannot_open)?;
         if lock.try_lock().is_err() {
-            return Err(DiskError::InUse { path });
+            return Err(DiskError::InUse {
+                path: directory.into(),
+            });
         }
-        Seal::check(directory, &path)?;
-        let database = open_database(&path)?;
-        let cipher = Cipher::open(directory).map_err(|e| io_error("open the key of", &path, e))?;
-        let mark = AcknowledgedMark::open(&directory.join("log.mark"))
-            .map_err(|e| io_error("open", &directory.join("log.mark"), e))?;
+        if directory.join(FORMAT_1_FILE).exists() {
+            return Err(DiskError::OtherFormat { found: 1 });
+        }
+        let cipher = Cipher::open(directory).map_err(cannot_open)?;
         let mut disk = Self {
-            path,
-            database: Some(database),
-            mark,
-            last: (0, 0),
-            cipher,
-            member: 0,
+            log: DataFile::open(directory.join(LOG_FILE), cipher.clone())?,
+            rows: DataFile::open(directory.join(ROWS_FILE), cipher)?,
+            mark: Mark::open(&directory.join(MARK_FILE)).map_err(cannot_open)?,
+            header: LogHeader::default(),
+            saved: 0,
+            is_log_replaced: false,
             _lock: lock,
         };
-        let stored = match disk.read()? {
-            Some(stored) => stored,
-            None if disk.mark.read().is_some() => {
-                return Err(disk.damaged("it is empty, but was not before".to_owned()));
-            }
-            None => {
-                let first = first();
-                disk.initialize(&first)?;
-                first
-            }
+        let stored = match disk.log.read()? {
+            Some((header, entries)) => disk.read(header, entries)?,
+            None => disk.create(directory, first)?,
         };
-        disk.member = stored.member;
-        if new {
-            // The file's name must be as durable as its content.
-            File::open(directory)
-                .and_then(|directory| directory.sync_all())
-                .map_err(|e| io_error("sync", directory, e))?;
-        }
-        disk.last = stored
-            .entries
-            .last()
-            .map_or((stored.snapshot.term, stored.snapshot.index), |e| {
-                (e.term, e.index)
-            });
-        if let Some(mark) = disk.mark.read().filter(|mark| *mark > disk.last) {
-            return Err(disk.damaged(format!(
-                "it ends with entry {} of term {}, but entry {} of term {} was acknowledged",
-                disk.last.1, disk.last.0, mark.1, mark.0
-            )));
-        }
-        if !new {
-            // After a crash, redb verifies the file only if its last commit is not the one that closed it.
-            let commit = || Ok::<_, redb::Error>(disk.database()?.begin_write()?.commit()?);
-            // A manager with a full disk must still start.
-            commit().or_else(|_| disk.reopen())?;
-        }
         Ok((disk, stored))
     }
 
-    /// Opens the file again after a failed write, as redb requires.
-    pub(crate) fn reopen(&mut self) -> Result<(), DiskError> {
-        self.database = None;
-        self.database = Some(open_database(&self.path)?);
-        Ok(())
-    }
-
-    fn initialize(&mut self, first: &Stored) -> Result<(), DiskError> {
-        self.member = first.member;
-        self.write(&Persist {
-            sequence: 0,
-            snapshot: Some(first.snapshot.clone()),
-            discard_log: true,
-            entries: first.entries.clone(),
-            vote: first.vote,
-        })
-    }
-
-    /// Writes everything in one durable transaction.
+    /// Writes durably. A write to a full disk can be repeated.
     pub(crate) fn write(&mut self, persist: &Persist) -> Result<(), DiskError> {
-        self.commit(persist)
-            .map_err(|e| io_error("write", &self.path, e))?;
         if let Some(snapshot) = &persist.snapshot {
-            self.last = if persist.discard_log {
-                (0, 0)
-            } else {
-                self.last
-            }
-            .max((snapshot.term, snapshot.index));
+            self.write_rows(snapshot, persist.replaces_all)?;
         }
-        if let Some(entry) = persist.entries.last() {
-            self.last = (entry.term, entry.index);
-        }
-        self.mark
-            .write(self.last)
-            .map_err(|e| io_error("mark", &self.path, e))
+        self.write_log(&persist.entries, persist.vote)
     }
 
-    fn commit(&self, persist: &Persist) -> Result<(), redb::Error> {
-        let mut transaction = self.database()?.begin_write()?;
-        transaction.set_durability(Durability::Immediate)?;
-        {
-            let mut log = transaction.open_table(LOG)?;
-            let mut meta = transaction.open_table(META)?;
-            if let Some(snapshot) = &persist.snapshot {
-                meta.insert(
-                    "format",
-                    sealed("format", 0, &FORMAT.to_le_bytes()).as_slice(),
-                )?;
-                meta.insert(
-                    "snapshot",
-                    self.cipher
-                        .encrypt("snapshot", snapshot_bytes(snapshot))
-                        .as_slice(),
-                )?;
-                let kept = if persist.discard_log {
-                    u64::MAX
-                } else {
-                    snapshot.index
-                };
-                log.retain_in(..=kept, |_, _| false)?;
-            }
-            if let Some(first) = persist.entries.first() {
-                log.retain_in(first.index.., |_, _| false)?;
-            }
-            for entry in &persist.entries {
-                log.insert(
-                    entry.index,
-                    self.cipher
-                        .encrypt(&format!("entry {}", entry.index), entry_bytes(entry))
-                        .as_slice(),
-                )?;
-            }
-            meta.insert(
-                "vote",
-                sealed("vote", 0, &vote_bytes(self.member, persist.vote)).as_slice(),
-            )?;
-        }
-        transaction.commit()?;
-        Ok(())
+    /// Returns the snapshot on the disk, with a reader in place of its rows.
+    pub(crate) fn read_snapshot(&mut self) -> Result<(Snapshot, Reader), DiskError> {
+        self.rows
+            .read()?
+            .ok_or_else(|| damaged(&self.rows.path, "it is empty"))
     }
 
-    /// Reads the whole content. Returns `None` if the file was just created.
-    fn read(&self) -> Result<Option<Stored>, DiskError> {
-        let raw = self.read_raw().map_err(|e| match e {
-            redb::Error::Corrupted(what) => self.damaged(what),
-            e => io_error("read", &self.path, e),
-        })?;
-        let Some(raw) = raw else { return Ok(None) };
-        let format = self.unseal("format", 0, &raw.format)?;
-        let found = format.try_into().map_or(u64::MAX, u64::from_le_bytes);
-        if found != FORMAT {
-            return Err(DiskError::OtherFormat { found });
+    fn create(&mut self, directory: &Path, first: Option<Stored>) -> Result<Stored, DiskError> {
+        let saved = self
+            .rows
+            .read::<Snapshot>()?
+            .map_or(0, |(snapshot, _)| snapshot.index);
+        let first = first.filter(|first| self.mark.read() == 0 && saved <= first.snapshot.index);
+        let first = first.ok_or_else(|| damaged(&self.log.path, "it is empty"))?;
+        // The names of the files must be as durable as their content.
+        let synced = File::open(directory).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| failure("sync", directory, error))?;
+        self.header.member = first.member;
+        self.write_rows(&first.snapshot, true)?;
+        self.write_log(&first.entries, first.vote)?;
+        Ok(first)
+    }
+
+    fn read(&mut self, header: LogHeader, entries: Reader) -> Result<Stored, DiskError> {
+        if header.writes < self.mark.read() {
+            return Err(damaged(
+                &self.log.path,
+                "it lacks changes that were acknowledged",
+            ));
         }
-        let snapshot = read_snapshot(&self.decrypt("snapshot", raw.snapshot)?);
-        let vote = read_vote(self.unseal("vote", 0, &raw.vote)?);
-        let (Some(snapshot), Some((member, vote))) = (snapshot, vote) else {
-            return Err(self.damaged("the snapshot or vote is incomplete".to_owned()));
-        };
-        let mut entries = Vec::with_capacity(raw.log.len());
-        for (expected, (index, bytes)) in (snapshot.index + 1..).zip(&raw.log) {
-            if *index != expected {
-                return Err(self.damaged(format!("entry {expected} of the log is missing")));
-            }
-            let entry = read_entry(
-                *index,
-                &self.decrypt(&format!("entry {index}"), bytes.clone())?,
-            );
-            entries.push(
-                entry.ok_or_else(|| {
-                    self.damaged(format!("entry {index} of the log is incomplete"))
-                })?,
-            );
+        let (mut snapshot, rows) = self.read_snapshot()?;
+        if snapshot.index < header.base {
+            return Err(damaged(&self.rows.path, "it is older than the log"));
         }
-        Ok(Some(Stored {
-            member,
+        for row in rows {
+            let (key, value) = row?;
+            snapshot.rows.push(&key, &value);
+        }
+        let entries = (header.base + 1..).zip(entries).map(|(index, pair)| {
+            let missing = || damaged(&self.log.path, &format!("entry {index} is missing"));
+            read_entry(index, pair?).ok_or_else(missing)
+        });
+        let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+        // A crash may have come between the two writes for the snapshot of another manager.
+        let is_last_saved =
+            |entry: &LogEntry| (entry.index, entry.term) == (snapshot.index, snapshot.term);
+        self.is_log_replaced = snapshot.index > header.base && !entries.iter().any(is_last_saved);
+        entries.retain(|entry| !self.is_log_replaced && entry.index > snapshot.index);
+        let mut vote = header.vote;
+        if vote.term < snapshot.term {
+            (vote.term, vote.voted_for) = (snapshot.term, 0);
+        }
+        vote.committed = vote.committed.max(snapshot.index);
+        (self.header, self.saved) = (header, snapshot.index);
+        Ok(Stored {
+            member: self.header.member,
             vote,
             snapshot,
             entries,
-        }))
+        })
     }
 
-    fn read_raw(&self) -> Result<Option<Raw>, redb::Error> {
-        let transaction = self.database()?.begin_read()?;
-        let (log, meta) = match (transaction.open_table(LOG), transaction.open_table(META)) {
-            (Ok(log), Ok(meta)) => (log, meta),
-            (Err(redb::TableError::TableDoesNotExist(_)), _) => return Ok(None),
-            (Err(e), _) | (_, Err(e)) => return Err(e.into()),
-        };
-        let get = |key| -> Result<Vec<u8>, redb::Error> {
-            Ok(meta
-                .get(key)?
-                .map(|value| value.value().to_vec())
-                .unwrap_or_default())
-        };
-        let mut entries = Vec::new();
-        for entry in log.range::<u64>(..)? {
-            let (index, value) = entry?;
-            entries.push((index.value(), value.value().to_vec()));
+    fn write_rows(&mut self, snapshot: &Snapshot, replaces_all: bool) -> Result<(), DiskError> {
+        self.rows.write(snapshot, |writer| {
+            if replaces_all {
+                writer.table.retain(|_, _| false)?;
+            }
+            snapshot
+                .rows
+                .iter()
+                .try_for_each(|(key, value)| match value {
+                    [] => writer.table.remove(key).map(drop),
+                    _ => writer.put(key, value.to_vec()),
+                })
+        })?;
+        // If this commit gets damaged, redb may return to the one before. So the log keeps the entries between them.
+        self.header.base = std::mem::replace(&mut self.saved, snapshot.index);
+        self.is_log_replaced |= replaces_all;
+        Ok(())
+    }
+
+    fn write_log(&mut self, entries: &[LogEntry], vote: Vote) -> Result<(), DiskError> {
+        let mut replaced_from = entries.first().map_or(u64::MAX, |first| first.index);
+        if self.is_log_replaced {
+            (self.header.base, replaced_from) = (self.saved, 0);
         }
-        Ok(Some(Raw {
-            format: get("format")?,
-            snapshot: get("snapshot")?,
-            vote: get("vote")?,
-            log: entries,
-        }))
-    }
-
-    fn database(&self) -> Result<&Database, redb::Error> {
-        self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
-    }
-
-    fn decrypt(&self, name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DiskError> {
-        let content = self.cipher.decrypt(name, bytes);
-        content
-            .ok_or_else(|| self.damaged(format!("the checksum of {name} is wrong, or the key is")))
-    }
-
-    fn unseal<'a>(&self, table: &str, key: u64, bytes: &'a [u8]) -> Result<&'a [u8], DiskError> {
-        let (sum, content) = bytes
-            .split_at_checked(SUM)
-            .ok_or_else(|| self.damaged(format!("{table} {key} is missing")))?;
-        if sum == checksum(table, key, content) {
-            Ok(content)
-        } else {
-            Err(self.damaged(format!("the checksum of {table} {key} is wrong")))
-        }
-    }
-
-    fn damaged(&self, what: String) -> DiskError {
-        DiskError::Damaged {
-            path: self.path.clone(),
-            what,
-        }
+        self.header.vote = vote;
+        self.header.writes += 1;
+        let [first, base, replaced_from] =
+            [0, self.header.base, replaced_from].map(u64::to_be_bytes);
+        self.log.write(&self.header, |writer| {
+            writer
+                .table
+                .retain_in(&first[..]..=&base[..], |_, _| false)?;
+            writer.table.retain_in(&replaced_from[..].., |_, _| false)?;
+            entries.iter().try_for_each(|entry| {
+                let value = [&entry.term.to_be_bytes(), &*entry.data].concat();
+                writer.put(&entry.index.to_be_bytes(), value)
+            })
+        })?;
+        self.is_log_replaced = false;
+        self.mark
+            .write(self.header.writes)
+            .map_err(|error| failure("mark", &self.log.path, error))
     }
 }
 
-impl Drop for Disk {
-    /// Closes the file and seals it. If sealing fails, the next start verifies the file as after a crash, so the
-    /// error can be ignored.
-    fn drop(&mut self) {
-        drop(self.database.take());
-        let _ = Seal::set(&self.path);
-    }
-}
-
-/// The content of the file before verification.
-struct Raw {
-    format: Vec<u8>,
-    snapshot: Vec<u8>,
-    vote: Vec<u8>,
-    log: Vec<(u64, Vec<u8>)>,
-}
-
-/// Prepends a checksum to the content. The checksum also covers the position, so that misplaced content is detected.
-pub(crate) fn sealed(table: &str, key: u64, content: &[u8]) -> Vec<u8> {
-    [checksum(table, key, content).as_slice(), content].concat()
-}
-
-pub(crate) fn checksum(table: &str, key: u64, content: &[u8]) -> [u8; SUM] {
-    let digest = Sha256::new()
-        .chain_update(table)
-        .chain_update(key.to_le_bytes())
-        .chain_update(content)
-        .finalize();
-    let mut sum = [0; SUM];
-    sum.copy_from_slice(&digest[..SUM]);
-    sum
-}
-
-fn open_database(path: &Path) -> Result<Database, DiskError> {
-    let database = Database::builder()
-        .set_cache_size(STORE_CACHE_BYTES)
-        .create(path);
-    database.map_err(|e| open_error(path, e))
+/// Reads an entry. Its key is its index, and its value begins with its term.
+fn read_entry(index: u64, (key, value): (Vec<u8>, Vec<u8>)) -> Option<LogEntry> {
+    let (term, data) = value
+        .split_first_chunk()
+        .filter(|_| key == index.to_be_bytes())?;
+    Some(LogEntry {
+        index,
+        term: u64::from_be_bytes(*term),
+        data: data.to_vec(),
+    })
 }
 
 #[cfg(test)]

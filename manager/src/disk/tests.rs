@@ -1,254 +1,240 @@
 //! Writes survive restarts, and damage is always detected.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 
+use cluster::rows::Rows;
 use tempfile::TempDir;
 
 use super::*;
-use crate::core::{LogEntry, Snapshot, Vote};
 
-fn entry(index: u64, term: u64) -> LogEntry {
-    LogEntry {
+/// The content of a directory.
+type Files = BTreeMap<&'static str, Vec<u8>>;
+
+fn entries(indexes: Range<u64>, term: u64) -> Persist {
+    let entry = |index| LogEntry {
         index,
         term,
-        data: vec![u8::try_from(index % 251).unwrap(); 300],
-    }
-}
-
-fn persist(entries: Vec<LogEntry>, term: u64) -> Persist {
-    let committed = entries.last().map_or(1, |entry| entry.index);
-    let vote = Vote {
-        term,
-        voted_for: 1,
-        committed,
+        data: format!("{index:300}").into(),
     };
     Persist {
         sequence: 1,
         snapshot: None,
-        discard_log: false,
-        entries,
-        vote,
+        replaces_all: false,
+        vote: Vote {
+            term,
+            voted_for: 1,
+            committed: indexes.start - 1,
+        },
+        entries: indexes.map(entry).collect(),
     }
 }
 
-fn snapshot(index: u64, term: u64) -> Snapshot {
-    Snapshot {
+/// Returns a snapshot that adds one row, changes one, and removes the row of an earlier snapshot.
+fn snapshot(index: u64, term: u64, replaces_all: bool) -> Persist {
+    let mut rows = Rows::default();
+    rows.push(format!("row {index}").as_bytes(), b"new");
+    rows.push(b"last", format!("{index:5000}").as_bytes());
+    rows.push(format!("row {}", index - 5).as_bytes(), b"");
+    let snapshot = Some(Snapshot {
         index,
         term,
-        standbys: vec![9],
         voters: vec![1, 2],
-        state: format!("state {index}").into_bytes(),
+        standbys: vec![9],
+        rows,
+    });
+    Persist {
+        snapshot,
+        replaces_all,
+        ..entries(index + 1..index + 1, term)
     }
-}
-
-fn open(directory: &TempDir) -> Result<(Disk, Stored), DiskError> {
-    Disk::open(directory.path(), || Stored::first(&[1]))
 }
 
 /// Returns typical writes of a manager: entries, entries of another leader that replace some, and snapshots.
 fn writes() -> Vec<Persist> {
-    let mut writes: Vec<Persist> = (2..40)
-        .map(|index| persist(vec![entry(index, 1)], 1))
-        .collect();
-    writes.push(persist((35..50).map(|index| entry(index, 2)).collect(), 2));
-    writes.push(Persist {
-        snapshot: Some(snapshot(45, 2)),
-        ..persist(vec![], 2)
-    });
-    writes.push(persist(vec![entry(50, 2)], 2));
-    writes.push(Persist {
-        snapshot: Some(snapshot(90, 3)),
-        discard_log: true,
-        ..persist(vec![], 3)
-    });
-    writes.push(persist((91..110).map(|index| entry(index, 3)).collect(), 3));
-    writes
+    vec![
+        entries(2..40, 1),
+        entries(35..38, 2),
+        snapshot(30, 1, false),
+        snapshot(35, 2, false),
+        snapshot(90, 3, true),
+        entries(91..110, 3),
+        snapshot(100, 3, false),
+        entries(110..120, 3),
+    ]
 }
 
-fn used_directory() -> (TempDir, Stored) {
+fn open(directory: &TempDir) -> Result<(Disk, Stored), DiskError> {
+    Disk::open(directory.path(), Some(Stored::first(&[1])))
+}
+
+/// Returns the files and the data before the first write, and after each one.
+fn history(writes: Vec<Persist>) -> Vec<(Files, Stored)> {
     let directory = tempfile::tempdir().unwrap();
+    let files = || {
+        Files::from(
+            [LOG_FILE, ROWS_FILE, MARK_FILE, "key"]
+                .map(|name| (name, fs::read(directory.path().join(name)).unwrap())),
+        )
+    };
     let (mut disk, mut expect) = open(&directory).unwrap();
-    for persist in writes() {
+    let mut history = vec![(files(), expect.clone())];
+    for persist in writes {
         disk.write(&persist).unwrap();
         expect.apply(persist);
+        history.push((files(), expect.clone()));
     }
-    (directory, expect)
+    history
+}
+
+/// Creates a directory in which one of the files has another content.
+fn directory_with(files: &Files, name: &str, content: &[u8]) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (other, bytes) in files {
+        fs::write(
+            directory.path().join(other),
+            if *other == name { content } else { bytes },
+        )
+        .unwrap();
+    }
+    directory
+}
+
+/// Returns `None` if the files are refused as damaged.
+fn read_with(files: &Files, name: &str, content: &[u8]) -> Option<Stored> {
+    match open(&directory_with(files, name, content)) {
+        Err(DiskError::Damaged { .. }) => None,
+        opened => Some(opened.unwrap().1),
+    }
 }
 
 #[test]
 fn every_write_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let (_, mut expect) = open(&directory).unwrap();
-    assert_eq!(expect, Stored::first(&[1]));
+    let mut expect = Stored::first(&[1]);
     for persist in writes() {
-        let (mut disk, found) = open(&directory).unwrap();
-        assert_eq!(found, expect);
-        disk.write(&persist).unwrap();
+        open(&directory).unwrap().0.write(&persist).unwrap();
         expect.apply(persist);
+        assert_eq!(open(&directory).unwrap().1, expect);
     }
-    assert_eq!(open(&directory).unwrap().1, expect);
 }
 
 #[test]
-fn a_second_manager_cannot_open_the_file() {
+fn a_second_manager_cannot_open_the_files() {
     let directory = tempfile::tempdir().unwrap();
     let _first = open(&directory).unwrap();
     assert!(matches!(open(&directory), Err(DiskError::InUse { .. })));
 }
 
-/// Returns the directory of a manager that was killed before it closed its file.
-fn killed_directory() -> (TempDir, Stored) {
-    let (directory, expect) = used_directory();
-    let (disk, _) = open(&directory).unwrap();
-    let left = fs::read(directory.path().join("log.redb")).unwrap();
-    drop(disk);
-    fs::remove_file(directory.path().join("log.seal")).unwrap();
-    fs::write(directory.path().join("log.redb"), left).unwrap();
-    (directory, expect)
-}
-
-/// Returns whether the file is refused. If not, it must be complete.
-fn is_refused(directory: &TempDir, expect: &Stored, what: &str) -> bool {
-    match open(directory) {
-        Ok((_, found)) => {
-            assert!(
-                found == *expect,
-                "{what}: wrong data was read without an error"
-            );
-            false
-        }
-        Err(DiskError::Damaged { .. } | DiskError::Io { .. }) => true,
-        Err(error) => panic!("{what}: {error}"),
-    }
-}
-
-/// Damages the file in many ways. Returns which damages were detected.
-fn try_all(
-    (directory, expect): &(TempDir, Stored),
-    ways: impl Fn(&[u8]) -> Vec<(String, Vec<u8>)>,
-) -> Vec<(String, bool)> {
-    let names = ["log.redb", "log.mark", "log.seal"];
-    let good = names.map(|name| {
-        (
-            directory.path().join(name),
-            fs::read(directory.path().join(name)).ok(),
-        )
-    });
-    let damages = ways(good[0].1.as_deref().unwrap());
-    let attempt = |(what, damaged): (String, Vec<u8>)| {
-        for (path, content) in &good {
-            match content {
-                Some(content) => fs::write(path, content).unwrap(),
-                None => _ = fs::remove_file(path),
-            }
-        }
-        fs::write(&good[0].0, damaged).unwrap();
-        let refused = is_refused(directory, expect, &what);
-        (what, refused)
-    };
-    damages.into_iter().map(attempt).collect()
-}
-
-fn cuts(whole: &[u8]) -> Vec<(String, Vec<u8>)> {
-    (0..32)
-        .map(|part| {
-            (
-                format!("{part}/32 of it"),
-                whole[..whole.len() * part / 32].to_vec(),
-            )
-        })
-        .collect()
-}
-
-fn flips(whole: &[u8]) -> Vec<(String, Vec<u8>)> {
-    let flip = |at: usize| {
-        let mut bytes = whole.to_vec();
-        bytes[at] ^= 0x10;
-        (format!("byte {at} of {}", whole.len()), bytes)
-    };
-    // Most changes affect the header.
-    (0..320)
-        .step_by(5)
-        .chain((320..whole.len()).step_by(whole.len() / 64))
-        .map(flip)
-        .collect()
-}
-
 #[test]
-fn changed_files_are_refused() {
-    let used = used_directory();
-    for (what, refused) in try_all(&used, cuts)
-        .into_iter()
-        .chain(try_all(&used, flips))
-    {
-        assert!(refused, "{what} was not detected");
-    }
-}
-
-#[test]
-fn truncated_files_of_killed_managers_are_refused() {
-    let killed = killed_directory();
-    assert!(!is_refused(&killed.0, &killed.1, "as it was left"));
-    let killed = killed_directory();
-    for (what, refused) in try_all(&killed, cuts) {
-        assert!(refused, "{what} was not detected");
-    }
-    let refused = try_all(&killed, flips)
-        .into_iter()
-        .filter(|(_, refused)| *refused)
-        .count();
-    assert!(refused > 0, "no flipped byte was detected");
-}
-
-#[test]
-fn a_missing_file_is_not_created_again() {
-    let (directory, _) = used_directory();
-    fs::remove_file(directory.path().join("log.redb")).unwrap();
-    assert!(matches!(open(&directory), Err(DiskError::Damaged { .. })));
-    let (directory, _) = killed_directory();
-    fs::remove_file(directory.path().join("log.redb")).unwrap();
-    assert!(matches!(open(&directory), Err(DiskError::Damaged { .. })));
-}
-
-#[test]
-fn a_restored_older_file_is_refused() {
+fn a_snapshot_stays_the_same_while_rows_are_written() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut disk, _) = open(&directory).unwrap();
-    disk.write(&persist(vec![entry(2, 1)], 1)).unwrap();
-    drop(disk);
-    let path = directory.path().join("log.redb");
-    let older = fs::read(&path).unwrap();
-    let seal = fs::read(directory.path().join("log.seal")).unwrap();
-    let (mut disk, _) = open(&directory).unwrap();
-    disk.write(&persist(vec![entry(3, 1)], 1)).unwrap();
-    drop(disk);
-    fs::write(&path, older).unwrap();
-    fs::write(directory.path().join("log.seal"), seal).unwrap();
-    let error = open(&directory).map(|_| ()).unwrap_err().to_string();
-    assert!(
-        error.contains("ends with entry 2 of term 1, but entry 3 of term 1 was acknowledged"),
-        "{error}"
-    );
+    let (mut disk, first) = open(&directory).unwrap();
+    let (mut snapshot, rows) = disk.read_snapshot().unwrap();
+    writes()
+        .iter()
+        .for_each(|persist| disk.write(persist).unwrap());
+    rows.map(Result::unwrap)
+        .for_each(|(key, value)| snapshot.rows.push(&key, &value));
+    assert_eq!(snapshot, first.snapshot);
 }
 
 #[test]
-fn files_of_other_formats_are_refused() {
-    for other in [1, FORMAT - 1, FORMAT + 1] {
-        let (directory, _) = used_directory();
-        let database = Database::create(directory.path().join("log.redb")).unwrap();
-        let transaction = database.begin_write().unwrap();
-        let format = sealed("format", 0, &other.to_le_bytes());
-        transaction
-            .open_table(META)
-            .unwrap()
-            .insert("format", format.as_slice())
-            .unwrap();
-        transaction.commit().unwrap();
-        drop(database);
-        Seal::set(&directory.path().join("log.redb")).unwrap();
-        match open(&directory) {
-            Err(DiskError::OtherFormat { found, .. }) => assert_eq!(found, other),
-            result => panic!("format {other}: {:?}", result.map(|_| ())),
+fn a_torn_write_costs_no_earlier_entry() {
+    const SECTOR: usize = 512;
+    let history = history(writes());
+    let [(files, before), (next, after)] = history.last_chunk().unwrap();
+    let (mut old, mut new) = (files[LOG_FILE].clone(), next[LOG_FILE].clone());
+    // A file grows before its commit, and shrinks after it.
+    old.resize(old.len().max(new.len()), 0);
+    new.extend_from_slice(&old[new.len()..]);
+    let written = (0..new.len())
+        .step_by(SECTOR)
+        .filter(|at| old[*at..][..SECTOR] != new[*at..][..SECTOR]);
+    for at in written {
+        for torn in [[&new[..at], &old[at..]], [&old[..at], &new[at..]]] {
+            let found = read_with(files, LOG_FILE, &torn.concat());
+            assert!(
+                found.is_some_and(|found| found == *before || found == *after),
+                "torn at byte {at}"
+            );
         }
     }
+}
+
+#[test]
+fn a_crash_after_the_rows_of_a_snapshot_replaces_the_log() {
+    // The log ends before the snapshot, or has other entries there.
+    for index in [50, 20] {
+        let history = history(vec![entries(2..40, 1), snapshot(index, 2, true)]);
+        let [(files, _), (next, after)] = history.last_chunk().unwrap();
+        let directory = directory_with(files, ROWS_FILE, &next[ROWS_FILE]);
+        let (mut disk, mut found) = open(&directory).unwrap();
+        let vote = Vote {
+            voted_for: 0,
+            ..after.vote
+        };
+        assert_eq!(
+            found,
+            Stored {
+                vote,
+                ..after.clone()
+            }
+        );
+        let more = entries(index + 1..index + 3, 2);
+        disk.write(&more).unwrap();
+        found.apply(more);
+        drop(disk);
+        assert_eq!(open(&directory).unwrap().1, found);
+    }
+}
+
+#[test]
+fn damaged_files_never_give_wrong_data() {
+    let all = history(writes());
+    let (files, expect) = all.last().unwrap();
+    // The previous rows with a longer log lead to the same state.
+    let mut without_last_rows = writes();
+    without_last_rows.remove(6);
+    let (_, fallback) = history(without_last_rows).pop().unwrap();
+    assert_eq!(
+        read_with(files, ROWS_FILE, &all[6].0[ROWS_FILE]).as_ref(),
+        Some(&fallback)
+    );
+    for name in [LOG_FILE, ROWS_FILE] {
+        let whole = &files[name];
+        let flip = |at: usize| [&whole[..at], &[whole[at] ^ 0x10], &whole[at + 1..]].concat();
+        let used = (320..whole.len())
+            .step_by(1021)
+            .filter(|at| whole[*at] != 0);
+        let cuts = (0..8).map(|part| whole[..whole.len() * part / 8].to_vec());
+        let damages = (0..320).step_by(5).chain(used).map(flip).chain(cuts);
+        let found: Vec<_> = damages
+            .map(|content| read_with(files, name, &content))
+            .collect();
+        assert!(
+            found
+                .iter()
+                .flatten()
+                .all(|found| found == expect || *found == fallback),
+            "{name}"
+        );
+        assert!(found.contains(&None), "{name}");
+    }
+}
+
+#[test]
+fn missing_and_older_files_are_refused() {
+    let history = history(writes());
+    let (files, _) = history.last().unwrap();
+    for (name, older) in [(LOG_FILE, 7), (ROWS_FILE, 4)] {
+        assert_eq!(read_with(files, name, b""), None, "{name}");
+        assert_eq!(
+            read_with(files, name, &history[older].0[name]),
+            None,
+            "{name}"
+        );
+    }
+    assert_eq!(read_with(files, "key", &[7; 32]), None);
 }

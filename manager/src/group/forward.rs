@@ -46,7 +46,14 @@ impl Group {
             true => None,
             false => self.catch_up().await,
         };
-        let mut response = local.answer(request).await;
+        let mut response = match self.leader().filter(|leader| *leader != self.node()) {
+            // Only the leader knows PIDs and the results of health checks.
+            Some(leader) if warning.is_none() && request.uri().path().ends_with("/List") => {
+                let outdated = self.clone().leader_changes(Some(leader));
+                relay::ask_or_answer(self.channel(leader), request, outdated, local).await?
+            }
+            _ => local.answer(request).await,
+        };
         if let Some(warning) = warning.and_then(|text| text.parse().ok()) {
             response.headers_mut().insert(STALE_HEADER, warning);
         }
@@ -67,8 +74,12 @@ impl Group {
             // Two managers that disagree about the leader must not pass a call back and forth.
             Some(leader) if !was_forwarded => {
                 name_caller(&mut request)?;
+                let caller = request
+                    .extensions()
+                    .get::<Peer>()
+                    .map_or(self.node(), |peer| peer.node);
                 relay::send(
-                    self.channel(leader),
+                    self.channel_for(caller, leader),
                     request,
                     self.leader_changes(Some(leader)),
                 )

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::managers::{Batch, Delivered};
 use cluster::{NodeId, Timestamp};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -14,12 +14,15 @@ use crate::core::{Input, ManagerCore, PeerMessage};
 use crate::limits::{
     MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES, PEER_TIMEOUT, PING_INTERVAL, SLOWEST_LINK,
 };
+use crate::run::Job;
 
 /// The main loop's connections to the other managers. Dropping this value ends all their work.
 pub(crate) struct Links {
     pub(crate) group: Group,
     queues: BTreeMap<NodeId, mpsc::Sender<PeerMessage>>,
     tasks: JoinSet<()>,
+    /// The reason why this manager cannot accept changes.
+    problem: Option<&'static str>,
 }
 
 impl Links {
@@ -30,11 +33,23 @@ impl Links {
             group,
             queues: BTreeMap::new(),
             tasks,
+            problem: None,
         }
     }
 
     /// Publishes the core's view of the group, and connects to new members.
-    pub(crate) fn update(&mut self, core: &ManagerCore) {
+    pub(crate) fn update(&mut self, core: &ManagerCore, is_disk_full: bool) {
+        let problem = match is_disk_full {
+            true => Some("cannot write its log: the disk is full"),
+            false => core
+                .has_wrong_state()
+                .then_some("has another state than most managers, and is fetching theirs"),
+        };
+        if set(&mut self.problem, problem) {
+            problem.inspect(|problem| tracing::error!("this manager {problem}"));
+            self.group
+                .set_problem(self.group.node(), problem.map(str::to_owned));
+        }
         self.group.update(core);
         while self.tasks.try_join_next().is_some() {}
         self.queues.retain(|_, queue| !queue.is_closed());
@@ -46,11 +61,19 @@ impl Links {
     }
 
     /// Sends a message, unless too many wait already. Raft repeats lost messages.
-    pub(crate) fn send(&mut self, message: PeerMessage) {
-        match message.snapshot {
-            Some(_) => self.spawn(self.group.clone().send_snapshot(message)),
-            None => _ = self.queue(NodeId::of_member(message.to)).try_send(message),
+    pub(crate) fn send(&mut self, message: PeerMessage, disk: &mpsc::UnboundedSender<Job>) {
+        if message.snapshot.is_none() {
+            return drop(self.queue(NodeId::of_member(message.to)).try_send(message));
         }
+        let (answer, snapshot) = oneshot::channel();
+        // Fails only if the manager stops.
+        let _ = disk.send(Job::ReadSnapshot(answer));
+        let group = self.group.clone();
+        self.spawn(async move {
+            if let Ok(snapshot) = snapshot.await {
+                group.send_snapshot(message, snapshot).await;
+            }
+        });
     }
 
     /// Runs work beside the main loop, until it is done or the loop stops.
@@ -123,7 +146,7 @@ impl Group {
     fn set_silent(&self, node: NodeId, since: Option<Timestamp>) {
         if since.is_some() != self.0.view.borrow().silent.contains_key(&node) {
             // The old connection is broken, or leads to an old address.
-            lock(&self.0.channels).remove(&node);
+            lock(&self.0.channels).retain(|(other, _), _| *other != node);
             self.0.view.send_modify(|view| match since {
                 Some(since) => _ = view.silent.insert(node, since),
                 None => _ = view.silent.remove(&node),

@@ -29,6 +29,7 @@ pub(crate) use self::links::Links;
 use self::roster::Roster;
 use crate::blobs::Blobs;
 use crate::core::{Input, ManagerCore};
+use crate::limits::FORWARDING_CONNECTIONS;
 use crate::run::{Clock, Event};
 
 /// The part of a manager's configuration that it needs in a cluster.
@@ -59,8 +60,8 @@ struct Shared {
     version: watch::Sender<Version>,
     /// The addresses that other managers have stated. They are newer than those in the state.
     stated_addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
-    /// Connections for requests. Raft messages and snapshots have their own.
-    channels: Mutex<BTreeMap<NodeId, Channel>>,
+    /// Connections for requests, by manager and number. Raft messages and snapshots have their own.
+    channels: Mutex<BTreeMap<(NodeId, u64), Channel>>,
     incoming_snapshot: Mutex<snapshots::Incoming>,
     /// Notified when the state may refer to new blobs.
     new_references: Notify,
@@ -153,8 +154,8 @@ impl Group {
         });
     }
 
-    /// Records why a manager cannot write its log, or that it can.
-    pub(crate) fn set_problem(&self, node: NodeId, problem: Option<String>) {
+    /// Records why a manager cannot accept changes, or that it can.
+    fn set_problem(&self, node: NodeId, problem: Option<String>) {
         self.0.view.send_if_modified(|view| match problem {
             Some(problem) => view.problems.insert(node, problem).is_none(),
             None => view.problems.remove(&node).is_some(),
@@ -200,9 +201,14 @@ impl Group {
     /// Returns the shared connection for requests to a manager.
     #[must_use]
     pub fn channel(&self, node: NodeId) -> Channel {
+        self.channel_for(self.node(), node)
+    }
+
+    /// Returns the connection to a manager that carries the requests of this caller.
+    fn channel_for(&self, caller: NodeId, node: NodeId) -> Channel {
         let mut channels = lock(&self.0.channels);
         channels
-            .entry(node)
+            .entry((node, caller.0 % FORWARDING_CONNECTIONS))
             .or_insert_with(|| self.connect(node))
             .clone()
     }

@@ -27,6 +27,7 @@ pub(super) struct Roster {
     version: Version,
     numbers: BTreeMap<NodeId, u64>,
     addresses: Vec<ManagerAddress>,
+    heartbeat_seconds: u32,
 }
 
 impl Roster {
@@ -46,7 +47,12 @@ impl Roster {
             );
             Some(ManagerAddress { name, address })
         });
+        let seconds = crate::core::period_ms(state).div_ceil(1_000);
         set(&mut self.epoch, managers.epoch)
+            | set(
+                &mut self.heartbeat_seconds,
+                seconds.try_into().unwrap_or(u32::MAX),
+            )
             | set(&mut self.numbers, managers.numbers.clone())
             | set(&mut self.addresses, addresses.collect())
     }
@@ -57,6 +63,7 @@ impl Roster {
             version: self.version.0,
             managers: self.addresses.clone(),
             number: self.numbers.get(&node).copied(),
+            heartbeat_seconds: self.heartbeat_seconds,
         }
     }
 }

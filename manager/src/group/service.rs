@@ -2,9 +2,7 @@
 
 use api::convert::{from_json, to_json};
 use api::managers::replication_server::Replication;
-use api::managers::{
-    Batch, Blob, Delivered, Proposal, ProposalResult, SnapshotOffset, SnapshotPart,
-};
+use api::managers::{Batch, Blob, Delivered, PartReceived, Proposal, ProposalResult, SnapshotPart};
 use api::tls::Peer;
 use cluster::NodeId;
 use tonic::{Request, Response, Status};
@@ -33,12 +31,12 @@ impl Replication for Group {
         }))
     }
 
-    async fn put_snapshot(&self, request: Request<SnapshotPart>) -> Answer<SnapshotOffset> {
+    async fn put_snapshot(&self, request: Request<SnapshotPart>) -> Answer<PartReceived> {
         let (sender, part) = (sender_of(&request)?, request.into_inner());
         self.check_epoch(part.epoch)?;
-        let (offset, complete) = lock(&self.0.incoming_snapshot).add(part);
+        let complete = lock(&self.0.incoming_snapshot).add(part)?;
         self.receive(sender, Vec::from_iter(complete)).await;
-        Ok(Response::new(SnapshotOffset { offset }))
+        Ok(Response::new(PartReceived {}))
     }
 
     async fn submit(&self, request: Request<Proposal>) -> Answer<ProposalResult> {

@@ -15,7 +15,10 @@ use crate::run::Event;
 
 impl Group {
     /// Lets the leader apply a change, and waits until the state of this manager contains it.
-    pub(crate) async fn apply(&self, kind: ChangeKind) -> Result<Applied, Failure> {
+    ///
+    /// # Errors
+    /// The change was refused, or no leader has confirmed it.
+    pub async fn apply(&self, kind: ChangeKind) -> Result<Applied, Failure> {
         self.check_quorum().await.map_err(Failure::NoQuorum)?;
         if let ChangeKind::Managers(ManagersAction::SetRole(node, Role::Worker)) = kind {
             self.view()
@@ -140,7 +143,7 @@ impl Group {
         match view.problems.get(&self.node()) {
             Some(problem) => Err(Refusal::Conflict {
                 message: format!("this manager {problem}"),
-                hint: Some("free some space, or run the command on another manager".to_owned()),
+                hint: Some("run the command on another manager".to_owned()),
             }),
             None => view.check_quorum(),
         }

@@ -58,6 +58,7 @@ pub(crate) enum Event {
     SessionOpened {
         session: SessionId,
         node: NodeId,
+        known_nodes: u64,
         agent: mpsc::Sender<AssignmentResult>,
     },
     /// An agent sent a report.

@@ -9,17 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::refusal;
-use cluster::{ChangeKind, NodeId, StackName, Timestamp};
+use cluster::view::{ClusterView, StackView};
+use cluster::{ChangeKind, NodeId, StackName, Timestamp, Version};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
 pub(crate) use self::clock::Clock;
 pub(crate) use self::event::{AssignmentResult, Event};
-pub(crate) use self::writer::write_all;
+pub(crate) use self::writer::{Job, write_all};
 use crate::blobs::{self, Blobs};
 use crate::core::{
-    Applied, AssignmentsMessage, Failure, Input, ManagerCore, Output, Persist, RequestId,
-    SessionId, StateChanges,
+    Applied, AssignmentsMessage, Failure, Input, ManagerCore, Output, RequestId, SessionId,
+    StateChanges,
 };
 use crate::disk::DiskError;
 use crate::group::{Group, Links};
@@ -42,13 +43,14 @@ pub(crate) struct ManagerStatus {
 /// The state of the main loop.
 pub(crate) struct Loop {
     pub(crate) core: ManagerCore,
-    pub(crate) disk: mpsc::UnboundedSender<Persist>,
+    pub(crate) disk: mpsc::UnboundedSender<Job>,
     /// Digests of the blobs in use, with the time of the check, for the task that removes all others.
     used_blobs: mpsc::UnboundedSender<(BTreeSet<String>, Instant)>,
     pub(crate) status: watch::Sender<ManagerStatus>,
     /// The nodes of the cluster; `None` on a single machine.
     pub(crate) members: watch::Sender<Option<BTreeSet<NodeId>>>,
     may_have_unused_blobs: bool,
+    is_disk_full: bool,
     hub: Hub,
     requests: BTreeMap<RequestId, Answer>,
     agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<AssignmentResult>)>,
@@ -64,7 +66,7 @@ pub(crate) struct Loop {
 impl Loop {
     pub(crate) fn new(
         core: ManagerCore,
-        disk: mpsc::UnboundedSender<Persist>,
+        disk: mpsc::UnboundedSender<Job>,
         blobs: Blobs,
         status: watch::Sender<ManagerStatus>,
         clock: Clock,
@@ -79,6 +81,7 @@ impl Loop {
             may_have_unused_blobs: true,
             status,
             members: watch::Sender::default(),
+            is_disk_full: false,
             hub: Hub::default(),
             requests: BTreeMap::new(),
             agents: BTreeMap::new(),
@@ -142,10 +145,7 @@ impl Loop {
                 let _ = answer.send(self.core.plan(*kind, now));
                 return;
             }
-            Event::List { stack, answer } => {
-                let (state, waits) = (self.core.state(), self.core.waits());
-                return drop(answer.send(hub::list(stack.as_ref(), state, waits)));
-            }
+            Event::List { stack, answer } => return drop(answer.send(self.list(stack.as_ref()))),
             Event::History { stack, answer } => {
                 let now = self.clock.now();
                 let _ = answer.send(self.core.state().history(&stack, now));
@@ -161,10 +161,15 @@ impl Loop {
             Event::SessionOpened {
                 session,
                 node,
+                known_nodes,
                 agent,
             } => {
                 self.agents.insert(session, (node, agent));
-                Input::SessionOpened { session, node }
+                Input::SessionOpened {
+                    session,
+                    node,
+                    known_nodes,
+                }
             }
             Event::Report { session, report } => Input::Report {
                 session,
@@ -175,8 +180,7 @@ impl Loop {
                 Input::SessionClosed { session }
             }
             Event::Persisted(sequence) => {
-                self.group()
-                    .inspect(|group| group.set_problem(group.node(), None));
+                self.is_disk_full = false;
                 Input::Persisted(sequence)
             }
             Event::DiskFailed(error) => return self.handle_disk_failure(&error),
@@ -198,7 +202,15 @@ impl Loop {
         self.links.as_ref().map(|links| &links.group)
     }
 
-    fn cluster_view(&self) -> Option<cluster::view::ClusterView> {
+    fn list(&self, stack: Option<&StackName>) -> (Version, Vec<StackView>) {
+        let (version, mut stacks) = hub::list(stack, self.core.state(), self.core.waits());
+        stacks
+            .iter_mut()
+            .for_each(|stack| self.core.add_details(stack));
+        (version, stacks)
+    }
+
+    fn cluster_view(&self) -> Option<ClusterView> {
         let mut view = self.core.state().cluster_view(self.core.waits())?;
         view.group = self.group().map(Group::view).unwrap_or_default();
         Some(view)
@@ -217,18 +229,10 @@ impl Loop {
 
     /// Stops the manager, unless its disk is only full and other managers can continue until there is space.
     fn handle_disk_failure(&mut self, error: &DiskError) {
-        match self
-            .group()
-            .filter(|_| error.is_disk_full() && !self.core.is_alone())
-        {
-            Some(group) => {
-                group.set_problem(
-                    group.node(),
-                    Some("cannot write its log: the disk is full".to_owned()),
-                );
-                self.handle(Event::Core(Box::new(Input::HandOver)));
-            }
-            None => self.stop = Some(Some(describe(error))),
+        self.is_disk_full = error.is_disk_full();
+        match self.is_disk_full && !self.core.is_alone() {
+            true => self.handle(Event::Core(Box::new(Input::HandOver))),
+            false => self.stop = Some(Some(describe(error))),
         }
     }
 
@@ -236,7 +240,7 @@ impl Loop {
         for output in outputs {
             match output {
                 Output::Persist(persist) => {
-                    if self.disk.send(persist).is_err() {
+                    if self.disk.send(Job::Write(persist)).is_err() {
                         self.stop = Some(Some(
                             "the thread that writes the log has stopped".to_owned(),
                         ));
@@ -244,7 +248,7 @@ impl Loop {
                 }
                 Output::Send(message) => {
                     if let Some(links) = &mut self.links {
-                        links.send(message);
+                        links.send(message, &self.disk);
                     }
                 }
                 Output::Reply { id, result } => {
@@ -264,7 +268,7 @@ impl Loop {
             }
         }
         if let Some(links) = &mut self.links {
-            links.update(&self.core);
+            links.update(&self.core, self.is_disk_full);
         }
         let next_tick = || Some(self.clock.now().plus_ms(self.core.tick_ms()?));
         self.tick_at = self.tick_at.or_else(next_tick);
@@ -312,7 +316,10 @@ impl Loop {
         let state = self.core.state();
         let cluster = state.cluster.as_ref();
         let members = cluster.map(|_| state.nodes.keys().copied().collect());
-        self.members.send_replace(members);
+        // A new value wakes the connections of all nodes.
+        if *self.members.borrow() != members {
+            self.members.send_replace(members);
+        }
     }
 
     /// Returns the error that ends a session of this node.

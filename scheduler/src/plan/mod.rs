@@ -90,7 +90,7 @@ impl fmt::Display for Step {
 pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
     let mut copy = state.clone();
     // Users may see the plan for a followed stack, although they cannot apply it.
-    copy.sources.clear();
+    copy.sources = Default::default();
     simulate(&copy, change).map(|(plan, _)| plan)
 }
 

@@ -135,8 +135,8 @@ fn check_subnets(state: &State) {
 }
 
 /// Checks that the dependencies of a task whose gate was just opened meet their conditions. This does not use the
-/// scheduler's own code.
-pub(crate) fn check_gate(state: &State, id: cluster::TaskId) {
+/// scheduler's own code. The decision was based on `before`.
+pub(crate) fn check_gate(before: &State, state: &State, id: cluster::TaskId) {
     let task = &state.tasks[&id];
     let Some(service) = state.service(&task.service) else {
         return;
@@ -172,8 +172,12 @@ pub(crate) fn check_gate(state: &State, id: cluster::TaskId) {
                 }
             });
         }
+        // The same decision may give a global service a slot on a node that has returned.
+        let size_before = before
+            .service(&key)
+            .map_or(u32::MAX, cluster::Service::size);
         assert!(
-            ready >= found.size(),
+            ready >= found.size().min(size_before),
             "{} started before `{name}` was {:?}",
             task.service,
             dependency.condition

@@ -7,6 +7,7 @@ mod nodes;
 mod simulation;
 
 use cluster::State;
+use cluster::rows::{KnownRows, Rows};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use scheduler::decide_all;
@@ -73,15 +74,17 @@ proptest! {
     }
 
     #[test]
-    fn a_state_survives_serialization(events in prop::collection::vec(event(), 1..25)) {
+    fn the_changed_rows_add_up_to_the_state(events in prop::collection::vec(event(), 1..25), together in 1..5_usize) {
         let mut simulation = Simulation::new();
-        for event in &events {
-            simulation.handle(event);
+        let (mut known, mut changes) = (KnownRows::default(), Rows::default());
+        for events in events.chunks(together) {
+            events.iter().for_each(|event| simulation.handle(event));
+            known.write_changes(&mut simulation.state, &mut changes);
         }
-        let text = serde_json::to_string(&simulation.state).unwrap();
-        let read: State = serde_json::from_str(&text).unwrap();
+        let rows = Rows::default().with(&changes);
+        let (read, _) = State::from_rows(&rows).unwrap();
         prop_assert_eq!(&read, &simulation.state);
         prop_assert_eq!(decide_all(&read, simulation.now), decide_all(&simulation.state, simulation.now));
-        prop_assert_eq!(serde_json::to_string(&read).unwrap(), text);
+        prop_assert!(Rows::default().with(&read.into_rows()) == rows);
     }
 }

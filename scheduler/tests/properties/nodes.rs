@@ -26,8 +26,8 @@ impl Nodes {
         }
         for node in state.nodes.keys() {
             if !self.nodes.contains_key(node) || step % 41 == node.0 * 10 {
-                self.nodes.entry(*node).or_default();
-                self.publisher.subscribe(*node);
+                let (reader, _) = self.nodes.entry(*node).or_default();
+                self.publisher.subscribe(*node, reader.known_nodes());
             }
         }
         let (events, touched) = (

@@ -229,6 +229,7 @@ impl Simulation {
                 );
                 return;
             }
+            let before = self.state.clone();
             for kind in decision.changes {
                 let now = self.now;
                 let applied = self.apply(kind.clone());
@@ -237,13 +238,13 @@ impl Simulation {
                     "a decision was refused: {kind:?}: {applied:?}"
                 );
                 self.now = now;
-                self.check(&kind);
+                self.check(&before, &kind);
             }
         }
         panic!("decisions do not end");
     }
 
-    fn check(&mut self, last: &ChangeKind) {
+    fn check(&mut self, before: &State, last: &ChangeKind) {
         check_allocations(&self.state);
         let opened = match last {
             ChangeKind::OpenGate { task, .. } => Some(*task),
@@ -257,7 +258,7 @@ impl Simulation {
         };
         if let Some(id) = opened {
             self.open_gates.insert(id);
-            check_gate(&self.state, id);
+            check_gate(before, &self.state, id);
         }
         let tasks = self.open_gates.iter();
         for task in tasks.filter_map(|id| self.state.tasks.get(id)) {

@@ -196,7 +196,7 @@ fn f14_a_manager_that_lost_its_log_joins_as_a_new_member() {
     let before = cluster.pids(1..=3);
     for (number, damage) in [
         (1, "rm -r manager"),
-        (2, "truncate -s 5000 manager/log.redb"),
+        (2, "truncate -s 5000 manager/entries.redb"),
     ] {
         let node = cluster.on(number);
         let member = || node.shell("grep number \"$ORC_DATA_DIR\"/node.json").stdout;

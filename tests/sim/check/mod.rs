@@ -1,16 +1,20 @@
 //! Rules that must hold after every event.
 
+mod group;
 mod physical;
+mod reasons;
 mod state;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cluster::compose_spec::Condition;
 use cluster::{Gate, Phase, ServiceKey, ServiceSpec, State, TaskId};
 
 use crate::machine::{Machine, Seen};
-use std::sync::Arc;
+use crate::sabotage;
+use crate::world::World;
 
 pub(crate) use physical::check_stacks;
 
@@ -27,6 +31,10 @@ struct Known {
 /// All observations so far.
 #[derive(Default)]
 pub(crate) struct Checks {
+    pub(crate) group: group::GroupChecks,
+    pub(crate) reasons: reasons::Reasons,
+    /// Whether no container may start or exit, because only managers fail (I5).
+    pub(crate) must_stay: bool,
     known: BTreeMap<TaskId, Known>,
     /// The last phase, gate and generation of each task.
     progress: BTreeMap<TaskId, (Phase, bool, u64)>,
@@ -43,23 +51,53 @@ pub(crate) struct Checks {
     availability: update::Availability,
 }
 
-impl Checks {
-    /// Returns the number of tasks that were given up with their node.
-    pub(crate) fn given_up(&self) -> usize {
-        self.given_up.len()
+impl World {
+    /// Checks a manager after its step, and its state if no other manager has come so far.
+    pub(crate) fn check_manager(&mut self, host: usize) {
+        let manager = &self.managers[host];
+        let Some((core, disk)) = manager.core.as_ref().zip(manager.disk.as_ref()) else {
+            return;
+        };
+        let mut result = self.checks.group.manager(core, disk);
+        if result.is_ok() && core.state().index > self.checks.version {
+            let machines = self.agents.iter().map(|agent| &agent.machine);
+            let state = sabotage::corrupt_state(core.state(), self.setup.sabotage);
+            result = self
+                .checks
+                .state(&state)
+                .and_then(|()| self.checks.machines(machines));
+            self.occurred.extend(
+                self.checks
+                    .given_up
+                    .first()
+                    .map(|_| "a task is given up with its node"),
+            );
+        }
+        self.require(result);
     }
 
-    /// Checks the state of the manager, if it has changed.
-    pub(crate) fn state(&mut self, state: &State) -> Result<(), Violation> {
-        if state.index == self.version {
-            return Ok(());
+    /// Checks everything that has happened on a machine since the last call.
+    pub(crate) fn check_machine(&mut self, host: usize) {
+        for seen in std::mem::take(&mut self.agents[host].machine.seen) {
+            let mut result = self.checks.check_observation(&seen);
+            if let Seen::Started(_) = seen {
+                result = result.and(
+                    self.checks
+                        .machines(self.agents.iter().map(|agent| &agent.machine)),
+                );
+            }
+            self.require(result);
         }
-        if state.index < self.version {
-            return Err(format!(
-                "the state went back from {} to {}",
-                self.version, state.index
-            ));
-        }
+    }
+}
+
+impl Checks {
+    /// Returns whether a task was removed from the state.
+    pub(crate) fn is_forgotten(&self, task: TaskId) -> bool {
+        self.known.contains_key(&task) && !self.progress.contains_key(&task)
+    }
+
+    fn state(&mut self, state: &State) -> Result<(), Violation> {
         self.version = state.index;
         state::check_allocations(state, &self.moved)?;
         self.availability.check(state)?;
@@ -82,6 +120,9 @@ impl Checks {
         let moved = state.tasks.values().filter(|task| task.outdated);
         self.moved.extend(moved.map(|task| task.id));
         for (id, task) in &state.tasks {
+            if self.is_forgotten(*id) {
+                return Err(format!("task {id} has returned after its removal"));
+            }
             let known = || Known {
                 service: task.service.clone(),
                 slot: task.slot,
@@ -102,19 +143,13 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks the machines, and everything observed on them since the last call.
-    pub(crate) fn machines<'a>(
-        &mut self,
-        machines: impl Iterator<Item = &'a mut Machine>,
-    ) -> Result<(), Violation> {
+    /// Checks the containers that run now.
+    fn machines<'a>(&self, machines: impl Iterator<Item = &'a Machine>) -> Result<(), Violation> {
         let mut running = physical::Running::default();
-        for machine in machines {
-            for seen in std::mem::take(&mut machine.seen) {
-                self.check_observation(&seen)?;
-            }
+        let is_exempt = |task| self.given_up.contains(&task) || self.moved.contains(&task);
+        for machine in machines.filter(|machine| !machine.containers.is_empty()) {
             physical::check_stopped(machine, &self.stopped)?;
-            let exempt: BTreeSet<TaskId> = self.given_up.union(&self.moved).copied().collect();
-            running.check(machine, &exempt, |task| {
+            running.check(machine, is_exempt, |task| {
                 let known = self.known.get(&task)?;
                 let most = if update::starts_first(&known.spec) {
                     2
@@ -133,6 +168,12 @@ impl Checks {
         let Some(known) = self.known.get(task) else {
             return Err(format!("a container runs for the unknown task {task}"));
         };
+        if self.must_stay && !matches!(seen, Seen::Healthy(_)) {
+            return Err(format!(
+                "only managers have failed, but task {task} of {} has started or exited",
+                known.service
+            ));
+        }
         let reached = match seen {
             Seen::Started(_) => Condition::Started,
             Seen::Healthy(_) => Condition::Healthy,

@@ -7,41 +7,45 @@ use cluster::{Health, NodeId, ServiceKey, StackName, State, TaskId};
 
 use super::Violation;
 use crate::machine::Machine;
-use crate::user::{STACKS, UserRequest};
+use crate::user::{EXCLUSIVE, STACKS, UserRequest};
 
 /// All running containers on all machines.
 #[derive(Default)]
 pub(super) struct Running {
     slots: BTreeMap<(ServiceKey, u32), Vec<TaskId>>,
     addresses: BTreeMap<IpAddr, TaskId>,
+    exclusive: BTreeSet<ServiceKey>,
 }
 
 impl Running {
     /// Adds the containers of a machine. Checks that each slot has one container at most (two with
-    /// `start-first`), and each address one. Tasks that were given up with their node are exempt.
+    /// `start-first`), and each address one. Tasks that had to leave their node are exempt, unless they are
+    /// exclusive (I4, I6).
     pub(super) fn check(
         &mut self,
         machine: &Machine,
-        given_up: &BTreeSet<TaskId>,
+        is_exempt: impl Fn(TaskId) -> bool,
         owner: impl Fn(TaskId) -> Option<(ServiceKey, u32, usize)>,
     ) -> Result<(), Violation> {
-        let running = machine
-            .containers
-            .keys()
-            .filter(|task| machine.is_running(**task));
-        for task in running.filter(|task| !given_up.contains(task)) {
-            let Some((service, slot, most)) = owner(*task) else {
+        for task in machine.running() {
+            let Some((service, slot, most)) = owner(task) else {
                 continue;
             };
+            if service.service == EXCLUSIVE && !self.exclusive.insert(service.clone()) {
+                return Err(format!("the exclusive service {service} runs twice"));
+            }
+            if is_exempt(task) {
+                continue;
+            }
             let there = self.slots.entry((service.clone(), slot)).or_default();
-            there.push(*task);
+            there.push(task);
             if there.len() > most {
                 return Err(format!(
                     "{service}.{slot} has too many containers: {there:?}"
                 ));
             }
-            for address in machine.namespaces.get(task).into_iter().flatten() {
-                if let Some(other) = self.addresses.insert(*address, *task) {
+            for address in machine.namespaces.get(&task).into_iter().flatten() {
+                if let Some(other) = self.addresses.insert(*address, task) {
                     return Err(format!("{address} is used by {other} and by {task}"));
                 }
             }
@@ -55,11 +59,7 @@ pub(super) fn check_stopped(
     machine: &Machine,
     stopped: &BTreeSet<TaskId>,
 ) -> Result<(), Violation> {
-    match machine
-        .containers
-        .keys()
-        .find(|task| machine.is_running(**task) && stopped.contains(task))
-    {
+    match machine.running().find(|task| stopped.contains(task)) {
         Some(task) => Err(format!("task {task} runs, though it counts as stopped")),
         None => Ok(()),
     }
@@ -115,7 +115,7 @@ fn check_stack(
     name: &StackName,
     (web, image): (u32, u8),
 ) -> Result<(), String> {
-    for (service, replicas) in [("store", 1), ("seed", 1), ("web", web)] {
+    for (service, replicas) in [("store", 1), ("seed", 1), (EXCLUSIVE, 1), ("web", web)] {
         let key = ServiceKey::new(name, service);
         let Some(value) = state.service(&key) else {
             return Err(format!("{key} does not exist"));

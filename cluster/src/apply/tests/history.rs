@@ -95,8 +95,14 @@ fn revisions_share_the_specs_of_unchanged_services() {
     }
     let history = &state.histories[&key("web").stack];
     assert_eq!((history.revisions.len(), history.specs.len()), (3, 3));
-    let stored = serde_json::to_string(&state).unwrap();
-    assert_eq!(serde_json::from_str::<State>(&stored).unwrap(), state);
+    let rows = state.clone().into_rows();
+    assert_eq!(
+        rows.iter()
+            .filter(|(key, _)| key.starts_with(br#"{"spec""#))
+            .count(),
+        3
+    );
+    assert_eq!(State::from_rows(&rows).unwrap().0, state);
 }
 
 #[test]

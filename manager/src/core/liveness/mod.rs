@@ -8,6 +8,7 @@
 
 mod leases;
 mod needs;
+mod probes;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ use cluster::{
 use super::ManagerCore;
 use super::io::{AssignmentsMessage, Output, SessionId};
 use crate::limits::{
-    HEARTBEAT_MS, MAX_HEARTBEATS, MISSED_HEARTBEATS, NODE_DOWN_AFTER_MS, OTHER_PROBERS, PROBE_MS,
+    HEARTBEAT_MS, MAX_HEARTBEATS, MAX_PROBES, MISSED_HEARTBEATS, NODE_DOWN_AFTER_MS, PROBE_MS,
     REJOIN_MS, STALL_MS,
 };
 
@@ -35,6 +36,10 @@ pub(super) struct Liveness {
     deadlines: BTreeSet<(Timestamp, NodeId)>,
     /// The end of the time that the leader gives itself after a stall, to read what has arrived meanwhile.
     recovers_at: Timestamp,
+    /// When a node last reported to this leader for the first time.
+    last_arrival: Timestamp,
+    /// The end of the current batch of probes, and the number of nodes that were probed in it.
+    probe_batch: (Timestamp, usize),
     stops: Vec<leases::PlannedStop>,
     needs: needs::Needs,
     changes: Vec<ChangeKind>,
@@ -77,17 +82,11 @@ impl Contact {
 }
 
 /// Returns the time between two heartbeats of a node.
-fn period_ms(state: &State) -> u64 {
+pub(crate) fn period_ms(state: &State) -> u64 {
     HEARTBEAT_MS.max(HEARTBEAT_MS * state.nodes.len() as u64 / MAX_HEARTBEATS)
 }
 
 impl ManagerCore {
-    /// Returns whether the log does not show a node as ready yet. No acknowledgement of its reports must overtake that.
-    pub(super) fn is_returning(&self, node: NodeId) -> bool {
-        let node = self.state.nodes.get(&node);
-        node.is_some_and(|node| node.state != NodeState::Ready)
-    }
-
     /// Closes a session. The silence of a node without heartbeats begins now.
     pub(super) fn close_session(&mut self, session: SessionId, now: Timestamp) {
         let node = self.sessions.close(session);
@@ -164,7 +163,9 @@ impl Liveness {
         let new = || Contact::new(state.nodes.get(&node), now);
         let contact = self.contacts.entry(node).or_insert_with(new);
         contact.heard_at = now;
-        contact.has_reported = true;
+        if !std::mem::replace(&mut contact.has_reported, true) {
+            self.last_arrival = now;
+        }
         contact.probers.clear();
         if heartbeat.is_some() && contact.session.replace(session) != Some(session) {
             contact.got_extension = false;
@@ -186,9 +187,11 @@ impl Liveness {
 
     /// Returns when [`Liveness::decide`] has something to check.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines
-            .first()
-            .map(|(at, _)| self.recovers_at.max(*at))
+        let next = self.deadlines.first()?.0.max(self.recovers_at);
+        Some(match self.probe_batch {
+            (end, MAX_PROBES..) => next.max(end),
+            _ => next,
+        })
     }
 
     /// Checks the nodes whose time has come, and returns all changes for the log.
@@ -239,9 +242,15 @@ impl Liveness {
             .any(|failed| failed);
         // This leader has not seen it go down if it left by force.
         contact.state = node.state;
+        let queue_end = self.last_arrival.plus_ms(period_ms(state));
         let since = match node.state {
             NodeState::Down { .. } => return self.expire_lease(state, node.id, now),
             NodeState::Suspect { since, .. } => since,
+            // Thousands of nodes cannot all reach a new leader at once.
+            NodeState::Ready if !contact.has_reported && now < queue_end => {
+                contact.heard_at = self.last_arrival;
+                return Some(queue_end);
+            }
             NodeState::Ready => contact.heard_at,
         };
         let end = contact.heard_at.plus_ms(NODE_DOWN_AFTER_MS);
@@ -268,65 +277,8 @@ impl Liveness {
         if rejoin_end.is_some() {
             return rejoin_end;
         }
-        self.probe(node);
+        self.probe(node, now);
         Some(next.min(end))
-    }
-
-    /// Asks the leader's own node and some others to connect to the port of a node.
-    fn probe(&mut self, node: &Node) {
-        let Some(address) = node.description.control else {
-            return;
-        };
-        let usable = |(id, contact): (&NodeId, &Contact)| {
-            let session = contact
-                .session
-                .filter(|_| contact.state == NodeState::Ready)?;
-            Some((*id, session))
-        };
-        // Beginning at the node itself spreads the work if many nodes fail.
-        let others = self
-            .contacts
-            .range(node.id..)
-            .chain(self.contacts.range(..node.id));
-        let others = others
-            .filter(|(id, _)| Some(**id) != self.own)
-            .filter_map(usable);
-        let own = self.own.and_then(|own| self.contacts.get_key_value(&own));
-        let mut probers = BTreeMap::new();
-        for (prober, session) in others.take(OTHER_PROBERS).chain(own.and_then(usable)) {
-            self.notices
-                .push((session, Notice::Probe(node.id, address)));
-            probers.insert(prober, false);
-        }
-        if let Some(contact) = self.contacts.get_mut(&node.id) {
-            contact.probers = probers;
-        }
-    }
-
-    /// Notes the result of a probe. Only the nodes that the leader asked have a say.
-    fn note_probe(&mut self, prober: NodeId, suspect: NodeId, port_answers: bool, now: Timestamp) {
-        let Some(contact) = self.contacts.get_mut(&suspect) else {
-            return;
-        };
-        let (Some(failed), NodeState::Suspect { since, .. }) =
-            (contact.probers.get_mut(&prober), contact.state)
-        else {
-            return;
-        };
-        *failed = !port_answers;
-        if port_answers {
-            contact.probers.clear();
-            self.set(
-                suspect,
-                Some(NodeState::Suspect {
-                    since,
-                    port_answers,
-                }),
-                None,
-            );
-        } else if contact.probers.values().all(|failed| *failed) {
-            self.check_at(suspect, Some(now));
-        }
     }
 
     /// Decides on a node's state, its lease, or both.

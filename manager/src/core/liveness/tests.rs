@@ -180,3 +180,36 @@ fn an_extension_ends_when_the_node_has_a_normal_lease_again() {
     bench.beat(2, &|heartbeat| heartbeat.has_normal_lease = true);
     assert_eq!((bench.lease_ms, &*bench.log[0]), (32_000, "2 ready"));
 }
+
+#[test]
+fn a_new_leader_waits_while_nodes_keep_arriving() {
+    let mut bench = Bench::new();
+    bench.elect();
+    assert_eq!(bench.run(2, &[1]), "");
+    assert_eq!(bench.run(1, &[1, 2]), "");
+    assert_eq!(bench.run(1, &[1, 2, 3, 4]).matches("down").count(), 0);
+}
+
+#[test]
+fn the_probes_of_many_silent_nodes_are_spread_over_time() {
+    let mut bench = Bench::new();
+    let description = bench.state.nodes[&NodeId(1)].description.clone();
+    for node in (5..=500).map(NodeId) {
+        let kind = ChangeKind::PutNode {
+            node,
+            description: description.clone(),
+        };
+        bench
+            .state
+            .apply(Change {
+                at: bench.now,
+                kind,
+            })
+            .unwrap();
+    }
+    bench.elect();
+    for _ in 0..500 / MAX_PROBES {
+        let at = bench.liveness.next_deadline().unwrap();
+        assert_eq!(bench.liveness.decide(&bench.state, at).len(), MAX_PROBES);
+    }
+}

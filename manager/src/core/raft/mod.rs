@@ -5,6 +5,7 @@
 //! simulations are reproducible.
 
 mod leader;
+mod snapshots;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +15,7 @@ use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 use super::log::{Log, from_raft, snapshot_from_raft};
 use super::members::Members;
 use super::peer_message::{self, PeerMessage};
-use super::stored::{LogEntry, Persist, Snapshot, Stored, Vote};
+use super::stored::{LogEntry, Persist, Snapshot, Stored};
 use crate::limits::{ELECTION_TICKS, HEARTBEAT_TICKS, MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES};
 
 /// The results of raft steps, in order.
@@ -25,8 +26,8 @@ pub(super) enum RaftOutput {
     Send(PeerMessage),
     /// The group has agreed on these entries.
     Committed(Vec<LogEntry>),
-    /// The manager was too far behind. This snapshot replaces its state.
-    Restored(Snapshot),
+    /// The manager was too far behind. The snapshot that it has just received replaces its state.
+    Restored,
 }
 
 /// A manager's membership in its group.
@@ -47,6 +48,8 @@ pub(super) struct Group {
     silent_ticks: BTreeMap<u64, u64>,
     /// On the leader: the ticks for which the oldest write has been pending.
     stalled_ticks: u64,
+    /// While the state is wrong: the last term in which this manager has requested a snapshot.
+    repair_term: Option<u64>,
 }
 
 struct Writing {
@@ -86,6 +89,7 @@ impl Group {
             writing: VecDeque::new(),
             silent_ticks: BTreeMap::new(),
             stalled_ticks: 0,
+            repair_term: None,
         };
         group.set_election_timeout();
         Ok(group)
@@ -107,34 +111,6 @@ impl Group {
         }
     }
 
-    /// Replaces the group with one that consists of this manager. `state` replaces the whole log.
-    pub(super) fn restart_alone(&mut self, state: Vec<u8>) -> raft::Result<Persist> {
-        let (id, raft) = (self.id(), &self.node.raft);
-        let (index, term) = (raft.raft_log.last_index() + 1, raft.term + 1);
-        let stored = Stored {
-            member: id,
-            vote: Vote {
-                term,
-                voted_for: 0,
-                committed: index,
-            },
-            snapshot: Snapshot {
-                index,
-                term,
-                voters: vec![id],
-                standbys: Vec::new(),
-                state,
-            },
-            entries: Vec::new(),
-        };
-        *self = Self {
-            sequence: self.sequence,
-            ..Self::new(id, self.seed, &stored)?
-        };
-        let persist = self.persist(Some(stored.snapshot), true, Vec::new());
-        self.start().map(|()| persist)
-    }
-
     /// Becomes a follower that knows no leader.
     pub(super) fn step_down(&mut self) {
         let raft = &mut self.node.raft;
@@ -142,6 +118,9 @@ impl Group {
     }
 
     pub(super) fn tick(&mut self) {
+        if self.is_repairing() {
+            return self.tick_repair();
+        }
         let has_timed_out = self.node.tick();
         if self.is_leader() {
             return self.tick_as_leader();
@@ -153,7 +132,9 @@ impl Group {
     /// Handles a message. Invalid and outdated messages are dropped, as if they were lost.
     pub(super) fn receive(&mut self, message: PeerMessage) {
         // The message may be for a former member on the same node.
-        if let Some(message) = peer_message::decode(message).filter(|m| m.to == self.id()) {
+        if let Some(message) = peer_message::decode(message).filter(|m| m.to == self.id())
+            && !self.disturbs_repair(&message)
+        {
             self.silent_ticks.remove(&message.from);
             let _ = self.node.step(message);
         }
@@ -217,47 +198,16 @@ impl Group {
         self.is_leader() && self.node.store().term_at(self.applied) == Some(self.node.raft.term)
     }
 
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
     pub(super) fn has_replayed_log(&self) -> bool {
         self.applied >= self.last_stored
     }
 
     pub(super) fn leader(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
-    }
-
-    /// Returns the number and size of the entries in the log.
-    pub(super) fn log_size(&self) -> (u64, u64) {
-        self.node.store().size()
-    }
-
-    /// Returns whether the log can be compacted now. Pending writes would make the order on disk unclear.
-    pub(super) fn may_compact(&self) -> bool {
-        self.writing.is_empty() && self.applied >= self.node.raft.raft_log.first_index()
-    }
-
-    /// Replaces all committed entries with a snapshot. `state` must be the state after the last committed entry.
-    pub(super) fn compact(&mut self, state: Vec<u8>) -> Persist {
-        let snapshot = self.snapshot(state);
-        self.node.mut_store().compact(snapshot.index);
-        let persist = self.persist(Some(snapshot), false, Vec::new());
-        self.writing.push_back(Writing {
-            sequence: persist.sequence,
-            number: None,
-            restored: None,
-            messages: Vec::new(),
-        });
-        persist
-    }
-
-    /// Returns whether a follower is so far behind that it needs a snapshot, once per request.
-    pub(super) fn take_snapshot_wanted(&self) -> bool {
-        self.node.store().take_wanted()
-    }
-
-    /// Provides the snapshot for followers that are far behind.
-    pub(super) fn offer(&mut self, state: Vec<u8>) {
-        let snapshot = self.snapshot(state);
-        self.node.mut_store().offer(snapshot);
     }
 
     /// Returns all outputs of raft. The caller must apply committed entries before any other call.
@@ -294,9 +244,9 @@ impl Group {
 
         let (must_sync, number) = (ready.must_sync(), ready.number());
         self.node.advance_append_async(ready);
+        let restored = snapshot.as_ref().map(|snapshot| snapshot.index);
         if must_sync {
-            let restored = snapshot.as_ref().map(|snapshot| snapshot.index);
-            let persist = self.persist(snapshot.clone(), restored.is_some(), written);
+            let persist = self.persist(snapshot, restored.is_some(), written);
             let sequence = persist.sequence;
             self.writing.push_back(Writing {
                 sequence,
@@ -314,9 +264,9 @@ impl Group {
             outputs.extend(after_write.into_iter().map(send));
         }
 
-        if let Some(snapshot) = snapshot {
-            self.applied = snapshot.index;
-            outputs.push(RaftOutput::Restored(snapshot));
+        if let Some(index) = restored {
+            (self.applied, self.repair_term) = (index, None);
+            outputs.push(RaftOutput::Restored);
         }
         for entry in &committed {
             self.change_members(entry);
@@ -331,31 +281,16 @@ impl Group {
     fn persist(
         &mut self,
         snapshot: Option<Snapshot>,
-        discard_log: bool,
+        replaces_all: bool,
         entries: Vec<LogEntry>,
     ) -> Persist {
         self.sequence += 1;
         Persist {
             sequence: self.sequence,
             snapshot,
-            discard_log,
+            replaces_all,
             entries,
             vote: self.node.store().vote(),
-        }
-    }
-
-    fn snapshot(&self, state: Vec<u8>) -> Snapshot {
-        let store = self.node.store();
-        let index = self.applied;
-        let term = store
-            .term_at(index)
-            .expect("the log reaches back to the last snapshot, which is applied");
-        Snapshot {
-            index,
-            term,
-            voters: store.members().voters.clone(),
-            standbys: store.members().standbys.clone(),
-            state,
         }
     }
 

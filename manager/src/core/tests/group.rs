@@ -1,6 +1,7 @@
 //! Groups of three managers.
 
 use super::*;
+use crate::limits::{COMPARE_AFTER_ENTRIES, KEPT_ENTRIES};
 
 /// Three managers whose messages arrive immediately, except those of a disconnected one.
 struct Group3 {
@@ -56,7 +57,10 @@ impl Group3 {
             self.benches[from].disk.apply(persist);
             self.input(from, Input::Persisted(sequence));
         }
-        for message in messages {
+        for mut message in messages {
+            if let Some(snapshot) = &mut message.snapshot {
+                *snapshot = self.benches[from].disk.snapshot.clone().into();
+            }
             let to = usize::try_from(NodeId::of_member(message.to).0).unwrap() - 1;
             if self.cut != Some(from) && self.cut != Some(to) {
                 self.input(to, Input::Peer(message));
@@ -127,7 +131,7 @@ fn three_managers_survive_the_loss_of_one() {
             !group.benches[first].core.is_leading(),
             "a disconnected leader must step down"
         );
-        for id in 0..SNAPSHOT_AFTER_ENTRIES {
+        for id in 0..KEPT_ENTRIES.0 as u64 + SAVE_AFTER_ENTRIES {
             assert!(group.request(10 + id, &format!("s{}", id % 3)));
             if seed > 0 {
                 // Only one seed needs enough entries for a snapshot.
@@ -152,6 +156,44 @@ fn three_managers_survive_the_loss_of_one() {
             seed == 0,
             "only managers that are far behind get a snapshot"
         );
+    }
+}
+
+#[test]
+fn a_manager_with_another_state_fetches_that_of_the_majority() {
+    // One of them is the leader.
+    for wrong in 0..3 {
+        let mut group = Group3::new(1);
+        group.tick(50);
+        let salt = group.benches[wrong].core.state.salt;
+        group.benches[wrong].core.state.salt += 1;
+        let leader = group.leader();
+        for id in (0..COMPARE_AFTER_ENTRIES).map(RequestId) {
+            let kind = ChangeKind::Scale {
+                replicas: [].into(),
+            };
+            group.input(leader, Input::Request { id, kind });
+        }
+        let cores = group.benches.iter().map(|bench| &bench.core);
+        assert!(
+            cores
+                .map(ManagerCore::has_wrong_state)
+                .eq((0..3).map(|at| at == wrong))
+        );
+        assert!(!group.benches[wrong].core.is_leading());
+        group.tick(80);
+        assert!(group.request(COMPARE_AFTER_ENTRIES, "shop"));
+        for bench in &group.benches {
+            let (saved, _) = State::from_rows(&bench.disk.snapshot.rows).unwrap();
+            assert_eq!(
+                (
+                    bench.core.state.salt,
+                    saved.salt,
+                    bench.core.has_wrong_state()
+                ),
+                (salt, salt, false)
+            );
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use cluster::{
 };
 
 use super::*;
+use crate::limits::SAVE_AFTER_ENTRIES;
 
 /// Requests a stack with one service, which needs no network.
 fn apply_stack(stack: &str, image: &str) -> ApplyStack {
@@ -104,6 +105,7 @@ impl Bench {
 
     fn open(&mut self, session: u64) {
         self.step(Input::SessionOpened {
+            known_nodes: 0,
             session: SessionId(session),
             node: NodeId(1),
         });
@@ -364,6 +366,7 @@ fn durable_reports_are_acknowledged_and_not_sent_back() {
     check(&bench.report(1, resync), &["assign 1 complete of 1 ack 3"]);
     // A new session ends the old one.
     let outputs = bench.step(Input::SessionOpened {
+        known_nodes: 0,
         session: SessionId(2),
         node: NodeId(1),
     });
@@ -378,6 +381,49 @@ fn durable_reports_are_acknowledged_and_not_sent_back() {
             },
         ),
         &[],
+    );
+}
+
+#[test]
+fn a_new_leader_learns_pids_without_the_log() {
+    let mut bench = Bench::new();
+    bench.open(1);
+    bench.request(1, apply_change("shop", "a"));
+    bench.write_all();
+    let task = *bench.core.state().tasks.keys().next().unwrap();
+    let running = |at: u64| {
+        let container = serde_json::json!({
+            "state": "running", "generation": 1, "pid": 4242, "restarts": 0, "health": "starting", "image": "a",
+            "checks": [{"began_at": 1, "ended_at": 2, "code": 1, "output": "4242 is loading"}],
+        });
+        let status = serde_json::json!({"phase": "started", "at": at, "container": container});
+        Report {
+            sequence: 2,
+            statuses: vec![(task, serde_json::from_value(status).unwrap())],
+            ..Report::default()
+        }
+    };
+    bench.report(1, running(1));
+    bench.write_all();
+    let mut bench = bench.crash();
+    let log = bench.disk.entries.clone();
+    assert!(
+        log.iter()
+            .all(|entry| !String::from_utf8_lossy(&entry.data).contains("4242"))
+    );
+
+    bench.open(2);
+    check(&bench.report(2, running(2)), &["assign 2 ack 2"]);
+    assert_eq!(bench.disk.entries, log);
+    let mut view = bench
+        .core
+        .state()
+        .stack_view(&StackName("shop".into()), bench.core.waits())
+        .unwrap();
+    bench.core.add_details(&mut view);
+    assert_eq!(
+        view.services["web"].tasks[&task].task.status,
+        running(1).statuses[0].1
     );
 }
 
@@ -417,7 +463,7 @@ fn a_snapshot_replaces_a_long_log() {
     bench.request(0, apply_change("shop", "a"));
     bench.write_all();
     let mut snapshots = 0;
-    for id in 1..=SNAPSHOT_AFTER_ENTRIES {
+    for id in 1..=SAVE_AFTER_ENTRIES {
         bench.request(
             id,
             ChangeKind::Scale {
@@ -431,7 +477,7 @@ fn a_snapshot_replaces_a_long_log() {
             .count();
     }
     assert_eq!(snapshots, 1);
-    assert!((bench.disk.entries.len() as u64) < SNAPSHOT_AFTER_ENTRIES / 2);
+    assert!((bench.disk.entries.len() as u64) < SAVE_AFTER_ENTRIES / 2);
     let state = bench.core.state().clone();
     assert_eq!(bench.crash().core.state(), &state);
 }
@@ -459,7 +505,7 @@ fn invalid_data_stops_the_manager() {
         "{lines:?}"
     );
     assert!(core.step(Input::Wake, Timestamp(3)).is_empty());
-    disk.snapshot.state = b"{}".to_vec();
+    disk.snapshot.rows.0.pop();
     assert!(matches!(
         ManagerCore::new(1, 7, &disk),
         Err(StartError::State(_))

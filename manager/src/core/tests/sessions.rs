@@ -43,6 +43,7 @@ fn network_of(nodes: usize) -> Bench {
     let mut bench = Bench::new();
     for number in 1..=nodes as u64 {
         bench.step(Input::SessionOpened {
+            known_nodes: 0,
             session: SessionId(number),
             node: NodeId(number),
         });
