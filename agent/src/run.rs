@@ -2,7 +2,7 @@
 //! else.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::view::StackView;
 use cluster::{NodeId, TaskId, Timestamp};
@@ -160,23 +160,20 @@ impl Loop {
     }
 }
 
-/// A clock that starts with the time of day and never jumps.
+/// A clock that starts with the time of day, and ignores later changes to it. It continues while the machine is suspended.
 struct Clock {
-    started: Instant,
-    base: Timestamp,
+    booted_at: Timestamp,
 }
 
 impl Clock {
     fn start() -> Clock {
         Clock {
-            started: Instant::now(),
-            base: Timestamp(api::now_ms()),
+            booted_at: Timestamp(api::now_ms().saturating_sub(runtime::uptime_ms())),
         }
     }
 
     fn now(&self) -> Timestamp {
-        self.base
-            .plus_ms(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.booted_at.plus_ms(runtime::uptime_ms())
     }
 
     /// Waits until this time, or forever if there is none.

@@ -26,7 +26,7 @@ fn record(restarts: u32) -> Record {
         generation: 1,
         restarts,
         streak: 2,
-        at: Timestamp(3),
+        previous_exit: Some(Timestamp(3)),
     }
 }
 

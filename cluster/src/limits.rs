@@ -45,3 +45,5 @@ pub const APPLY_RETRY_MS: u64 = 3_500;
 pub const APPLY_RETRY_DOUBLINGS: u32 = 8;
 /// Maximum length in bytes of a message in a status. Agents cut longer messages.
 pub const REPORTED_TEXT: usize = 4_096;
+/// Milliseconds by which the clocks of two machines usually differ, including the time that a request needs.
+pub const CLOCK_DIFFERENCE_MS: u64 = 5_000;

@@ -91,6 +91,9 @@ pub struct Member {
     /// Whether tasks that cannot leave the drained node are stopped (`orc node drain --all`).
     #[serde(default)]
     pub stops_tasks: bool,
+    /// The number of its tasks that were given to other nodes since it last went down.
+    #[serde(default)]
+    pub moved_tasks: usize,
     /// When the node joined.
     pub joined_at: Timestamp,
     /// Whether the node can still bring the stacks that ran on it before. It does that once, when it joins.

@@ -22,6 +22,16 @@ impl Timestamp {
         Self(self.0.saturating_add(ms))
     }
 
+    /// Returns the end of a period that began at this time on another clock. If that clock is far ahead, the period
+    /// counts as over. Otherwise a wait of a second could take a year.
+    #[must_use]
+    pub fn end_after(self, ms: u64, now: Timestamp) -> Self {
+        match self.ms_since(now) > crate::limits::CLOCK_DIFFERENCE_MS {
+            true => now,
+            false => self.plus_ms(ms),
+        }
+    }
+
     /// Returns the milliseconds since `earlier`; zero if `earlier` is in the future.
     pub fn ms_since(self, earlier: Timestamp) -> u64 {
         self.0.saturating_sub(earlier.0)

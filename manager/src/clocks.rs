@@ -1,9 +1,10 @@
 //! Compares the clocks of two machines. The certificates of nodes are valid only for a time.
 
 use api::refusal;
+use cluster::limits::CLOCK_DIFFERENCE_MS;
 use tonic::{Code, Status};
 
-use crate::limits::{MAX_CLOCK_DIFFERENCE_MS, NORMAL_CLOCK_DIFFERENCE_MS};
+use crate::limits::MAX_CLOCK_DIFFERENCE_MS;
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -16,7 +17,7 @@ pub(crate) fn compare_clocks(
     manager: (&str, u64),
 ) -> Result<Option<String>, Status> {
     let difference = node.1.abs_diff(manager.1);
-    if difference <= NORMAL_CLOCK_DIFFERENCE_MS {
+    if difference <= CLOCK_DIFFERENCE_MS {
         return Ok(None);
     }
     let message = format!(

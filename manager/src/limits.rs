@@ -93,8 +93,6 @@ pub(crate) const MAX_ADMISSIONS: usize = 50;
 pub(crate) const MAX_ADMISSIONS_OF_ADDRESS: usize = 5;
 /// Maximum size in bytes of a request to join, which contains the stacks of the machine. Its sender is unknown.
 pub(crate) const MAX_ADMISSION_BYTES: usize = 8 * 1024 * 1024;
-/// Milliseconds by which the clocks of two machines usually differ, including the time that a request needs.
-pub(crate) const NORMAL_CLOCK_DIFFERENCE_MS: u64 = 5_000;
 /// Milliseconds by which the clock of a new node may differ. Its certificate is valid from one day ago.
 pub(crate) const MAX_CLOCK_DIFFERENCE_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Queued events for the main loop. Further callers wait.

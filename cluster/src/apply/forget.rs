@@ -35,6 +35,13 @@ impl Step<'_> {
         };
         let service = self.state.service(&task.service);
         let is_slot_wanted = service.is_some_and(|service| service.wants_slot(task.slot));
+        if is_lost
+            && is_slot_wanted
+            && !task.spec.is_global()
+            && let Some(node) = self.state.nodes.get_mut(&task.node)
+        {
+            node.member.moved_tasks += 1;
+        }
         self.state.lookup.remove_task(&task, is_slot_wanted);
         self.state.lookup.recount_slot(&task, &self.state.tasks);
         if self.state.lookup.specs.id_of(&task).is_none() {

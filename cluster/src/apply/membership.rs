@@ -129,13 +129,15 @@ impl Step<'_> {
             ));
         }
         let former = self.former_node(&candidate, is_replaceable)?;
+        let replaced = former.filter(|former| *former != candidate.node);
+        replaced.map_or(Ok(()), |node| self.check_lease_ended(node))?;
         let overlay = self.overlay_address(former)?;
         check_import(self.state, candidate.node, &candidate.import)?;
         // A refused request must not use up the token, so everything was checked before.
         if let Some(token) = self.cluster()?.tokens.get_mut(&id) {
             token.uses = token.uses.saturating_sub(u32::from(!is_repeated));
         }
-        if let Some(former) = former.filter(|former| *former != candidate.node) {
+        if let Some(former) = replaced {
             self.forget_node(former);
         }
         let node = new_node(candidate, token.role, overlay, (now, self.version));
@@ -220,6 +222,9 @@ impl Step<'_> {
                     "run `orc leave` on {name}; or stop its engine, and wait until `orc node ls` shows {name} as down"
                 ),
             ));
+        }
+        if !leaving {
+            self.check_lease_ended(id)?;
         }
         // The data stays on a node that leaves. Tasks wait for it, because the node may join again.
         let volumes = self.state.volumes.iter().filter(|_| !leaving);
@@ -335,6 +340,7 @@ pub(super) fn new_node(
             resources: candidate.resources,
             availability: Availability::Active,
             stops_tasks: false,
+            moved_tasks: 0,
             joined_at: now,
             can_import: true,
         },

@@ -63,6 +63,32 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Refuses to give up a node whose exclusive tasks may still run. Their successors would start at once.
+    pub(super) fn check_lease_ended(&self, id: NodeId) -> Result<(), Refusal> {
+        let node = self
+            .state
+            .nodes
+            .get(&id)
+            .filter(|node| node.lease != Lease::Expired);
+        let Some((node, task)) = node.zip(self.state.tasks_on(id).find(|task| task.exclusive))
+        else {
+            return Ok(());
+        };
+        let time = if node.lease == Lease::Extended {
+            "ten minutes"
+        } else {
+            "half a minute"
+        };
+        Err(super::conflict_with_hint(
+            format!(
+                "the exclusive service `{}` may still run on node {}",
+                task.service,
+                node.name()
+            ),
+            &format!("try again when its lease has ended, {time} after the last contact"),
+        ))
+    }
+
     pub(super) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {
         let member = &mut self.node(node)?.member;
         member.availability = Availability::Drained;
@@ -97,6 +123,9 @@ impl Step<'_> {
         let version = self.version;
         let node = self.node(id)?;
         if (node.state, node.lease) != (state, lease) {
+            if !node.state.is_down() {
+                node.member.moved_tasks = 0;
+            }
             (node.state, node.lease, node.version) = (state, lease, version);
             self.touch_node(id);
             self.touch_tasks_on(id);

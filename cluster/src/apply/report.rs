@@ -55,7 +55,7 @@ impl Step<'_> {
         };
         check_version(|| format!("node {id}"), version, node.version)?;
         if !node.state.is_down() {
-            node.state = NodeState::Down { since: self.at };
+            (node.state, node.member.moved_tasks) = (NodeState::Down { since: self.at }, 0);
             node.version = self.version;
             self.touch_node(id);
             self.touch_tasks_on(id);

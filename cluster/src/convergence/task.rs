@@ -192,7 +192,7 @@ fn running(task: &Task, goal: Goal, now: Timestamp) -> TaskProgress {
         Health::None => {
             let steady = container
                 .started_at
-                .map(|at| at.plus_ms(steady_ms(container.restarts)));
+                .map(|at| at.end_after(steady_ms(container.restarts), now));
             match steady.filter(|at| goal == Goal::Healthy && now < *at) {
                 Some(at) => TaskProgress {
                     look_again: Some(at),

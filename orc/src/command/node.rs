@@ -276,7 +276,12 @@ pub(super) fn detail(view: &NodeView, now: Timestamp) -> String {
                 [only] => only.clone(),
                 [first, more @ ..] => format!("{first}; {} more wait", more.len()),
             };
-            format!("silent for {}; {tasks}", span(now, since))
+            let moved = match view.node.member.moved_tasks {
+                0 => String::new(),
+                1 => "1 task moved, ".to_owned(),
+                count => format!("{count} tasks moved, "),
+            };
+            format!("silent for {}; {moved}{tasks}", span(now, since))
         }
     }
 }

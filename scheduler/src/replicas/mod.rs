@@ -162,6 +162,8 @@ impl ServicePass<'_> {
             _ if task.is_rehearsal() && task_to_replace(round, task).is_none() => {
                 self.set_removed(round, task);
             }
+            // This successor was created while the node of the old task was down. The next one starts beside that task.
+            _ if self.blocks_start_first(round, task) => self.set_removed(round, task),
             RunState::Started | RunState::Absent => self.run(round, task),
         }
         false

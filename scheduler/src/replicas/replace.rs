@@ -83,6 +83,16 @@ impl ServicePass<'_> {
         }
     }
 
+    /// Returns whether a successor would stop a working task first, although the service has `order: start-first`.
+    pub(super) fn blocks_start_first(&self, round: &Round<'_>, successor: &Task) -> bool {
+        let old = successor.replaces.and_then(|id| round.state.tasks.get(&id));
+        old.is_some_and(|old| {
+            self.rollout.replacements.get(&old.id) == Some(&Replacement::Wait(update::SLOT_IN_USE))
+                && !round.is_lost(old.node)
+                && outdated_networks(round, old).next().is_none()
+        })
+    }
+
     /// Returns whether a task runs the version that stays until the current one is prepared.
     pub(super) fn is_former(&self, task: &Task) -> bool {
         let former = self

@@ -197,9 +197,7 @@ impl RolloutPass<'_> {
         candidates.sort_by_key(|(ready, slot, _)| (*ready, *slot));
         let is_paused = self.is_paused();
         let capacity = if is_paused { 0 } else { capacity };
-        let start_first = self.policy.start_first
-            && !self.is_exclusive
-            && start_first_blocker(self.service).is_none();
+        let start_first = self.starts_first();
         // On another node, the new task can start beside the old one unless both need the same address.
         let moves_first = !self.is_exclusive && !has_fixed_address(self.service);
         let candidates = candidates.into_iter().enumerate();
@@ -217,6 +215,10 @@ impl RolloutPass<'_> {
         })
     }
 
+    fn starts_first(&self) -> bool {
+        self.policy.start_first && !self.is_exclusive && start_first_blocker(self.service).is_none()
+    }
+
     /// Returns the next step for an outdated task whose successor exists.
     fn replacement_by(&self, successor: &Task, old: &Task) -> Replacement {
         if !has_started(old) {
@@ -224,6 +226,7 @@ impl RolloutPass<'_> {
         }
         match successor.is_successor() {
             true if self.is_paused() => Replacement::Wait(PAUSED),
+            true if self.starts_first() && old.is_ready() => Replacement::Wait(SLOT_IN_USE),
             true if successor.is_prepared() => Replacement::Stop,
             true => Replacement::Wait("running until its replacement is prepared"),
             false if successor.is_ready_or_completed() => Replacement::Stop,
@@ -246,7 +249,7 @@ impl RolloutPass<'_> {
         }
         let delay_over = current
             .ready_at
-            .is_some_and(|at| self.now >= at.plus_ms(self.policy.delay_ms));
+            .is_some_and(|at| self.now >= at.end_after(self.policy.delay_ms, self.now));
         !(current.is_ready_or_completed() && delay_over)
     }
 

@@ -70,7 +70,7 @@ impl RolloutPass<'_> {
 
     fn was_monitored(&self, task: &Task) -> bool {
         task.ready_at
-            .is_some_and(|at| self.now >= at.plus_ms(self.policy.monitor_ms))
+            .is_some_and(|at| self.now >= at.end_after(self.policy.monitor_ms, self.now))
     }
 
     /// Returns how a new task failed while it was monitored.
@@ -111,8 +111,8 @@ impl RolloutPass<'_> {
             .filter_map(|(_, task)| task.ready_at)
             .flat_map(|at| {
                 [
-                    at.plus_ms(self.policy.delay_ms),
-                    at.plus_ms(self.policy.monitor_ms),
+                    at.end_after(self.policy.delay_ms, self.now),
+                    at.end_after(self.policy.monitor_ms, self.now),
                 ]
             })
             .collect();

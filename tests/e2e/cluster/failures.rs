@@ -57,7 +57,8 @@ fn requests_and_replicas_avoid_a_worker_without_power() {
         last < moved.max(Duration::from_secs(3)),
         "a request failed after {last:?}"
     );
-    n1.orc(&["cluster", "status"]).says("no task waits for it");
+    n1.orc(&["cluster", "status"])
+        .says("1 task moved, no task waits for it");
 
     cluster.plug_in(3);
     cluster.on(3).orc(&["ls"]).ok();

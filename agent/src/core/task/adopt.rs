@@ -44,10 +44,9 @@ impl LocalTask {
                     check.map(|check| Monitor::adopted(check, at, &Health::None, (self.id.0, now)));
             }
             FoundState::Exited(exit) => {
-                // An exit that is older than the record belongs to the run before the recorded
-                // start.
-                self.start_recorded = self.record_saved && exit.finished_at_ms < self.record.at.0;
-                self.container = Container::Ended(ended(&exit, false));
+                let at = Timestamp(exit.finished_at_ms);
+                self.start_recorded = self.record.previous_exit == Some(at);
+                self.container = Container::Ended(ended(&exit, false, at.min(now)));
             }
         }
         // A recorded start that never happened leaves the previous generation as the last one
@@ -125,7 +124,7 @@ impl LocalTask {
 }
 
 /// Converts the runtime's description of an exit.
-pub(crate) fn ended(exit: &runtime::Exit, stopped: bool) -> FinishedRun {
+pub(crate) fn ended(exit: &runtime::Exit, stopped: bool, at: Timestamp) -> FinishedRun {
     let started = if exit.started_at_ms == 0 {
         exit.finished_at_ms
     } else {
@@ -139,6 +138,7 @@ pub(crate) fn ended(exit: &runtime::Exit, stopped: bool) -> FinishedRun {
             unhealthy: false,
             at: Timestamp(exit.finished_at_ms),
         },
+        at,
         ran_ms: exit.finished_at_ms.saturating_sub(started),
         stopped: stopped || exit.error.as_deref() == Some(runtime::LEASE_ENDED),
         decision: None,

@@ -76,7 +76,6 @@ impl LocalTask {
         let is_requested = self.record.generation < generation;
         let first_start = Record {
             generation,
-            at: now,
             ..Record::default()
         };
         match &self.container {
@@ -166,7 +165,7 @@ impl LocalTask {
                     generation: self.record.generation,
                     restarts,
                     streak,
-                    at: now,
+                    previous_exit: None,
                 })
             }
         }
@@ -174,9 +173,12 @@ impl LocalTask {
 
     /// Starts the container after `record` was saved. Otherwise, an agent that replaces this one after a crash
     /// could start it a second time.
-    fn start(&mut self, record: Record) -> Todo {
+    fn start(&mut self, mut record: Record) -> Todo {
         if self.start_recorded {
             return Err(Some((Step::Start, Action::Start(self.id))));
+        }
+        if let Container::Ended(ended) = &self.container {
+            record.previous_exit = Some(ended.exit.at);
         }
         Err(Some((
             Step::SaveRecord(record.clone()),

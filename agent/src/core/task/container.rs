@@ -27,6 +27,8 @@ pub(crate) struct FinishedRun {
     pub(crate) exit: Exit,
     /// The duration of the run in milliseconds.
     pub(crate) ran_ms: u64,
+    /// The time of the exit on the agent's clock. The runtime uses the system's clock, which may have jumped.
+    pub(crate) at: Timestamp,
     /// Whether the agent stopped it. The restart policy does not apply then.
     pub(crate) stopped: bool,
     /// The result of the restart policy, once it was evaluated.

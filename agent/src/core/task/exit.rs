@@ -124,7 +124,7 @@ pub(crate) fn restart_decision(
     let run = Run {
         code: ended.exit.code,
         ran_ms: ended.ran_ms,
-        ended: ended.exit.at,
+        ended: ended.at,
         unhealthy: ended.exit.unhealthy,
         seed: task.id.0,
     };

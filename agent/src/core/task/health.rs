@@ -187,7 +187,7 @@ impl Monitor {
         known: &Health,
         (seed, now): (u64, Timestamp),
     ) -> Monitor {
-        let mut monitor = Monitor::new(check, started);
+        let mut monitor = Monitor::new(check, started.min(now));
         if !matches!(known, Health::None) {
             monitor.state = known.clone();
             // A container that became unhealthy after that is already being restarted, or must not

@@ -54,7 +54,7 @@ impl LocalTask {
             (Step::SaveRecord(record), _) => {
                 (self.record, self.record_saved, self.start_recorded) = (record, true, true);
             }
-            (Step::Start, Outcome::Started(started)) => self.started(&started),
+            (Step::Start, Outcome::Started(started)) => self.started(&started, now),
             (Step::RemoveContainer, _) => self.lose_container(),
             (Step::RemoveNetns, _) => self.netns = NetnsState::Absent,
             (Step::RemoveOwnVolume(name), _) => {
@@ -89,7 +89,7 @@ impl LocalTask {
         }
     }
 
-    fn started(&mut self, started: &Started) {
+    fn started(&mut self, started: &Started, now: Timestamp) {
         let at = Timestamp(started.started_at_ms);
         self.container = Container::Running {
             pid: started.pid,
@@ -111,7 +111,7 @@ impl LocalTask {
             state.runs = started.joined;
         }
         let check = self.origin.as_ref().and_then(|origin| origin.check.clone());
-        self.monitor = check.map(|check| Monitor::new(check, at));
+        self.monitor = check.map(|check| Monitor::new(check, now));
     }
 
     fn failed(&mut self, step: Step, mut failure: Failure, now: Timestamp) {
@@ -137,6 +137,7 @@ impl LocalTask {
                 self.found_stopped_at = None;
                 self.container = Container::Ended(FinishedRun {
                     exit,
+                    at: now,
                     ran_ms: 0,
                     stopped: false,
                     decision: None,
@@ -218,7 +219,7 @@ impl LocalTask {
         };
         let stopped = self.stop.is_some() && !self.restarting_unhealthy;
         let end = match result {
-            Ok(Outcome::Exited(exit)) => ended(&exit, stopped),
+            Ok(Outcome::Exited(exit)) => ended(&exit, stopped, now),
             Ok(other) => unknown_end(
                 started,
                 now,
@@ -251,6 +252,7 @@ fn unknown_end(started: Timestamp, now: Timestamp, error: String, stopped: bool)
     };
     FinishedRun {
         exit,
+        at: now,
         ran_ms: now.ms_since(started),
         stopped,
         decision: None,

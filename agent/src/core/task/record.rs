@@ -21,8 +21,8 @@ pub struct Record {
     pub restarts: u32,
     /// The number of restarts after short runs, which determines the back-off.
     pub streak: u32,
-    /// When the last start was decided. An exit that is older belongs to the previous run.
-    pub at: Timestamp,
+    /// When the run before the last start ended. If that is still the newest exit, the start has not happened.
+    pub previous_exit: Option<Timestamp>,
 }
 
 impl fmt::Display for Record {

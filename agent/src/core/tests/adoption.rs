@@ -131,7 +131,7 @@ fn a_recorded_start_that_did_not_happen_is_performed() {
         generation: 2,
         restarts: 0,
         streak: 0,
-        at: Timestamp(999_500),
+        previous_exit: Some(Timestamp(999_000)),
     };
     inventory.records.insert(TaskId(1), record);
     bench.assigned.tasks.get_mut(&TaskId(1)).unwrap().generation = 2;
@@ -151,7 +151,7 @@ fn a_completed_start_is_not_repeated() {
         generation: 2,
         restarts: 0,
         streak: 0,
-        at: Timestamp(899_000),
+        previous_exit: Some(Timestamp(899_000)),
     };
     inventory.records.insert(TaskId(1), record);
     bench.assigned.tasks.get_mut(&TaskId(1)).unwrap().generation = 2;
