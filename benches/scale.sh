@@ -3,8 +3,9 @@
 # needs 3 GiB of memory. SCALE=path selects a build of manager/examples/scale; otherwise this script builds it.
 set -euo pipefail
 nodes=${1:-10000}
-if [ -z "${SCALE:-}" ]; then
-    cd "$(dirname "$0")/.."
+SCALE=${SCALE:+$(realpath "$SCALE")}
+cd "$(dirname "$0")/.."
+if [ -z "$SCALE" ]; then
     cargo build --release -p manager --example scale
     SCALE=target/$(rustc -vV | sed -n 's/^host: //p')/release/examples/scale
 fi
@@ -17,3 +18,5 @@ isolated() { unshare --net -- sh -c 'ip link set lo up && exec "$@"' sh "$SCALE"
 isolated commits "$work/commits"
 "$SCALE" place "$nodes"
 isolated agents "$nodes" "$work/agents"
+speed=$(cargo test --quiet --release -p orc-tests --test sim the_same_seed -- --nocapture | sed -n 's/^simulated seconds per second: //p')
+printf '%-78s %18s   required: 100 s\n' "simulated time per second of one core, 3 managers, 50 agents, with faults" "$speed s"

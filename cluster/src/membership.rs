@@ -183,6 +183,8 @@ pub enum MembershipAction {
         node: NodeId,
         /// Whether to give up the data of its volumes.
         lose_volumes: bool,
+        /// Whether the user knows that the machine is off, so that its exclusive tasks need not wait for their lease.
+        force: bool,
         /// Whether the node itself leaves, so that it need not be down.
         leaving: bool,
     },

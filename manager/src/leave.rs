@@ -41,6 +41,7 @@ pub(crate) async fn leave(
     let remove = MembershipAction::RemoveNode {
         node,
         lose_volumes: false,
+        force: false,
         leaving: true,
     };
     change(events, remove).await?;

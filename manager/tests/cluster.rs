@@ -413,6 +413,7 @@ async fn removed_nodes_are_refused() {
     node.change(MembershipAction::RemoveNode {
         node: NodeId(8),
         lose_volumes: false,
+        force: false,
         leaving: true,
     })
     .await;
@@ -435,6 +436,7 @@ async fn a_node_that_left_by_force_can_be_removed_at_once() {
     node.change(MembershipAction::RemoveNode {
         node: NodeId(8),
         lose_volumes: false,
+        force: false,
         leaving: false,
     })
     .await;

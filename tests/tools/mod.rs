@@ -4,7 +4,7 @@
 mod spy;
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -48,12 +48,39 @@ pub(super) const TOOLS: &[Tool] = &[
         try_operation,
     ),
     tool(
+        "journal",
+        "FILE",
+        "append the next number to a file, until SIGKILL",
+        journal,
+    ),
+    tool(
         "spy",
         "",
         "report processes with more privileges, forever",
         spy::spy,
     ),
 ];
+
+/// Relies on being the only writer: it reads the file once, so two writers would repeat numbers. A main process without a
+/// handler ignores SIGTERM.
+fn journal(args: &[String]) -> Outcome {
+    let path = required(args, 0, "FILE")?;
+    let append = || -> io::Result<()> {
+        let mut file = File::options()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(path)?;
+        for number in io::read_to_string(&file)?.lines().count()..MAX_COUNT {
+            file.write_all(format!("{number}\n").as_bytes())?;
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        Ok(())
+    };
+    append()
+        .map(|()| 0)
+        .map_err(|error| format!("cannot append to {path}: {error}"))
+}
 
 /// Allocates memory and writes to every page.
 fn alloc(args: &[String]) -> Outcome {

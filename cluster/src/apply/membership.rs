@@ -65,8 +65,9 @@ impl Step<'_> {
             MembershipAction::RemoveNode {
                 node,
                 lose_volumes,
+                force,
                 leaving,
-            } => self.remove_node(node, lose_volumes, leaving),
+            } => self.remove_node(node, lose_volumes, force, leaving),
             MembershipAction::Dissolve => self.dissolve(),
         }
     }
@@ -211,6 +212,7 @@ impl Step<'_> {
         &mut self,
         id: NodeId,
         lose_volumes: bool,
+        force: bool,
         leaving: bool,
     ) -> Result<(), Refusal> {
         let node = self.node(id)?;
@@ -223,7 +225,7 @@ impl Step<'_> {
                 ),
             ));
         }
-        if !leaving {
+        if !leaving && !force {
             self.check_lease_ended(id)?;
         }
         // The data stays on a node that leaves. Tasks wait for it, because the node may join again.

@@ -85,7 +85,10 @@ impl Step<'_> {
                 task.service,
                 node.name()
             ),
-            &format!("try again when its lease has ended, {time} after the last contact"),
+            &format!(
+                "wait about {time} for its lease to end; if the machine is off, run `orc node rm --force {}`",
+                node.name()
+            ),
         ))
     }
 

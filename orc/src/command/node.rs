@@ -78,6 +78,9 @@ pub(crate) enum Command {
         /// Give up the data of its volumes
         #[arg(long)]
         lose_volumes: bool,
+        /// Move its exclusive tasks before their lease ends; the machine must be off
+        #[arg(short, long)]
+        force: bool,
         /// Name or id of the node
         node: String,
     },
@@ -155,11 +158,16 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Demote { node } => {
             demote(&mut client, &find_node(&cluster, node)?.node, output).await
         }
-        Command::Rm { lose_volumes, node } => {
+        Command::Rm {
+            lose_volumes,
+            force,
+            node,
+        } => {
             let node = &find_node(&cluster, node)?.node;
             let action = MembershipAction::RemoveNode {
                 node: node.id,
                 lose_volumes: *lose_volumes,
+                force: *force,
                 leaving: false,
             };
             let doing = format!("cannot remove node {}", node.name());

@@ -135,11 +135,14 @@ fn frozen_engines_restart_no_container() {
 /// Starts an exclusive task on each of these nodes. It ignores its stop signal, and only `n1` can take it over.
 fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
     let n1 = cluster.on(1);
+    // All machines see this directory, as they would see a network volume.
+    let shared = n1.work().display().to_string();
     let service = |node| {
         format!(
             "  db{node}:
     image: orc/demo
-    command: [demo, stubborn, db{node}]
+    command: [demo, journal, /shared/db{node}]
+    volumes: ['{shared}:/shared']
     pre_start: [{{command: [demo, echo]}}]
     deploy: {{labels: {{orc.exclusive: 'true'}}, placement: {{constraints: [node.labels.db{node} == yes]}}}}\n"
         )
@@ -160,11 +163,27 @@ fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| allow("n1", node));
 }
 
+/// Checks that a successor continues the file, and that no number is missing or repeated.
+fn check_journal(n1: &Machine, node: usize) {
+    let read =
+        || std::fs::read_to_string(n1.work().join(format!("db{node}"))).expect("the journal");
+    let before = read();
+    eventually("the journal grows", || read() != before);
+    let complete = before.rsplit_once('\n').expect("a line").0;
+    assert_eq!(
+        complete
+            .lines()
+            .zip(0..)
+            .find(|(line, number)| line.parse() != Ok(*number)),
+        None
+    );
+}
+
 /// Workers with exclusive tasks are cut off, also with a killed or frozen engine: each container exits before its successor
-/// starts. A lost manager stops such tasks, and a planned stop does not.
+/// starts, and its file is intact. A lost manager stops such tasks, and a planned stop does not.
 #[test]
 fn f18_exclusive_tasks_never_run_twice() {
-    let pids = |machine: &Machine, node| machine.pids_of(&format!("stubborn db{node}"));
+    let pids = |machine: &Machine, node| machine.pids_of(&format!("journal /shared/db{node}"));
     // Three clusters share the waiting time.
     let cluster = Cluster::new("leases", 3);
     let (lost, planned) = (
@@ -199,8 +218,16 @@ fn f18_exclusive_tasks_never_run_twice() {
             .count()
     };
     eventually("the tasks say why they wait", || {
-        n1.orc(&["ps"]).stdout.contains("waiting for the lease")
+        n1.orc(&["ps"])
+            .stdout
+            .matches("waiting for the lease")
+            .count()
+            == 3
     });
+    n1.orc(&["node", "rm", "n2"])
+        .exits(1)
+        .says("may still run on node n2")
+        .says("--force");
     eventually("the tasks have moved", || count_moved() == 3);
     cluster.on(4).kill(frozen, "CONT");
     cluster.on(3).orc(&["ls"]).ok();
@@ -208,6 +235,7 @@ fn f18_exclusive_tasks_never_run_twice() {
     eventually("the nodes have returned", || {
         count_moved() == 3 && !n1.orc(&["node", "ls"]).ok().contains("down")
     });
+    (2..=4).for_each(|node| check_journal(n1, node));
 
     assert_eq!(
         (pids(planned.on(2), 2), pids(lost.on(2), 2)),

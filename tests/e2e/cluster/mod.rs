@@ -15,5 +15,6 @@ mod links;
 mod managers;
 mod moves;
 mod refusals;
+mod troubles;
 mod volumes;
 mod waiting;

@@ -3,10 +3,10 @@
 use super::{orc, row, write_stack};
 use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
 
-/// `ORC_PUSHES=50` runs more rounds.
+/// `ORC_PUSHES` sets the number of rounds.
 #[test]
-fn each_commit_is_applied_at_most_once_although_the_leader_is_killed_after_each_push() {
-    let pushes = std::env::var("ORC_PUSHES").map_or(6, |text| text.parse().expect("a number"));
+fn a_cluster_applies_each_commit_at_most_once_although_its_leader_is_killed_after_each_push() {
+    let pushes = std::env::var("ORC_PUSHES").map_or(50, |text| text.parse().expect("a number"));
     let cluster = Cluster::with_managers("git-failover", 3, 0);
     let n1 = cluster.on(1);
     let server = GitServer::new(n1, "10.0.0.11:3000");

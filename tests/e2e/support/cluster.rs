@@ -82,6 +82,14 @@ impl Cluster {
         link::set_link(&self.switch, &node(number), true);
     }
 
+    /// Cuts or heals one direction between two machines.
+    pub(crate) fn set_blackhole(&self, from: usize, to: usize, exists: bool) {
+        let namespace = self
+            .on(from)
+            .in_network(|| File::open("/proc/thread-self/ns/net"));
+        link::set_blackhole(&namespace.expect("a namespace"), address(0, to), exists);
+    }
+
     /// Kills everything on a machine at once. Its disk remains.
     pub(crate) fn power_off(&mut self, number: usize) {
         self.machines[number - 1].reboot();

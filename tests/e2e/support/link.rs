@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd};
 
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo};
+use rtnetlink::packet_route::route::RouteType;
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -306,5 +307,20 @@ fn netlink(namespace: &File, work: impl AsyncFnOnce(Handle) + Send) {
             tokio::spawn(connection);
             work(handle).await;
         });
+    });
+}
+
+/// Adds or removes a route that drops all packets to an address.
+pub(crate) fn set_blackhole(namespace: &File, to: Ipv4Addr, exists: bool) {
+    netlink(namespace, async |handle| {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(to, 32)
+            .kind(RouteType::BlackHole)
+            .build();
+        let changed = match exists {
+            true => handle.route().add(route).execute().await,
+            false => handle.route().del(route).execute().await,
+        };
+        changed.expect("root may change routes");
     });
 }

@@ -31,6 +31,15 @@ fn the_page_lists_all_scenarios() {
             "| F{number} | {description} | `{name}` in [{file}](../tests/e2e/{file}) |"
         );
     }
+    page.push_str(SIMULATED);
+    for fault in scenarios(&fs::read_to_string(root.join("tests/sim/faults.rs")).expect("a source"))
+    {
+        let _ = writeln!(
+            page,
+            "| F{} | {} | `{}` |",
+            fault.number, fault.description, fault.name
+        );
+    }
     let path = root.join("docs/what-we-survive.md");
     if std::env::var_os("BLESS").is_some() {
         fs::write(&path, &page).expect("the page can be written");
@@ -49,6 +58,16 @@ Each row is an end-to-end scenario with real containers. Run them with `cargo te
 The test `the_page_lists_all_scenarios` generates this page from their names and comments.
 
 | fault | what happens: what must hold | scenario |
+|---|---|---|
+";
+
+const SIMULATED: &str = "
+## Simulated faults
+
+The simulator mixes these faults in a cluster of 50 nodes, and checks its rules after every step. Run it with
+`cargo test -p orc-tests --test sim`.
+
+| fault | what happens | function in [sim/faults.rs](../tests/sim/faults.rs) |
 |---|---|---|
 ";
 

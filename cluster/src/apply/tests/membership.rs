@@ -275,6 +275,7 @@ fn data_is_given_up_only_on_request() {
     let remove = |lose_volumes, leaving| MembershipAction::RemoveNode {
         node: NodeId(2),
         lose_volumes,
+        force: false,
         leaving,
     };
     assert_eq!(
@@ -321,6 +322,7 @@ fn nodes_are_changed_and_the_last_one_dissolves_the_cluster() {
     let leave = MembershipAction::RemoveNode {
         node: NodeId(2),
         lose_volumes: false,
+        force: false,
         leaving: true,
     };
     change(&mut state, 3, leave).unwrap();

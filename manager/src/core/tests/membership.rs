@@ -67,6 +67,7 @@ impl Bench {
         let remove = MembershipAction::RemoveNode {
             node: NodeId(2),
             lose_volumes: false,
+            force: false,
             leaving: true,
         };
         bench.change_membership(3, remove);
@@ -98,6 +99,7 @@ fn sessions_of_removed_nodes_end() {
     let remove = MembershipAction::RemoveNode {
         node: NodeId(2),
         lose_volumes: false,
+        force: false,
         leaving: true,
     };
     let lines = bench.change_membership(3, remove);

@@ -263,6 +263,7 @@ fn leave(bench: &mut Bench, id: u64) {
     let action = cluster::MembershipAction::RemoveNode {
         node: NodeId(id),
         lose_volumes: false,
+        force: false,
         leaving: true,
     };
     bench.apply(ChangeKind::Membership(action)).unwrap();
