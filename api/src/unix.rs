@@ -104,7 +104,8 @@ pub(crate) fn endpoint() -> Endpoint {
     // HTTP requires an authority, but it is not used here.
     Endpoint::from_static("http://engine")
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        // A stream that the client does not read at the moment must not block the answers to its other calls.
+        .initial_connection_window_size(WINDOW_BYTES * MAX_CONCURRENT_REQUESTS)
 }
 
 /// Creates the server configuration for all connections of this crate.

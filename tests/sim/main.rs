@@ -139,8 +139,14 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn no_address_is_in_use_after_10000_starts_and_stops() {
-    const REPLICAS: usize = 20;
-    let mut world = World::new(1, Setup::SMALL);
+    const REPLICAS: usize = 10;
+    let mut world = World::new(
+        1,
+        Setup {
+            nodes: 2,
+            ..Setup::SMALL
+        },
+    );
     world.run_for(2_000).unwrap();
     for replicas in [REPLICAS, 0].repeat(10_000 / REPLICAS) {
         let web = json!({"image": "web", "scale": replicas, "stop_grace_period": "0s"});

@@ -22,6 +22,7 @@ pub(crate) struct Index {
     /// The tasks of each service, each after its slot.
     by_service: BTreeMap<ServiceKey, BTreeSet<(u32, TaskId)>>,
     by_node: BTreeMap<NodeId, BTreeSet<TaskId>>,
+    exclusive: BTreeMap<NodeId, BTreeSet<TaskId>>,
     by_network: BTreeMap<NetworkName, BTreeSet<TaskId>>,
     services: BTreeMap<NetworkName, BTreeSet<ServiceKey>>,
     dependents: BTreeMap<ServiceKey, BTreeSet<ServiceKey>>,
@@ -66,6 +67,9 @@ impl Index {
     pub(crate) fn add_task(&mut self, task: &Task) {
         insert(&mut self.by_service, &task.service, (task.slot, task.id));
         insert(&mut self.by_node, &task.node, task.id);
+        if task.exclusive {
+            insert(&mut self.exclusive, &task.node, task.id);
+        }
         for endpoint in &task.endpoints {
             insert(&mut self.by_network, &endpoint.network, task.id);
             self.add_addresses(&endpoint.network, endpoint.addresses().each());
@@ -79,6 +83,7 @@ impl Index {
     pub(crate) fn remove_task(&mut self, task: &Task, is_slot_wanted: bool) {
         remove(&mut self.by_service, &task.service, &(task.slot, task.id));
         remove(&mut self.by_node, &task.node, &task.id);
+        remove(&mut self.exclusive, &task.node, &task.id);
         for endpoint in &task.endpoints {
             remove(&mut self.by_network, &endpoint.network, &task.id);
             self.remove_addresses(&endpoint.network, endpoint.addresses().each());
@@ -278,6 +283,16 @@ impl State {
     ) -> impl Iterator<Item = &Task> + use<'_> {
         let ids = self.lookup.tasks_of_slot(service, slot);
         ids.filter_map(|id| self.tasks.get(id))
+    }
+
+    /// Returns the exclusive tasks of a node.
+    #[must_use]
+    pub fn exclusive_tasks(&self, node: NodeId) -> BTreeSet<TaskId> {
+        self.lookup
+            .exclusive
+            .get(&node)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Returns the number of tasks with an interface in a network.

@@ -23,6 +23,8 @@ pub(crate) struct Links {
     tasks: JoinSet<()>,
     /// The reason why this manager cannot accept changes.
     problem: Option<&'static str>,
+    /// The facts that the published view depends on. Most steps of the core change none of them.
+    published: Option<(u64, Option<u64>, bool, bool)>,
 }
 
 impl Links {
@@ -34,6 +36,7 @@ impl Links {
             queues: BTreeMap::new(),
             tasks,
             problem: None,
+            published: None,
         }
     }
 
@@ -50,7 +53,15 @@ impl Links {
             self.group
                 .set_problem(self.group.node(), problem.map(str::to_owned));
         }
-        self.group.update(core);
+        let progress = (
+            core.applied(),
+            core.leader(),
+            core.is_leading(),
+            problem.is_some(),
+        );
+        if set(&mut self.published, Some(progress)) {
+            self.group.update(core);
+        }
         while self.tasks.try_join_next().is_some() {}
         self.queues.retain(|_, queue| !queue.is_closed());
         for node in core.members().all().map(NodeId::of_member) {

@@ -138,11 +138,12 @@ fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
     // All machines see this directory, as they would see a network volume.
     let shared = n1.work().display().to_string();
     let service = |node| {
+        n1.file(&format!("db{node}"), "");
         format!(
             "  db{node}:
     image: orc/demo
-    command: [demo, journal, /shared/db{node}]
-    volumes: ['{shared}:/shared']
+    command: [demo, journal, /db{node}]
+    volumes: ['{shared}/db{node}:/db{node}']
     pre_start: [{{command: [demo, echo]}}]
     deploy: {{labels: {{orc.exclusive: 'true'}}, placement: {{constraints: [node.labels.db{node} == yes]}}}}\n"
         )
@@ -183,7 +184,7 @@ fn check_journal(n1: &Machine, node: usize) {
 /// starts, and its file is intact. A lost manager stops such tasks, and a planned stop does not.
 #[test]
 fn f18_exclusive_tasks_never_run_twice() {
-    let pids = |machine: &Machine, node| machine.pids_of(&format!("journal /shared/db{node}"));
+    let pids = |machine: &Machine, node| machine.pids_of(&format!("journal /db{node}"));
     // Three clusters share the waiting time.
     let cluster = Cluster::new("leases", 3);
     let (lost, planned) = (

@@ -60,6 +60,7 @@ fn f17_a_snapshot_reaches_a_manager_despite_lost_packets() {
     });
     nft("delete table inet loss");
     cluster.becomes_healthy(2, 1);
+    // This command watches the volumes, whose list is larger than the window of a stream.
     n1.orc(&["volume", "prune", "-a", "-f"]).ok();
     cluster.dissolves();
 }

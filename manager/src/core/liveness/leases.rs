@@ -3,9 +3,7 @@
 //! Invariant: a node gets a lease only while the log shows it as ready, and a long one only after the log says so. Any
 //! leader therefore knows the latest time at which a lease ends, by its own clock.
 
-use std::collections::BTreeSet;
-
-use cluster::{Grant, Heartbeat, Lease, NodeId, NodeState, Notice, State, TaskId, Timestamp};
+use cluster::{Grant, Heartbeat, Lease, NodeId, NodeState, Notice, State, Timestamp};
 
 use super::{Contact, Liveness, SessionId, period_ms};
 use crate::limits::{EXTENDED_LEASE_MS, LEASE_MARGIN_MS, LEASE_MS};
@@ -15,11 +13,6 @@ pub(super) struct PlannedStop {
     session: SessionId,
     /// The nodes whose leases cannot be renewed while the engine is away.
     nodes: Vec<NodeId>,
-}
-
-fn exclusive_tasks(state: &State, node: NodeId) -> BTreeSet<TaskId> {
-    let tasks = state.tasks_on(node).filter(|task| task.exclusive);
-    tasks.map(|task| task.id).collect()
 }
 
 impl Contact {
@@ -51,7 +44,7 @@ impl Liveness {
             return self.renew(state, node, now);
         };
         let is_affected = |other: &NodeId| {
-            (*other == node || self.own == Some(node)) && !exclusive_tasks(state, *other).is_empty()
+            (*other == node || self.own == Some(node)) && !state.exclusive_tasks(*other).is_empty()
         };
         let ready = self
             .contacts
@@ -100,7 +93,7 @@ impl Liveness {
         // After a stall, another manager may lead already.
         let is_allowed = node.state == NodeState::Ready && now >= self.recovers_at;
         let lease = is_allowed.then(|| Grant {
-            tasks: exclusive_tasks(state, id),
+            tasks: state.exclusive_tasks(id),
             until_ms: contact.uptime_ms.saturating_add(length),
             is_extended,
         });
@@ -117,7 +110,7 @@ impl Liveness {
         node: NodeId,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        exclusive_tasks(state, node).first()?;
+        state.exclusive_tasks(node).first()?;
         let contact = self.contacts.get(&node)?;
         let length = match contact.lease {
             Lease::Normal => LEASE_MS,

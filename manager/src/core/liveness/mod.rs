@@ -93,6 +93,7 @@ impl ManagerCore {
         let contact = node.and_then(|node| self.liveness.contacts.get_mut(&node));
         if let Some((node, contact)) = node.zip(contact)
             && contact.session.take().is_none()
+            && contact.deadline.is_none()
         {
             contact.heard_at = now;
             self.liveness
@@ -172,9 +173,13 @@ impl Liveness {
             self.notices.push((session, self.needs.question()));
         }
         contact.session.take_if(|known| *known != session);
-        let deadline = contact
-            .session
-            .map(|_| now.plus_ms(MISSED_HEARTBEATS * period_ms(state)));
+        // The first heartbeat of a session may never follow its first report.
+        let has_heartbeats = contact.session.is_some()
+            || state
+                .nodes
+                .get(&node)
+                .is_some_and(|node| node.description.control.and(node.member.overlay).is_some());
+        let deadline = has_heartbeats.then(|| now.plus_ms(MISSED_HEARTBEATS * period_ms(state)));
         let lease = contact.lease_after(heartbeat.as_ref());
         self.check_at(node, deadline);
         self.set(node, Some(NodeState::Ready), Some(lease));
