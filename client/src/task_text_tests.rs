@@ -34,6 +34,7 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
         Phase::Assigned
     };
     TaskView {
+        is_node_down: false,
         task: Task {
             id: TaskId(id),
             service: ServiceKey::new(&StackName("shop".into()), "web"),

@@ -10,7 +10,7 @@ use crate::{DesiredState, Health, RunState, Timestamp, UpdateState};
 use compose_spec::Condition;
 
 use crate::step::{Status, Step};
-use task::{TaskProgress, is_looping, task_progress};
+use task::{TaskProgress, is_looping};
 
 /// Number of nodes that the line of a service names.
 const SHOWN_NODES: usize = 5;
@@ -137,7 +137,7 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
         .values()
         .filter(|view| is_relevant(view, goal));
     let counted: Vec<&TaskView> = counted.collect();
-    let look = |view: &&TaskView| task_progress(&view.task, view.waits.as_ref(), goal, now);
+    let look = |view: &&TaskView| task::view_progress(view, goal, now);
     let looks: Vec<TaskProgress> = counted.iter().map(look).collect();
     let done = looks
         .iter()

@@ -21,6 +21,8 @@ pub(crate) struct WorkerControl {
     pub(crate) version: VersionReply,
     /// The name of this node.
     pub(crate) name: String,
+    /// Whether the node is a manager that waits for a new copy of the state.
+    pub(crate) has_lost_state: bool,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -54,10 +56,18 @@ impl Control for WorkerControl {
         let wanted = stacks
             .iter()
             .filter(|stack| name.as_ref().is_none_or(|name| stack.name.0 == *name));
-        Ok(Response::new(ListReply {
+        let mut response = Response::new(ListReply {
             version: 0,
             stacks_json: wanted.map(to_json).collect(),
-        }))
+        });
+        if self.has_lost_state {
+            let warning = "this manager has lost its state, and shows only its own containers until it has fetched a copy";
+            response.metadata_mut().insert(
+                api::relay::STALE_HEADER,
+                tonic::metadata::MetadataValue::from_static(warning),
+            );
+        }
+        Ok(response)
     }
 
     async fn put_blob(&self, _: Request<Streaming<BlobChunk>>) -> Answer<BlobReply> {

@@ -127,7 +127,7 @@ impl Blobs {
             },
         );
         let path = self.directory.join(&digest);
-        if path.exists() {
+        if let Ok(Some(_)) = self.get(&digest) {
             return Ok(digest);
         }
         if fs::read_dir(&self.directory)?.count() >= MAX_BLOBS {
@@ -141,16 +141,20 @@ impl Blobs {
     /// Returns a blob, or `None` if it is not stored.
     ///
     /// # Errors
-    /// The file cannot be read, or its content does not match the digest.
+    /// The file cannot be read, or its content does not match the digest. Such a file is removed, so that another
+    /// manager or the next `orc up` can replace it.
     pub(crate) fn get(&self, digest: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(path) = self.path(digest) else {
             return Ok(None);
         };
-        let bytes = match fs::read(path) {
+        let bytes = match fs::read(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result?,
         };
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the content is damaged");
+        let damaged = || {
+            let _ = fs::remove_file(path);
+            io::Error::new(io::ErrorKind::InvalidData, "the content is damaged")
+        };
         self.cipher
             .decrypt(digest, bytes)
             .map(Some)
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_blobs_are_refused() {
+    fn changed_blobs_are_refused_and_can_be_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let blobs =
             Blobs::open(directory.path().to_owned(), Cipher::new(&[7; 32]).unwrap()).unwrap();
@@ -266,6 +270,9 @@ mod tests {
             blobs.get(&digest).unwrap_err().kind(),
             io::ErrorKind::InvalidData
         );
+        fs::write(directory.path().join(&digest), b"other").unwrap();
+        blobs.put(b"secret").unwrap();
+        assert_eq!(blobs.get(&digest).unwrap().unwrap(), b"secret");
     }
 
     #[test]

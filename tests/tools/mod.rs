@@ -50,7 +50,7 @@ pub(super) const TOOLS: &[Tool] = &[
     tool(
         "journal",
         "FILE",
-        "append the next number to a file, until SIGKILL",
+        "keep appending the next number to a file",
         journal,
     ),
     tool(
@@ -61,8 +61,7 @@ pub(super) const TOOLS: &[Tool] = &[
     ),
 ];
 
-/// Relies on being the only writer: it reads the file once, so two writers would repeat numbers. A main process without a
-/// handler ignores SIGTERM.
+/// Relies on being the only writer: it reads the file once, so two writers would repeat numbers.
 fn journal(args: &[String]) -> Outcome {
     let path = required(args, 0, "FILE")?;
     let append = || -> io::Result<()> {

@@ -92,6 +92,7 @@ fn add(service: &mut ServiceView, task: Task, node: String) {
         service.run = RunState::Started;
     }
     let view = TaskView {
+        is_node_down: false,
         container_name: task.container_name(),
         node,
         current: is_current,

@@ -170,7 +170,14 @@ impl Explainer<'_> {
         let placed = format!("on node {node}, {age} ago");
         stages.push(stage("placed", StageState::Ok, placed));
         if let Some(wait) = &view.waits {
-            stages.push(self.wait_stage("dependencies", wait));
+            stages.push(self.wait_stage(
+                if view.is_node_down {
+                    "placed"
+                } else {
+                    "dependencies"
+                },
+                wait,
+            ));
         }
         if let Some(problem) = task.problem() {
             let name = if task.status.phase < Phase::Prepared {

@@ -82,12 +82,7 @@ pub(crate) fn task_progress(
         return TaskProgress::new(Class::Done, "created");
     }
     if let Some(wait) = wait {
-        let class = if wait.permanent {
-            Class::Failed
-        } else {
-            Class::Waiting
-        };
-        return TaskProgress::new(class, "pending").note(&wait.reason);
+        return pending(wait);
     }
     TaskProgress::new(
         Class::Working,
@@ -97,6 +92,29 @@ pub(crate) fn task_progress(
             Phase::Removed => "removed",
         },
     )
+}
+
+/// Does the same as [`task_progress`], but a task on a node that is down is not healthy. Global services do not wait for
+/// such nodes.
+pub(super) fn view_progress(
+    view: &crate::view::TaskView,
+    goal: Goal,
+    now: Timestamp,
+) -> TaskProgress {
+    let is_lost = view.is_node_down && view.task.is_running() && !view.task.spec.is_global();
+    match &view.waits {
+        Some(wait) if is_lost && goal == Goal::Healthy => pending(wait),
+        wait => task_progress(&view.task, wait.as_ref(), goal, now),
+    }
+}
+
+fn pending(wait: &Wait) -> TaskProgress {
+    let class = if wait.permanent {
+        Class::Failed
+    } else {
+        Class::Waiting
+    };
+    TaskProgress::new(class, "pending").note(&wait.reason)
 }
 
 fn stopping(task: &Task, wait: Option<&Wait>) -> TaskProgress {

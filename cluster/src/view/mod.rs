@@ -192,6 +192,9 @@ pub struct TaskView {
     /// The name of the task's node; empty on a single machine.
     #[serde(default)]
     pub node: String,
+    /// Whether that node is down, so that the status says nothing about the present.
+    #[serde(default)]
+    pub is_node_down: bool,
     /// Whether the task is up to date with its service. Tasks that are being replaced are not.
     pub current: bool,
     /// The reason why the task is waiting, if it is.

@@ -59,6 +59,7 @@ impl State {
             task: task.clone(),
             container_name: task.container_name(),
             node: self.node_name(task.node),
+            is_node_down: !self.is_up(task.node),
             current: self
                 .service(&task.service)
                 .is_some_and(|service| service.is_current(task)),

@@ -25,6 +25,10 @@ impl Services {
         let node = node_server(self.agent.node_service());
         let Some(manager) = &self.manager else {
             let control = WorkerControl {
+                has_lost_state: membership
+                    .file
+                    .as_ref()
+                    .is_some_and(|file| file.roster.number.is_some()),
                 agent: self.agent.node_service(),
                 version: version(&membership.engine_id),
                 name: membership

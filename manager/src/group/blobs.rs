@@ -60,11 +60,19 @@ impl Group {
 
     /// Fetches the blobs that the state refers to, after each [`Group::check_references`].
     pub(super) async fn fetch_missing_blobs(self) {
+        let mut verified = std::collections::BTreeSet::new();
         while let Ok(digests) = read(&self.0.events, referenced_digests).await {
             let mut is_complete = true;
-            for digest in digests {
-                is_complete &= self.fetch_blob(&digest).await;
+            for digest in &digests {
+                // Damage must show while other managers still have a copy.
+                if !verified.contains(digest)
+                    && let Err(status) = self.0.blobs.load(digest).await
+                {
+                    tracing::warn!("{}", status.message());
+                }
+                is_complete &= self.fetch_blob(digest).await;
             }
+            verified = digests;
             // One check covers all changes of this time.
             tokio::time::sleep(REPAIR_INTERVAL).await;
             if is_complete {

@@ -306,6 +306,9 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
 /// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready`.
 fn headline(cluster: &ClusterView, now: Timestamp) -> String {
     let group = &cluster.group;
+    if group.recovered_at.is_some() {
+        return format!("cluster {}   recovered without this manager", cluster.id);
+    }
     let since = span(now, group.leader_since);
     let leader = match group.reachable_leader() {
         Some(leader) => format!("leader {} for {since}", group.names([leader])),

@@ -282,7 +282,7 @@ pub(super) fn detail(view: &NodeView, now: Timestamp) -> String {
             let tasks = match view.waiting.as_slice() {
                 [] => "no task waits for it".to_owned(),
                 [only] => only.clone(),
-                [first, more @ ..] => format!("{first}; {} more wait", more.len()),
+                [first, more @ ..] => format!("{first}; and {} more", more.len()),
             };
             let moved = match view.node.member.moved_tasks {
                 0 => String::new(),

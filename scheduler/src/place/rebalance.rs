@@ -15,7 +15,8 @@ pub fn rebalance(state: &State) -> Vec<Move> {
     for (key, service) in state.services() {
         let spec = &service.spec;
         let stays = spec.is_global() || spec.is_job() || spec.one_off.is_some();
-        if stays || pins::group(state, &key, service).len() > 1 {
+        // An exclusive task would have to stop before its successor starts.
+        if stays || state.is_exclusive(service) || pins::group(state, &key, service).len() > 1 {
             continue;
         }
         let is_movable =

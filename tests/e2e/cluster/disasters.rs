@@ -62,7 +62,7 @@ fn listings(manager: &Machine) -> [String; 2] {
     [&["ls"][..], &["secret", "ls", "--format", "json"]].map(|ls| manager.orc(ls).ok().to_owned())
 }
 
-/// All managers are lost, and a backup is restored at another address: stacks and secrets are as before, a worker
+/// All nodes are lost, and a backup is restored at another address: stacks and secrets are as before, a worker
 /// returns with its containers, and no disk or backup shows the text of a secret.
 #[test]
 fn f19_a_backup_restores_the_cluster_on_another_machine() {
@@ -99,6 +99,7 @@ fn f19_a_backup_restores_the_cluster_on_another_machine() {
         .says("this host is already node n1 of cluster");
     cluster.power_off(1);
     cluster.power_off(2);
+    cluster.cut(3);
 
     let n4 = cluster.on(4);
     restore(n4, "orck-00")
@@ -114,6 +115,8 @@ fn f19_a_backup_restores_the_cluster_on_another_machine() {
         .exits(0)
         .says("n4 leads, epoch 2")
         .says("orc join 10.0.0.14");
+    assert_eq!(listings(n4), before);
+    cluster.heal(3);
     cluster.on(3).orc(&["join", "10.0.0.14"]).ok();
     for lost in ["n1", "n2"] {
         eventually("the lost node is removed", || {

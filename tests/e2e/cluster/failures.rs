@@ -135,15 +135,16 @@ fn frozen_engines_restart_no_container() {
 /// Starts an exclusive task on each of these nodes. It ignores its stop signal, and only `n1` can take it over.
 fn start_exclusive(cluster: &Cluster, nodes: &[usize]) {
     let n1 = cluster.on(1);
-    // All machines see this directory, as they would see a network volume.
+    // All machines see this directory, as they would see a network volume. A bind mount would tie a task to its node.
     let shared = n1.work().display().to_string();
     let service = |node| {
-        n1.file(&format!("db{node}"), "");
         format!(
             "  db{node}:
     image: orc/demo
-    command: [demo, journal, /db{node}]
-    volumes: ['{shared}/db{node}:/db{node}']
+    command: [demo, journal, '/proc/1/root{shared}/db{node}', of-db{node}]
+    pid: host
+    privileged: true
+    stop_signal: SIGWINCH
     pre_start: [{{command: [demo, echo]}}]
     deploy: {{labels: {{orc.exclusive: 'true'}}, placement: {{constraints: [node.labels.db{node} == yes]}}}}\n"
         )
@@ -184,7 +185,7 @@ fn check_journal(n1: &Machine, node: usize) {
 /// starts, and its file is intact. A lost manager stops such tasks, and a planned stop does not.
 #[test]
 fn f18_exclusive_tasks_never_run_twice() {
-    let pids = |machine: &Machine, node| machine.pids_of(&format!("journal /db{node}"));
+    let pids = |machine: &Machine, node| machine.pids_of(&format!("of-db{node}"));
     // Three clusters share the waiting time.
     let cluster = Cluster::new("leases", 3);
     let (lost, planned) = (
@@ -225,6 +226,10 @@ fn f18_exclusive_tasks_never_run_twice() {
             .count()
             == 3
     });
+    n1.orc(&["why", "db2"]).says("db2-1 is waiting for a node");
+    n1.orc(&["up", "-d", "--wait", "--wait-timeout", "1", "db2"])
+        .exits(1)
+        .says("is down");
     n1.orc(&["node", "rm", "n2"])
         .exits(1)
         .says("may still run on node n2")

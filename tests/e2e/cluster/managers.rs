@@ -188,7 +188,7 @@ fn f21_managers_come_and_go_one_step_at_a_time() {
 }
 
 /// The log of one manager is deleted, and that of another is damaged: each joins the group as a new member, and fetches
-/// the state and the secrets.
+/// the state and the secrets. A damaged secret is fetched again, too.
 #[test]
 fn f14_a_manager_that_lost_its_log_joins_as_a_new_member() {
     let cluster = Cluster::with_managers("lost-log", 3, 0);
@@ -210,6 +210,14 @@ fn f14_a_manager_that_lost_its_log_joins_as_a_new_member() {
             node.shell("ls \"$ORC_DATA_DIR\"/manager/blobs/*").code == 0
         });
     }
+    let n3 = cluster.on(3);
+    n3.orc(&["engine", "stop"]).ok();
+    n3.shell("truncate -s 0 \"$ORC_DATA_DIR\"/manager/blobs/*")
+        .ok();
+    cluster.becomes_healthy(3, 3);
+    eventually("the damaged secret is replaced", || {
+        n3.shell("test -s \"$ORC_DATA_DIR\"/manager/blobs/*").code == 0
+    });
     assert_eq!(cluster.pids(1..=3), before);
     cluster.leaves_nothing();
 }

@@ -30,7 +30,10 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) async fn backup(client: &mut Client, file: &Path, output: &Output) -> Outcome {
+    // This query brings the manager up to date, or finds out how old its state is. The backup reports any error.
+    let _ = client.cluster().await;
     let backup = client.backup(file).await?;
+    client.warn_if_stale(output);
     let text = format!("{} created", images::bytes(backup.data.len() as u64));
     let blobs = match backup.blobs {
         1 => "1 secret or config".to_owned(),
