@@ -67,7 +67,7 @@ impl ManagerCore {
         }
     }
 
-    /// Handles the message of another manager. Raft gets a snapshot only if all of it can be read.
+    /// Handles the message of another manager. Raft gets a snapshot only if all its rows can be read.
     pub(super) fn receive(&mut self, mut message: PeerMessage, out: &mut Vec<Output>) {
         if self
             .rows

@@ -145,6 +145,50 @@ fn a_frozen_leader_blames_nobody() {
     let mut bench = Bench::new();
     bench.run(60, &[]);
     assert_eq!(bench.run(1, &[1, 2]), "");
+    assert_eq!(bench.lease_ms, 31_000, "it may have a successor");
+    assert_eq!(bench.run(9, &[1, 2, 3, 4]), "");
+}
+
+#[test]
+fn a_lease_ends_on_its_node_first() {
+    let mut bench = Bench::new();
+    assert_eq!(
+        bench.run(60, &[1, 3, 4]),
+        "3 suspect, 3 down, 33 down Expired"
+    );
+    bench.beat(2, &|_| {});
+    assert_eq!(bench.lease_ms, 31_000, "the log did not show it as ready");
+}
+
+#[test]
+fn the_next_leader_respects_an_extended_lease() {
+    let mut bench = Bench::new();
+    bench.beat(1, &|heartbeat| heartbeat.is_stopping = true);
+    assert_eq!(bench.lease_ms, 601_000);
+    bench.elect();
+    assert!(
+        bench
+            .run(700, &[1, 3, 4])
+            .ends_with("4 down Extended, 603 down Expired")
+    );
+}
+
+#[test]
+fn an_extension_ends_when_the_node_has_a_normal_lease_again() {
+    let mut bench = Bench::new();
+    bench.beat(2, &|heartbeat| heartbeat.is_stopping = true);
+    bench.elect();
+    assert_eq!(bench.run(1, &[1, 2, 3, 4]), "1 ready Extended");
+    bench.beat(2, &|heartbeat| heartbeat.has_normal_lease = true);
+    assert_eq!((bench.lease_ms, &*bench.log[0]), (32_000, "2 ready"));
+}
+
+#[test]
+fn a_new_leader_waits_while_nodes_keep_arriving() {
+    let mut bench = Bench::new();
+    bench.elect();
+    assert_eq!(bench.run(2, &[1]), "");
+    assert_eq!(bench.run(1, &[1, 2]), "");
     assert!(bench.run(2, &[1, 2]).contains("down"));
 }
 
