@@ -1,6 +1,6 @@
 //! Checks that updates keep enough replicas available.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use cluster::{
     DesiredState, NodeState, Phase, RunState, Service, ServiceKey, ServiceSpec, State, Task,
@@ -9,10 +9,10 @@ use cluster::{
 
 use super::Violation;
 
-/// The tasks that were ready at the last check.
+/// The tasks that were ready at the last check, each with the hash and the replicas of its service.
 #[derive(Default)]
 pub(crate) struct Availability {
-    ready: BTreeSet<TaskId>,
+    ready: BTreeMap<TaskId, Option<(String, u32)>>,
 }
 
 /// Returns whether updates of the service start the new container first.
@@ -25,7 +25,17 @@ impl Availability {
     /// Checks each task that was ready and is now being removed. With `start-first` its successor
     /// must have been ready. Otherwise no other slot may be missing (`parallelism: 1`).
     pub(crate) fn check(&mut self, state: &State) -> Result<(), Violation> {
-        for task in self.ready.iter().filter_map(|id| state.tasks.get(id)) {
+        let goal = |task: &Task| {
+            state
+                .service(&task.service)
+                .map(|service| (service.spec.hash.clone(), service.replicas))
+        };
+        // A request may follow a decision in the same entry. The decision cannot be judged by its result then.
+        for task in state
+            .tasks
+            .values()
+            .filter(|task| self.ready.get(&task.id) == Some(&goal(task)))
+        {
             if let Some(service) = state.service(&task.service)
                 && is_removed_too_early(state, service, task)
             {
@@ -63,7 +73,7 @@ impl Availability {
             }
         }
         let ready = state.tasks.values().filter(|task| task.is_ready());
-        self.ready = ready.map(|task| task.id).collect();
+        self.ready = ready.map(|task| (task.id, goal(task))).collect();
         Ok(())
     }
 }
