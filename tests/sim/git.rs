@@ -75,6 +75,13 @@ impl Run {
             self.step()?;
         }
         self.world.heal()?;
+        // Even a good commit is rolled back while its containers still crash.
+        self.world.run_for(
+            self.world.agents[0]
+                .machine
+                .crashes_until
+                .ms_since(self.world.now),
+        )?;
         self.converge(vec![Good, Good])?;
         self.converge(Vec::new())?;
         let runs = |state: &State| {
