@@ -168,7 +168,8 @@ impl Checks {
         let Some(known) = self.known.get(task) else {
             return Err(format!("a container runs for the unknown task {task}"));
         };
-        if self.must_stay && !matches!(seen, Seen::Healthy(_)) {
+        // Nodes that are cut off forever still restart the tasks that the cluster has given up.
+        if self.must_stay && !self.given_up.contains(task) && !matches!(seen, Seen::Healthy(_)) {
             return Err(format!(
                 "only managers have failed, but task {task} of {} has started or exited",
                 known.service

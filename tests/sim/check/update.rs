@@ -1,6 +1,6 @@
 //! Checks that updates keep enough replicas available.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
     DesiredState, NodeState, Phase, RunState, Service, ServiceKey, ServiceSpec, State, Task,
@@ -13,6 +13,8 @@ use super::Violation;
 #[derive(Default)]
 pub(crate) struct Availability {
     ready: BTreeMap<TaskId, Option<(String, u32)>>,
+    /// The slots that had a task on a node that was down. They must not block an update.
+    lost: BTreeSet<(ServiceKey, u32)>,
 }
 
 /// Returns whether updates of the service start the new container first.
@@ -63,7 +65,9 @@ impl Availability {
                     ));
                 }
             } else if let Some(other) = (1..=service.replicas)
-                .filter(|slot| *slot != task.slot)
+                .filter(|slot| {
+                    *slot != task.slot && !self.lost.contains(&(task.service.clone(), *slot))
+                })
                 .find(|slot| !is_available(state, &task.service, service, *slot))
             {
                 return Err(format!(
@@ -74,6 +78,8 @@ impl Availability {
         }
         let ready = state.tasks.values().filter(|task| task.is_ready());
         self.ready = ready.map(|task| (task.id, goal(task))).collect();
+        let lost = state.tasks.values().filter(|task| !state.is_up(task.node));
+        self.lost = lost.map(|task| (task.service.clone(), task.slot)).collect();
         Ok(())
     }
 }
