@@ -113,6 +113,12 @@ fn a_cluster_with_one_manager_survives_all_faults() {
     run_seeds(2, |seed| run(seed, Setup::SMALL).map(drop));
 }
 
+/// In this run, a machine reboots between the removal of a volume and that of its last task.
+#[test]
+fn a_removed_volume_does_not_return_after_a_reboot() {
+    run(1451, Setup::choose(1451)).unwrap();
+}
+
 /// Also prints the speed for `benches/scale.sh`.
 #[test]
 fn the_same_seed_gives_the_same_trace() {

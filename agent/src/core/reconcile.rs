@@ -204,7 +204,16 @@ impl AgentCore {
             return;
         };
         let mut wake = None;
-        match shared.next(removing, !removing, now) {
+        // A removed task can stay assigned for longer than its volume, and must not bring that back.
+        let is_wanted = |id| {
+            self.assigned
+                .as_ref()?
+                .tasks
+                .get(&id)
+                .filter(|task| task.is_wanted())
+        };
+        let is_needed = is_assigned || shared.users().iter().copied().find_map(is_wanted).is_some();
+        match shared.next(removing, !removing && is_needed, now) {
             Step::Nothing => {}
             Step::Wait(at) => wake = Some(at),
             Step::Report => {
