@@ -227,7 +227,7 @@ impl World {
                     });
                 }
                 Output::Stop(why) => self.require(Err(format!("a manager stopped: {why}"))),
-                // There are no watchers.
+                // The simulation has no watchers.
                 Output::Publish(_) => {}
             }
         }

@@ -72,6 +72,7 @@ fn journal(args: &[String]) -> Outcome {
             .open(path)?;
         for number in io::read_to_string(&file)?.lines().count()..MAX_COUNT {
             file.write_all(format!("{number}\n").as_bytes())?;
+            // The pause keeps the file small, and leaves the processors to other scenarios.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         Ok(())

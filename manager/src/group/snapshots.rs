@@ -130,6 +130,7 @@ impl Group {
                 Ok(Ok(_)) => return true,
                 // The receiver has nothing that is worth resuming.
                 Ok(Err(status)) if status.code() == Code::OutOfRange || part.offset == 0 => break,
+                // A broken link cannot announce its return.
                 _ => sleep(PEER_TIMEOUT).await,
             }
             *channel = self.connect(node);

@@ -161,7 +161,7 @@ fn three_managers_survive_the_loss_of_one() {
 
 #[test]
 fn a_manager_with_another_state_fetches_that_of_the_majority() {
-    // One of them is the leader.
+    // Each manager has the wrong state once, including the leader.
     for wrong in 0..3 {
         let mut group = Group3::new(1);
         group.tick(50);
