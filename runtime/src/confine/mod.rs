@@ -11,7 +11,6 @@ mod file_caps;
 mod search;
 pub(crate) mod seccomp;
 mod syscalls;
-#[cfg(target_arch = "x86_64")]
 mod syscalls_32;
 
 use std::ffi::CString;

@@ -12,8 +12,7 @@ use seccompiler::{
 
 use super::caps::{Caps, SYS_ADMIN};
 use super::syscalls::{self, Call};
-#[cfg(target_arch = "x86_64")]
-use super::syscalls_32;
+use super::syscalls_32::Arch32;
 
 /// Programs to install in this order. The kernel runs all of them and applies the strictest result.
 #[derive(Clone, Debug, Default)]
@@ -33,76 +32,47 @@ const FAMILIES: [u64; 36] = [
 /// Allowed arguments of personality(2): Linux, with and without UNAME26, for 32-bit programs, and querying.
 const PERSONALITIES: [u64; 5] = [0x0, 0x0008, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
-/// The allowed calls of 64-bit or of 32-bit programs.
-struct Abi {
-    always: &'static [&'static [Call]],
-    /// Calls that require a capability, with its number.
-    with_capability: &'static [(u32, &'static [Call])],
-    clone: i64,
-    personality: i64,
-    socket: i64,
-}
-
-const NATIVE: Abi = Abi {
-    always: syscalls::ALWAYS,
-    with_capability: syscalls::WITH_CAPABILITY,
-    clone: libc::SYS_clone,
-    personality: libc::SYS_personality,
-    socket: libc::SYS_socket,
-};
-
-#[cfg(target_arch = "x86_64")]
-const COMPAT: Abi = Abi {
-    always: &[syscalls_32::ALWAYS],
-    with_capability: syscalls_32::WITH_CAPABILITY,
-    clone: syscalls_32::CLONE,
-    personality: syscalls_32::PERSONALITY,
-    socket: syscalls_32::SOCKET,
-};
-
-/// `AUDIT_ARCH_I386` of linux/audit.h.
-#[cfg(target_arch = "x86_64")]
-const I386: u32 = 3 | 0x4000_0000;
+/// Calls that are allowed only with certain arguments.
+const CONDITIONAL: [Call; 3] = [
+    ("clone", libc::SYS_clone),
+    ("personality", libc::SYS_personality),
+    ("socket", libc::SYS_socket),
+];
 
 /// Compiles the filter for processes whose bounding set is `caps`.
 ///
 /// # Errors
 /// Fails if there is no filter for the host's architecture. Containers then need `seccomp:unconfined`.
 pub(crate) fn compile(caps: Caps) -> Result<Filter, String> {
-    let native = allow_list(&NATIVE, caps)?;
-    #[cfg(target_arch = "x86_64")]
-    let lists = {
-        let compat = allow_list(&COMPAT, caps)?;
-        let arch = native[ARCH_CHECK].k;
-        vec![
-            restrict_to_arch(arch, native)?,
-            restrict_to_arch(I386, compat)?,
-        ]
-    };
-    #[cfg(not(target_arch = "x86_64"))]
-    let lists = vec![native];
-    Ok(Filter(
-        lists.into_iter().chain([missing_calls(caps)]).collect(),
-    ))
+    compile_with(Arch32::OF_HOST, caps)
 }
 
-fn allow_list(abi: &Abi, caps: Caps) -> Result<BpfProgram, String> {
+fn compile_with(compat: Arch32, caps: Caps) -> Result<Filter, String> {
+    let mut calls = unconditional(caps);
+    calls.extend(CONDITIONAL);
+    let native = allow_list(&calls, caps)?;
+    Ok(Filter(vec![
+        restrict_to_arch(native[ARCH_CHECK].k, native)?,
+        restrict_to_arch(compat as u32, allow_list(&compat.translate(&calls), caps)?)?,
+        missing_calls(compat, caps),
+    ]))
+}
+
+fn allow_list(calls: &[Call], caps: Caps) -> Result<BpfProgram, String> {
     let arch: TargetArch = std::env::consts::ARCH
         .try_into()
         .map_err(|_| format!("there is no seccomp filter for {}", std::env::consts::ARCH))?;
     let refuse = SeccompAction::Errno(libc::EPERM.unsigned_abs());
-    SeccompFilter::new(rules(abi, caps)?, refuse, SeccompAction::Allow, arch)
+    SeccompFilter::new(rules(calls, caps)?, refuse, SeccompAction::Allow, arch)
         .and_then(BpfProgram::try_from)
         .map_err(|e| format!("cannot compile the seccomp filter: {e}"))
 }
 
 /// Position of the compiler's check of the architecture. The next instruction applies if it does not match.
-#[cfg(target_arch = "x86_64")]
 const ARCH_CHECK: usize = 1;
 
 /// Makes a program ignore calls of other architectures than `arch`. The compiler does not support 32-bit
 /// architectures, and its programs kill a process that uses another architecture.
-#[cfg(target_arch = "x86_64")]
 fn restrict_to_arch(arch: u32, mut program: BpfProgram) -> Result<BpfProgram, String> {
     match program.get_mut(ARCH_CHECK..ARCH_CHECK + 2) {
         Some([check, otherwise]) if otherwise.k == libc::SECCOMP_RET_KILL_PROCESS => {
@@ -119,7 +89,7 @@ fn restrict_to_arch(arch: u32, mut program: BpfProgram) -> Result<BpfProgram, St
 /// same number on all architectures. If two filters return an error, the kernel uses that of the filter installed
 /// last, so this ENOSYS overrides the lists' EPERM. Written by hand, because the compiler can only compare calls for
 /// equality.
-fn missing_calls(caps: Caps) -> BpfProgram {
+fn missing_calls(compat: Arch32, caps: Caps) -> BpfProgram {
     let statement = |code: u32, jt: u8, jf: u8, k: u32| seccompiler::sock_filter {
         code: u16::try_from(code).expect("BPF codes are small constants"),
         jt,
@@ -133,9 +103,24 @@ fn missing_calls(caps: Caps) -> BpfProgram {
     } else {
         number(libc::SYS_clone3)
     };
-    vec![
-        // The call's number is the first word of seccomp_data.
-        statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
+    let allow = || statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW);
+    // The call's number is the first word of seccomp_data.
+    let mut program = vec![statement(
+        libc::BPF_LD | libc::BPF_W | libc::BPF_ABS,
+        0,
+        0,
+        0,
+    )];
+    for (_, call) in compat.private_calls() {
+        let is_call = statement(
+            libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
+            0,
+            1,
+            number(*call),
+        );
+        program.extend([is_call, allow()]);
+    }
+    program.extend([
         statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, 0, clone3),
         statement(
             libc::BPF_JMP | libc::BPF_JGT | libc::BPF_K,
@@ -149,45 +134,42 @@ fn missing_calls(caps: Caps) -> BpfProgram {
             0,
             libc::SECCOMP_RET_ERRNO | libc::ENOSYS.unsigned_abs(),
         ),
-        statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
-    ]
+        allow(),
+    ]);
+    program
 }
 
-/// Returns all calls that are allowed with any arguments.
-fn unconditional(abi: &Abi, caps: Caps) -> impl Iterator<Item = &'static Call> {
-    let gated = abi
-        .with_capability
-        .iter()
-        .filter(move |(cap, _)| caps.contains(Caps(1 << cap)));
-    abi.always
-        .iter()
-        .copied()
-        .flatten()
-        .chain(gated.flat_map(|(_, calls)| *calls))
+/// Returns all calls that 64-bit programs may make with any arguments.
+fn unconditional(caps: Caps) -> Vec<Call> {
+    let mut calls = syscalls::ALWAYS.concat();
+    for (cap, gated) in syscalls::WITH_CAPABILITY {
+        if caps.contains(Caps(1 << cap)) {
+            calls.extend(*gated);
+        }
+    }
+    calls
 }
 
-fn rules(abi: &Abi, caps: Caps) -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
-    let mut rules: BTreeMap<i64, Vec<SeccompRule>> = unconditional(abi, caps)
-        .map(|(_, number)| (*number, Vec::new()))
-        .collect();
+fn rules(calls: &[Call], caps: Caps) -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
     let any_of = |values: &[u64]| {
         values
             .iter()
             .map(|value| one_of(0, *value))
             .collect::<Result<_, _>>()
     };
-    rules.insert(abi.socket, any_of(&FAMILIES)?);
-    rules.insert(abi.personality, any_of(&PERSONALITIES)?);
-    let no_namespaces = match caps.contains(SYS_ADMIN) {
-        true => Vec::new(),
-        false => vec![rule(
-            0,
-            SeccompCmpArgLen::Qword,
-            SeccompCmpOp::MaskedEq(NEW_NAMESPACES),
-            0,
-        )?],
-    };
-    rules.insert(abi.clone, no_namespaces);
+    let mut rules = BTreeMap::new();
+    for (name, number) in calls {
+        let conditions = match *name {
+            "socket" => any_of(&FAMILIES)?,
+            "personality" => any_of(&PERSONALITIES)?,
+            "clone" if !caps.contains(SYS_ADMIN) => {
+                let namespaces = SeccompCmpOp::MaskedEq(NEW_NAMESPACES);
+                vec![rule(0, SeccompCmpArgLen::Qword, namespaces, 0)?]
+            }
+            _ => Vec::new(),
+        };
+        rules.insert(*number, conditions);
+    }
     Ok(rules)
 }
 
@@ -209,15 +191,9 @@ fn rule(
 /// Returns the same filter in the format of an OCI `config.json`.
 pub(crate) fn as_oci(caps: Caps) -> serde_json::Value {
     use serde_json::json;
-    let names = unconditional(&NATIVE, caps).map(|(name, _)| *name);
-    #[cfg(target_arch = "x86_64")]
-    let (names, architectures) = (
-        names.chain(unconditional(&COMPAT, caps).map(|(name, _)| *name)),
-        ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
-    );
-    #[cfg(not(target_arch = "x86_64"))]
-    let architectures: [&str; 0] = [];
-    let names: BTreeSet<&str> = names.collect();
+    let mut calls = unconditional(caps);
+    calls.extend(Arch32::OF_HOST.translate(&calls));
+    let names: BTreeSet<&str> = calls.iter().map(|(name, _)| *name).collect();
     let allow_if = |name: &str, value: u64, op: &str, other: u64| {
         json!({ "names": [name], "action": "SCMP_ACT_ALLOW",
                 "args": [{ "index": 0, "value": value, "valueTwo": other, "op": op }] })
@@ -239,11 +215,8 @@ pub(crate) fn as_oci(caps: Caps) -> serde_json::Value {
             json!({ "names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSYS }),
         );
     }
-    let mut filter = json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": libc::EPERM, "syscalls": list });
-    if !architectures.is_empty() {
-        filter["architectures"] = json!(architectures);
-    }
-    filter
+    json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": libc::EPERM, "syscalls": list,
+            "architectures": Arch32::OF_HOST.oci_names() })
 }
 
 #[cfg(test)]
@@ -252,7 +225,11 @@ mod tests {
 
     #[test]
     fn privileged_calls_are_rejected_without_their_capability() {
-        let has = |caps: Caps, call: i64| rules(&NATIVE, caps).unwrap().contains_key(&call);
+        let has = |caps: Caps, call: i64| {
+            rules(&unconditional(caps), caps)
+                .unwrap()
+                .contains_key(&call)
+        };
         for call in [
             libc::SYS_mount,
             libc::SYS_unshare,
@@ -306,6 +283,7 @@ mod tests {
     #[test]
     #[cfg(target_arch = "x86_64")]
     fn calls_of_32_bit_programs_are_checked_by_their_own_numbers() {
+        const I386: u32 = 3 | 0x4000_0000;
         const X86_64: u32 = 62 | 0x8000_0000 | 0x4000_0000;
         let (allow, refuse, missing) = (0x7fff_0000, 0x0005_0000 | 1, 0x0005_0000 | 38);
         let filter = compile(Caps(0)).unwrap();
@@ -335,6 +313,27 @@ mod tests {
             check(arch, clone, 0x1000_0000, refuse);
             check(arch, 435, 0, missing);
             check(arch, 9999, 0, missing);
+        }
+    }
+
+    #[test]
+    fn calls_of_32_bit_arm_programs_are_checked_by_their_own_numbers() {
+        let (allow, refuse, missing) = (0x7fff_0000, 0x0005_0000 | 1, 0x0005_0000 | 38);
+        let filter = compile_with(Arch32::Arm, Caps(0)).unwrap();
+        for (name, call, argument, expect) in [
+            ("exit_group", 248, 0, allow),
+            ("mmap2", 192, 0, allow),
+            ("recv", 291, 0, allow),
+            ("set_tls", 0xf_0005, 0, allow),
+            ("mount", 21, 0, refuse),
+            ("keyctl", 311, 0, refuse),
+            ("socket(AF_INET)", 281, 2, allow),
+            ("socket(AF_VSOCK)", 281, 40, refuse),
+            ("clone(CLONE_NEWUSER)", 120, 0x1000_0000, refuse),
+            ("clone3", 435, 0, missing),
+        ] {
+            let answer = evaluate(&filter, 40 | 0x4000_0000, call, argument);
+            assert_eq!(answer, expect, "{name}");
         }
     }
 
