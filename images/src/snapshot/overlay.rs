@@ -45,8 +45,9 @@ pub struct OverlayMount {
 /// A directory does not exist, or the overlay cannot be mounted.
 pub fn mount(overlay: &OverlayMount, target: &Path) -> Result<()> {
     let dirs = OpenDirs::open(overlay)?;
-    match mount_with_fsopen(&dirs, target) {
-        Err(Errno::NOSYS) => mount_legacy(&dirs, target),
+    // In the other order, kernels without `lowerdir+` would log an error at each start of a container.
+    match mount_legacy(&dirs, target) {
+        Err(Errno::TOOBIG) => mount_with_fsopen(&dirs, target),
         other => other,
     }
     .map_err(Error::file("cannot mount the root file system at", target))
@@ -84,7 +85,7 @@ pub fn unmount(target: &Path) -> Result<()> {
 }
 
 /// Open file descriptors of an overlay's directories.
-pub(super) struct OpenDirs {
+struct OpenDirs {
     lower: Vec<OwnedFd>,
     upper: OwnedFd,
     work: OwnedFd,
@@ -92,7 +93,7 @@ pub(super) struct OpenDirs {
 }
 
 impl OpenDirs {
-    pub(super) fn open(overlay: &OverlayMount) -> Result<OpenDirs> {
+    fn open(overlay: &OverlayMount) -> Result<OpenDirs> {
         let open = |path: &PathBuf| {
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             rustix::fs::open(path, flags, Mode::empty()).map_err(Error::file("cannot open", path))
@@ -101,7 +102,7 @@ impl OpenDirs {
             lower: overlay.lower.iter().map(open).collect::<Result<_>>()?,
             upper: open(&overlay.upper)?,
             work: open(&overlay.work)?,
-            volatile: overlay.volatile && is_kernel_at_least(5, 10),
+            volatile: overlay.volatile,
         })
     }
 }
@@ -120,22 +121,8 @@ fn mount_with_fsopen(dirs: &OpenDirs, target: &Path) -> rustix::io::Result<()> {
     )
 }
 
-/// Trying an option on older kernels would fail as well, but write a line to the kernel's log at each start of a
-/// container.
-fn is_kernel_at_least(major: u32, minor: u32) -> bool {
-    let uname = rustix::system::uname();
-    let release = uname.release().to_string_lossy();
-    let mut numbers = release
-        .split(|c: char| !c.is_ascii_digit())
-        .map_while(|part| part.parse::<u32>().ok());
-    (numbers.next(), numbers.next()) >= (Some(major), Some(minor))
-}
-
+/// Creates an overlay with any number of layers. The option `lowerdir+` came with Linux 6.7.
 fn create_overlay(dirs: &OpenDirs) -> rustix::io::Result<OwnedFd> {
-    // Older kernels lack the option `lowerdir+`.
-    if !is_kernel_at_least(6, 5) {
-        return Err(Errno::NOSYS);
-    }
     let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&context, "source", "orc")?;
     for lower in &dirs.lower {
@@ -167,7 +154,7 @@ pub fn private_namespace() -> std::io::Result<()> {
 }
 
 /// Mounts an overlay with mount(2), which all kernels support.
-pub(super) fn mount_legacy(dirs: &OpenDirs, target: &Path) -> rustix::io::Result<()> {
+fn mount_legacy(dirs: &OpenDirs, target: &Path) -> rustix::io::Result<()> {
     let lower: Vec<String> = dirs.lower.iter().map(by_descriptor).collect();
     let options = format!(
         "lowerdir={},upperdir={},workdir={},{}",
@@ -179,6 +166,10 @@ pub(super) fn mount_legacy(dirs: &OpenDirs, target: &Path) -> rustix::io::Result
             .join(",")
     );
     let options = options + if dirs.volatile { ",volatile" } else { "" };
+    // The kernel would cut longer options off.
+    if options.len() >= rustix::param::page_size() {
+        return Err(Errno::TOOBIG);
+    }
     let options = std::ffi::CString::new(options).map_err(|_| Errno::INVAL)?;
     rustix::mount::mount(
         "orc",

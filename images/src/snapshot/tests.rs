@@ -1,9 +1,9 @@
 //! Tests that mount snapshots in separate mount namespaces.
 
 use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{FsOpenFlags, fsconfig_set_string, fsopen};
 use tempfile::TempDir;
 
-use super::overlay::{OpenDirs, mount_legacy};
 use super::*;
 use crate::{Digest, ImageConfig};
 
@@ -60,25 +60,17 @@ fn layers_are_merged_and_never_written() {
     let overlay = snapshots.prepare(&image, &[], "c1", None).unwrap();
     let target = dir.path().join("root");
     fs::create_dir(&target).unwrap();
-    for legacy in [false, true] {
-        in_namespace(|| {
-            if legacy {
-                mount_legacy(&OpenDirs::open(&overlay).unwrap(), &target).unwrap();
-            } else {
-                mount(&overlay, &target).unwrap();
-            }
-            let read = |name: &str| fs::read_to_string(target.join(name)).unwrap();
-            assert_eq!(
-                (read("both"), read("only")),
-                ("top".into(), "bottom".into()),
-                "legacy mount call: {legacy}"
-            );
-            assert_eq!(read("etc/hosts"), "");
-            fs::write(target.join("both"), "changed").unwrap();
-            unmount(&target).unwrap();
-        });
-        fs::remove_file(overlay.upper.join("both")).unwrap();
-    }
+    in_namespace(|| {
+        mount(&overlay, &target).unwrap();
+        let read = |name: &str| fs::read_to_string(target.join(name)).unwrap();
+        assert_eq!(
+            (read("both"), read("only")),
+            ("top".into(), "bottom".into()),
+        );
+        assert_eq!(read("etc/hosts"), "");
+        fs::write(target.join("both"), "changed").unwrap();
+        unmount(&target).unwrap();
+    });
     assert_eq!(
         fs::read_to_string(image.layers[1].join("both")).unwrap(),
         "top"
@@ -97,25 +89,33 @@ fn many_layers_under_a_long_path_can_be_mounted() {
     fs::create_dir_all(&long).unwrap();
     let snapshots = Snapshots::open(&long).unwrap();
     let fill = |tree: &Path| fs::write(tree.join(layer_name(tree).unwrap()), "").unwrap();
-    let image = image(&long, &[&fill as &dyn Fn(&Path); 120]);
-    let overlay = snapshots.prepare(&image, &[], "c1", None).unwrap();
     let target = long.join("root");
     fs::create_dir(&target).unwrap();
-    in_namespace(|| {
-        mount(&overlay, &target).unwrap();
-        assert_eq!(
-            fs::read_dir(&target).unwrap().count(),
-            120 + BASE_DIRS.len()
-        );
-        unmount(&target).unwrap();
-        mount_legacy(&OpenDirs::open(&overlay).unwrap(), &target).unwrap();
-        assert!(
-            image
-                .layers
-                .iter()
-                .all(|layer| target.join(layer_name(layer).unwrap()).exists())
-        );
-    });
+    for count in [120, crate::limits::LAYERS] {
+        let image = image(&long, &vec![&fill as &dyn Fn(&Path); count]);
+        let overlay = snapshots
+            .prepare(&image, &[], &format!("c{count}"), None)
+            .unwrap();
+        in_namespace(|| {
+            if let Err(error) = mount(&overlay, &target) {
+                // A kernel that implements `lowerdir+` looks for the directory at once.
+                let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).unwrap();
+                let probe = fsconfig_set_string(&context, "lowerdir+", dir.path().join("missing"));
+                assert!(
+                    count > 120 && probe != Err(rustix::io::Errno::NOENT),
+                    "{error}"
+                );
+                return;
+            }
+            assert_eq!(
+                fs::read_dir(&target).unwrap().count(),
+                count + BASE_DIRS.len()
+            );
+            let mounts = fs::read_to_string("/proc/thread-self/mounts").unwrap();
+            let needs_new_kernel = mounts.lines().last().unwrap().contains("lowerdir+");
+            assert!(count > 120 || !needs_new_kernel);
+        });
+    }
 }
 
 #[test]
