@@ -1,4 +1,4 @@
-//! The built-in image `orc/demo`: the program's own executable under the name `demo`, and a few small files.
+//! The built-in image `orc/demo`: the program's own executable under the name `demo`, its libraries, and a few small files.
 //!
 //! It lets the first stack run without a network. The image is created when it is first used, and again after the
 //! executable has changed. The executable is hard-linked if possible: nothing is copied, and no content is read to
@@ -8,7 +8,7 @@
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD};
 
@@ -49,7 +49,8 @@ pub(super) fn ensure(store: &ImageStore) -> Result<Image> {
         metadata.mtime_nsec()
     );
     let diff_id = Digest::of(identity.as_bytes());
-    let config = config(&diff_id).to_string();
+    let libraries = crate::libraries(&path)?;
+    let config = config(&diff_id, &libraries).to_string();
     let id = Digest::of(config.as_bytes()).to_string();
     let reference: Reference = DEMO_REFERENCE.parse()?;
     if let Some(image) = store
@@ -60,8 +61,7 @@ pub(super) fn ensure(store: &ImageStore) -> Result<Image> {
     }
     create(
         store,
-        &path,
-        &metadata,
+        |tree| Ok(fill(tree, &path, &metadata)? + add_libraries(tree, &libraries)?),
         &diff_id,
         config.as_bytes(),
         &reference,
@@ -71,8 +71,7 @@ pub(super) fn ensure(store: &ImageStore) -> Result<Image> {
 
 fn create(
     store: &ImageStore,
-    executable: &Path,
-    metadata: &Metadata,
+    fill: impl FnOnce(&Path) -> Result<u64>,
     diff_id: &Digest,
     config: &[u8],
     reference: &Reference,
@@ -81,9 +80,7 @@ fn create(
     let chain = chain_ids(std::slice::from_ref(diff_id)).remove(0);
     let bytes = match store.layers().bytes(&chain) {
         Some(bytes) => bytes,
-        None => store
-            .layers()
-            .build(diff_id, &chain, |tree| fill(tree, executable, metadata))?,
+        None => store.layers().build(diff_id, &chain, fill)?,
     };
     let id = store.blobs().write(config)?;
     let layer = Layer {
@@ -97,13 +94,18 @@ fn create(
     store.remove_unnamed(&id, |record| matches!(&record.layers[..], [layer] if layer.blob.is_none() && store.layers().tree(&layer.chain).join("bin/demo").exists()))
 }
 
-fn config(diff_id: &Digest) -> serde_json::Value {
+fn config(diff_id: &Digest, libraries: &[PathBuf]) -> serde_json::Value {
+    let mut env = vec!["PATH=/bin"];
+    if !libraries.is_empty() {
+        // The default directories of loaders differ between distributions.
+        env.push("LD_LIBRARY_PATH=/lib");
+    }
     serde_json::json!({
         "architecture": super::registry::platform::ARCHITECTURE,
         "os": "linux",
         "config": {
             "Cmd": ["demo"],
-            "Env": ["PATH=/bin"],
+            "Env": env,
             "WorkingDir": "/",
             "Labels": {"org.opencontainers.image.title": "orc demo"},
         },
@@ -134,6 +136,21 @@ fn fill(tree: &Path, executable: &Path, metadata: &Metadata) -> Result<u64> {
     Ok(metadata.len() + (PASSWD.len() + GROUP.len()) as u64)
 }
 
+/// Copies the loader to the path that the executable names, and the libraries to `/lib`. Returns their size.
+fn add_libraries(tree: &Path, libraries: &[PathBuf]) -> Result<u64> {
+    let mut bytes = 0;
+    for (index, file) in libraries.iter().enumerate() {
+        let target = match index {
+            0 => tree.join(file.strip_prefix("/").unwrap_or(file)),
+            _ => tree.join("lib").join(file.file_name().unwrap_or_default()),
+        };
+        let copied =
+            fs::create_dir_all(target.parent().unwrap_or(tree)).and_then(|()| copy(file, &target));
+        bytes += copied.map_err(Error::file("cannot copy", file))?;
+    }
+    Ok(bytes)
+}
+
 /// Creates a hard link to the executable if every user in a container may run it as it is. Returns whether it did.
 fn link(executable: &Path, metadata: &Metadata, to: &Path) -> bool {
     let mode = metadata.mode() & 0o7777;
@@ -142,12 +159,13 @@ fn link(executable: &Path, metadata: &Metadata, to: &Path) -> bool {
     is_shareable && rustix::fs::linkat(CWD, executable, CWD, to, AtFlags::SYMLINK_FOLLOW).is_ok()
 }
 
-/// Copies the executable and syncs it, because layers in the index must survive a crash of the machine.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::copy(from, to)?;
+/// Copies a file and syncs it, because layers in the index must survive a crash of the machine.
+fn copy(from: &Path, to: &Path) -> io::Result<u64> {
+    let bytes = fs::copy(from, to)?;
     File::open(to)?.sync_all()?;
     fs::set_permissions(to, Permissions::from_mode(0o755))?;
-    std::os::unix::fs::chown(to, Some(0), Some(0))
+    std::os::unix::fs::chown(to, Some(0), Some(0))?;
+    Ok(bytes)
 }
 
 fn set_mode(path: &Path, mode: u32) -> Result<()> {

@@ -94,3 +94,5 @@ pub const DOCKER_ANSWER: Duration = Duration::from_secs(5);
 pub const DOCKER_EXPORT: Duration = Duration::from_secs(600);
 /// Size of the buffers through which the files of a build are copied.
 pub const COPY_BUFFER_BYTES: usize = 256 << 10;
+/// Bytes at the beginning of a program in which linkers put the path of its loader.
+pub const ELF_HEADER_BYTES: u64 = 4096;

@@ -25,6 +25,9 @@ pub(crate) struct Bundle {
     pub(crate) cgroup: String,
     /// The executable of orc, which also serves as init in containers.
     pub(crate) program: PathBuf,
+    /// The loader and the libraries of `program`, see [`images::libraries`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) libraries: Vec<PathBuf>,
     pub(crate) oci_runtime: Option<PathBuf>,
 }
 
@@ -87,14 +90,12 @@ impl Bundle {
         }
     }
 
-    /// Returns the mount point of the directory that contains the init program.
-    pub(crate) fn init_directory(&self) -> PathBuf {
-        self.run.join("init")
-    }
-
-    pub(crate) fn init_program(&self) -> PathBuf {
-        self.init_directory()
-            .join(self.program.file_name().unwrap_or_default())
+    /// Returns the init program and its libraries, each with the path of its protected version.
+    pub(crate) fn init_files(&self) -> impl Iterator<Item = (&PathBuf, PathBuf)> {
+        let files = std::iter::once(&self.program).chain(&self.libraries);
+        files
+            .enumerate()
+            .map(|(index, file)| (file, self.run.join(format!("init/{index}"))))
     }
 }
 

@@ -8,6 +8,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -47,8 +48,23 @@ fn overlay(program: &Path, scratch: &Path) -> io::Result<OwnedFd> {
     )?)
 }
 
+/// Makes a file available at `target`, where changes cannot reach the original. The caller must have its own mount
+/// namespace.
+pub(crate) fn provide(file: &Path, target: &Path, scratch: &Path) -> io::Result<()> {
+    let (file, directory) = (file.canonicalize()?, target.with_extension("d"));
+    std::fs::create_dir_all(&directory)?;
+    match mount_directory(&file, scratch).and_then(|mounted| attach(&mounted, &directory)) {
+        Ok(()) => symlink(directory.join(file.file_name().unwrap_or_default()), target),
+        // This kernel does not allow an overlay mount on an overlay.
+        Err(_) => {
+            std::fs::copy(&file, target)?;
+            std::fs::set_permissions(target, PermissionsExt::from_mode(0o555))
+        }
+    }
+}
+
 /// Creates a detached, read-only mount of the directory that contains `program`.
-pub(crate) fn mount_directory(program: &Path, scratch: &Path) -> io::Result<OwnedFd> {
+fn mount_directory(program: &Path, scratch: &Path) -> io::Result<OwnedFd> {
     let directory = program
         .parent()
         .ok_or_else(|| io::Error::other("the program has no directory"))?;
@@ -118,8 +134,6 @@ fn by_descriptor(fd: &impl AsRawFd) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     fn write_through(sealed: &OwnedFd) -> io::Error {

@@ -6,7 +6,7 @@
 pub(crate) mod mounts;
 mod resources;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -57,16 +57,33 @@ fn init_path(config: &ContainerConfig) -> &'static str {
     }
 }
 
+/// Returns the paths of [`Bundle::init_files`] in the container.
+fn init_paths(config: &ContainerConfig, libraries: &[PathBuf]) -> Vec<String> {
+    let init = init_path(config);
+    let names = libraries
+        .iter()
+        .map(|file| file.file_name().unwrap_or_default());
+    let libraries = names.map(|name| format!("{init}-lib/{}", name.display()));
+    std::iter::once(init.to_owned()).chain(libraries).collect()
+}
+
 /// Returns the arguments of the main process, including those of the init program.
-pub(crate) fn args(config: &ContainerConfig) -> Vec<String> {
-    let init = [init_path(config), "init", "--"].map(str::to_owned);
-    config
-        .init
-        .then_some(init)
-        .into_iter()
-        .flatten()
-        .chain(config.args.iter().cloned())
-        .collect()
+pub(crate) fn args(config: &ContainerConfig, libraries: &[PathBuf]) -> Vec<String> {
+    let mut args = Vec::new();
+    if config.init {
+        let init = init_path(config);
+        // The image may have another C library, or none.
+        if let Some(loader) = init_paths(config, libraries).get(1) {
+            args.extend([
+                loader.clone(),
+                "--library-path".to_owned(),
+                format!("{init}-lib"),
+            ]);
+        }
+        args.extend([init, "init", "--"].map(str::to_owned));
+    }
+    args.extend_from_slice(&config.args);
+    args
 }
 
 /// Returns the configuration. `external` means that another runtime than the built-in one applies the restrictions.
@@ -213,7 +230,7 @@ mod tests {
         change(&mut config);
         let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop).unwrap();
         let process = Process {
-            args: args(&config),
+            args: args(&config, &[]),
             env: vec![("A".into(), "1".into())],
             cwd: "/srv".into(),
             user: Ids {
@@ -244,6 +261,7 @@ mod tests {
             cgroup: "/orc/e/c".into(),
             program: "/bin/orc".into(),
             images: Vec::new(),
+            libraries: Vec::new(),
             oci_runtime: None,
         };
         oci(&bundle, &process, &Devices::default(), external)

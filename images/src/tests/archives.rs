@@ -243,3 +243,18 @@ fn the_built_in_image_cannot_be_saved() {
         "the files of `orc/demo:latest` come from the built-in image `orc/demo`, which cannot leave this host"
     );
 }
+
+#[test]
+fn the_built_in_image_runs_a_dynamically_linked_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = crate::ImageStore::open(dir.path())
+        .unwrap()
+        .with_demo("/bin/sh".as_ref());
+    let image = crate::demo::ensure(&store).unwrap();
+    let mut chroot = std::process::Command::new("chroot");
+    chroot
+        .arg(&image.layers[0])
+        .args(["/bin/demo", "-c", "exit 7"]);
+    let status = chroot.env("LD_LIBRARY_PATH", "/lib").status().unwrap();
+    assert_eq!(status.code(), Some(7));
+}

@@ -23,6 +23,8 @@ pub(super) struct Inner {
     pub(super) images: ImageStore,
     pub(super) snapshots: Snapshots,
     pub(super) program: PathBuf,
+    /// The loader and the libraries of `program`.
+    pub(super) libraries: Vec<PathBuf>,
     /// A protected copy of `program`, from which shims run.
     pub(super) sealed: Sealed,
     pub(super) containers: Mutex<BTreeMap<String, Arc<Entry>>>,
@@ -58,6 +60,7 @@ impl Inner {
                 .map_err(image)?
                 .with_demo(&program),
             snapshots: Snapshots::open(&config.data_dir).map_err(image)?,
+            libraries: images::libraries(&program).map_err(image)?,
             program,
             sealed,
             containers: Mutex::default(),

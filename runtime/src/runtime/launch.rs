@@ -146,6 +146,7 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
         run: directories.run.clone(),
         cgroup: inner.cgroup_path(id)?,
         program: inner.program.clone(),
+        libraries: inner.libraries.clone(),
         oci_runtime,
     })
 }

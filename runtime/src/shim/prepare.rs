@@ -4,7 +4,6 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
@@ -81,7 +80,10 @@ pub(super) fn mount_root(bundle: &Bundle) -> Result<OwnedFd, Failure> {
         mount_image(bundle, *index, image)?;
     }
     if bundle.config.init {
-        mount_init_program(bundle)?;
+        for (file, target) in bundle.init_files() {
+            sealed::provide(file, &target, &bundle.run)
+                .map_err(Error::file("cannot give the init process", file))?;
+        }
     }
     Ok(root)
 }
@@ -264,23 +266,6 @@ fn mount_subpath(volume: &Path, subpath: &str, target: &Path) -> io::Result<()> 
     let source = format!("/proc/self/fd/{}", part.as_raw_fd());
     create_mount_point(fs::metadata(&source)?.is_dir(), target)?;
     Ok(rustix::mount::mount_bind(source, target)?)
-}
-
-/// Mounts the init program read-only at the path that the OCI configuration names.
-fn mount_init_program(bundle: &Bundle) -> Result<(), Failure> {
-    let target = bundle.init_directory();
-    fs::create_dir_all(&target).map_err(Error::file("cannot create", &target))?;
-    let mounted = sealed::mount_directory(&bundle.program, &bundle.run)
-        .and_then(|mounted| sealed::attach(&mounted, &target));
-    if mounted.is_ok() {
-        return Ok(());
-    }
-    // This kernel does not allow an overlay mount on an overlay, so the container gets its own copy.
-    let copy = bundle.init_program();
-    fs::copy(&bundle.program, &copy)
-        .and_then(|_| fs::set_permissions(&copy, fs::Permissions::from_mode(0o555)))
-        .map_err(Error::file("cannot copy the init to", &copy))?;
-    Ok(())
 }
 
 /// Creates a missing working directory before the root becomes read-only. Ignores errors, because the directory may be

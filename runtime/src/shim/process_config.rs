@@ -27,7 +27,7 @@ pub(super) fn main_process(
     user.groups.extend(&devices.groups);
     let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
         .map_err(Failure::new)?;
-    let args = spec::args(config);
+    let args = spec::args(config, &bundle.libraries);
     let env = environment(config, &devices.env, &user, config.tty);
     check_size(&args, &env)?;
     check_sysctls(config)?;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::init_path;
+use super::init_paths;
 use crate::bundle::{Bundle, Kind};
 use crate::config::Tmpfs;
 use crate::config::{ContainerConfig, Mount, MountSource, Propagation, Recursive};
@@ -29,12 +29,10 @@ pub(super) fn all(bundle: &Bundle, devices: &Devices) -> Value {
     let mut all = default_mounts(config);
     all.extend(shared_memory(bundle));
     if config.init {
-        all.push(bind(
-            init_path(config),
-            &bundle.init_program(),
-            true,
-            "rprivate",
-        ));
+        let files = bundle
+            .init_files()
+            .zip(init_paths(config, &bundle.libraries));
+        all.extend(files.map(|((_, file), target)| bind(&target, &file, true, "rprivate")));
     }
     let mut configured_mounts: Vec<(usize, Value)> = config
         .mounts
