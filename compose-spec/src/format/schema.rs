@@ -122,11 +122,9 @@ fn unknown_key(
         return finding;
     }
     let known = object.fields.iter().map(|(name, _)| *name);
-    match suggest::nearest(name, known.clone()) {
+    let near = suggest::nearest(name, known.clone()).map(str::to_owned);
+    match near.or_else(|| deeper(name, object)) {
         Some(near) => finding.hint(format!("did you mean `{near}`?")),
-        None if let Some(deeper) = deeper(name, object) => {
-            finding.hint(format!("did you mean `{deeper}`?"))
-        }
         None if object.fields.len() <= 12 => finding.hint(format!(
             "attributes of a {} are {}",
             object.name,
