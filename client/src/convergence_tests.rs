@@ -346,3 +346,18 @@ fn a_starting_task_is_waited_for_although_another_can_never_start() {
         check_step(&service, Goal::Started, status, text, "full");
     }
 }
+
+#[test]
+fn a_restart_after_a_power_cut_is_not_a_failure() {
+    for (code, status, note) in [(137, Status::Working, ""), (127, Status::Failed, "why")] {
+        let mut view = exited(1, code, Some("why"));
+        view.task.status.container.as_mut().unwrap().state = ContainerState::Restarting { at: NOW };
+        check_step(
+            &service(1, vec![view]),
+            Goal::Healthy,
+            status,
+            "0/1 restarting",
+            note,
+        );
+    }
+}

@@ -6,6 +6,9 @@ use crate::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, 
 use super::{Class, Goal};
 use crate::limits;
 
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+
 /// The progress of one task.
 pub(crate) struct TaskProgress {
     pub(crate) class: Class,
@@ -102,7 +105,16 @@ pub(super) fn view_progress(
     now: Timestamp,
 ) -> TaskProgress {
     let is_lost = view.is_node_down && view.task.is_running() && !view.task.spec.is_global();
+    // A power cut or a killed shim says nothing about the next start.
+    let is_recovering = view.task.container().is_some_and(|container| {
+        let was_killed = |exit: &Exit| exit.code == KILLED && exit.error.is_some();
+        matches!(container.state, ContainerState::Restarting { .. })
+            && container.exit.as_ref().is_some_and(was_killed)
+    });
     match &view.waits {
+        _ if is_recovering && goal.is_start() && view.task.problem().is_none() => {
+            TaskProgress::new(Class::Working, "restarting")
+        }
         Some(wait) if is_lost && goal == Goal::Healthy => pending(wait),
         wait => task_progress(&view.task, wait.as_ref(), goal, now),
     }
