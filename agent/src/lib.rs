@@ -268,6 +268,14 @@ impl Agent {
         }
     }
 
+    /// Stops all containers, dependents first, and waits for them. Afterwards this agent starts nothing. The next agent
+    /// starts the containers that have a restart policy.
+    pub async fn stop_containers(&self) {
+        if self.node.events.send(run::Event::ShutDown).await.is_ok() {
+            self.node.events.closed().await;
+        }
+    }
+
     /// Stops the agent. Containers, networks and published ports stay as they are.
     pub async fn shutdown(self) {
         // The receivers live until the tasks below have ended.
@@ -307,5 +315,6 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
 }
 
 pub use overlay_net::{has_vxlan, overlay_device};
+pub use runtime::has_shims;
 
 pub(crate) use images::chain;

@@ -120,3 +120,5 @@ pub const COMMAND_CHARS: usize = 60;
 
 /// How many sources of an image are checked for changes even if a busy host has no time left.
 pub const NEWER_FILES_AT_LEAST: usize = 100;
+/// Milliseconds for which a shutdown waits for the networks of containers that were just adopted.
+pub(crate) const SHUTDOWN_NETWORK_MS: u64 = 10_000;

@@ -32,6 +32,8 @@ pub(crate) enum Event {
     Signalled(TaskId, i32),
     /// The heartbeats have news: a lease, or nodes that do not answer.
     Liveness(Input),
+    /// The host goes down.
+    ShutDown,
     /// A user wants to see the objects of this node.
     List(oneshot::Sender<Vec<StackView>>),
 }
@@ -97,6 +99,9 @@ impl Loop {
             };
             let outputs = core.step_all(inputs, clock.now());
             self.perform(outputs, &mut wake);
+            if core.has_shut_down() {
+                return;
+            }
             if complete {
                 self.outbox.answer();
             }
@@ -136,6 +141,7 @@ impl Loop {
                 Event::Slow(id) => Input::Slow(id),
                 Event::Paused(task, paused) => Input::Paused(task, paused),
                 Event::Signalled(task, signal) => Input::Signalled(task, signal),
+                Event::ShutDown => Input::ShutDown,
                 Event::Liveness(input) => input,
                 Event::List(viewer) => {
                     viewers.push(viewer);

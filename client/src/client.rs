@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::engine::dirs::Dirs;
+use crate::engine::service::Service;
 use crate::engine::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
 pub use crate::refusal::{incompatible_reply, refusal};
@@ -77,6 +78,10 @@ impl Client {
     pub async fn restart_if_outdated(&mut self, output: &dyn Report) -> Outcome {
         let version = self.version().await?;
         if version.build_id == identity::build_id() && version.protocol == api::PROTOCOL {
+            return Ok(());
+        }
+        if Service::installed(&self.dirs).is_some_and(|service| service.has_other_program()) {
+            output.note("the engine's service runs another build of orc; run `orc engine install` to replace it");
             return Ok(());
         }
         output.note(&format!(

@@ -10,6 +10,8 @@ pub const ENGINE_LOG_BYTES: u64 = 4 * 1024 * 1024;
 pub const SOCKET_PATH_BYTES: usize = 107;
 /// Maximum time until a new engine responds.
 pub const ENGINE_START: Duration = Duration::from_secs(20);
+/// The time between two looks at the socket of a service that is starting.
+pub(crate) const SERVICE_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum time until the engine has stopped.
 pub const ENGINE_STOP: Duration = Duration::from_secs(20);
 /// Maximum time until another node of the cluster answers.

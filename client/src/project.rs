@@ -219,23 +219,32 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
+/// Returns the user's home directory. System services have no `HOME`, and a static program cannot rely on getpwuid(3).
+fn home() -> Option<String> {
+    variable("HOME").or_else(|| {
+        let uid = rustix::process::geteuid().as_raw().to_string();
+        let users = std::fs::read_to_string("/etc/passwd").ok()?;
+        let user = users
+            .lines()
+            .find(|line| line.split(':').nth(2) == Some(&uid))?;
+        user.split(':').nth(5).map(str::to_owned)
+    })
+}
+
 /// Returns the path of Docker's configuration file, which contains the credentials for registries.
 pub fn docker_config() -> Option<PathBuf> {
     let directory = variable("DOCKER_CONFIG").map(PathBuf::from);
-    let directory =
-        directory.or_else(|| variable("HOME").map(|home| PathBuf::from(home).join(".docker")));
+    let directory = directory.or_else(|| home().map(|home| PathBuf::from(home).join(".docker")));
     directory.map(|directory| directory.join("config.json"))
 }
 
 /// Returns the files in which Podman stores credentials, in the order in which it reads them.
 pub fn podman_logins() -> Vec<PathBuf> {
-    let below =
-        |name: &str, path: &str| variable(name).map(|directory| format!("{directory}/{path}"));
     let files = [
         variable("REGISTRY_AUTH_FILE"),
-        below("XDG_RUNTIME_DIR", "containers/auth.json"),
+        variable("XDG_RUNTIME_DIR").map(|run| format!("{run}/containers/auth.json")),
         Some("/run/containers/0/auth.json".to_owned()),
-        below("HOME", ".config/containers/auth.json"),
+        home().map(|home| format!("{home}/.config/containers/auth.json")),
     ];
     files.into_iter().flatten().map(PathBuf::from).collect()
 }

@@ -15,5 +15,6 @@ mod membership;
 mod node_file;
 pub mod serve;
 mod services;
+pub mod shutdown;
 mod uplink;
 mod worker;

@@ -15,6 +15,7 @@ use manager::{DiskError, ManagerError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::id_lock::IdLock;
+use crate::install::shutdown_unit::ShutdownUnit;
 use crate::limits::{LAST_ANSWERS, RESTART_RETRY, RESTART_WAIT};
 use crate::log;
 use crate::services::Services;
@@ -42,6 +43,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     privileges::lower_oom_score();
     let id = identity::engine_id(&dirs.data)?;
     let _name = IdLock::take(&id, &dirs.data)?;
+    let _unit = ShutdownUnit::start(dirs);
     let mut engine = Engine {
         dirs,
         id,
@@ -53,11 +55,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     let mut ready = Some(ready);
     let result = loop {
         // The end of a runtime ends all its tasks. So no old request keeps a store open when the services start again.
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(WORKERS)
-            .enable_all()
-            .build();
-        let runtime = runtime.doing(|| "cannot start the engine's threads".to_owned())?;
+        let runtime = runtime()?;
         let result = runtime.block_on(engine.serve(|| ready.take().map_or((), |ready| ready())));
         runtime.shutdown_timeout(LAST_ANSWERS);
         match result {
@@ -66,12 +64,20 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
         }
     };
     if engine.listener.is_some() {
-        tracing::info!("engine {} stops; containers keep running", engine.id);
+        tracing::info!("engine {} stops", engine.id);
         // The lock is still held, so the socket belongs to this engine. If removing it fails, the next engine replaces
         // it.
         let _ = fs::remove_file(dirs.socket());
     }
     result
+}
+
+pub(crate) fn runtime() -> Outcome<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(WORKERS)
+        .enable_all()
+        .build()
+        .doing(|| "cannot start the engine's threads".to_owned())
 }
 
 /// Makes sure that only one engine uses the data directory.
@@ -113,7 +119,7 @@ impl Engine<'_> {
         };
         let started = tokio::select! {
             started = Services::start(self.dirs, &self.id) => started,
-            () = signals.end() => return Ok(false),
+            _ = signals.end() => return Ok(false),
         };
         if started.is_err()
             && self
@@ -132,7 +138,7 @@ impl Engine<'_> {
         // Clients must not see outdated statuses from the previous engine.
         tokio::select! {
             known = services.wait_for_statuses() => known?,
-            () = signals.end() => return Ok(false),
+            _ = signals.end() => return Ok(false),
         }
         let result = services
             .serve(listener, self.idle, signals.end(), ready)
@@ -146,6 +152,7 @@ impl Engine<'_> {
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    shut_down: Signal,
 }
 
 impl Signals {
@@ -155,14 +162,19 @@ impl Signals {
                 .doing(|| "cannot listen for SIGTERM".to_owned())?,
             interrupt: signal(SignalKind::interrupt())
                 .doing(|| "cannot listen for Ctrl-C".to_owned())?,
+            shut_down: signal(SignalKind::from_raw(
+                client::engine::start::SHUT_DOWN.as_raw(),
+            ))
+            .doing(|| "cannot listen for SIGPWR".to_owned())?,
         })
     }
 
-    /// Waits for one of the signals.
-    async fn end(&mut self) {
+    /// Waits for one of the signals. Returns whether the containers must stop, too.
+    async fn end(&mut self) -> bool {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => false,
+            _ = self.interrupt.recv() => false,
+            _ = self.shut_down.recv() => true,
         }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod device;
 mod parent;
 mod realtime;
 mod tree;
+pub(crate) mod unit;
 
 use std::fs;
 use std::io;

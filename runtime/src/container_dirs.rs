@@ -125,6 +125,15 @@ pub(crate) fn all_run(config: &RuntimeConfig) -> PathBuf {
     config.run_dir.join("c")
 }
 
+/// Returns whether containers of the engine with this run directory may be running.
+pub fn has_shims(run_dir: &Path) -> bool {
+    let mut entries = fs::read_dir(run_dir.join("c"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries.any(|entry| entry.path().join("bundle.json").exists())
+}
+
 pub(crate) fn cgroup_parent(engine_id: &str) -> String {
     format!("/orc/{engine_id}")
 }

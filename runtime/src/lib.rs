@@ -39,12 +39,14 @@ mod user;
 /// The types that [`ContainerFiles`] uses.
 pub use images::copy;
 
+pub use cgroup::unit::leave_unit;
 pub use config::{
     BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig, Forward,
     HostNamespaces, InjectedFile, Joined, LogConfig, Mount, MountSource, PreStartCommand,
     Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress, SyslogFormat, Tmpfs,
     TtySize, Ulimit, VolumesFrom,
 };
+pub use container_dirs::has_shims;
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};

@@ -49,39 +49,90 @@ fn an_engine_exits_only_when_idle() {
 }
 
 /// A `systemctl` that logs its arguments, and starts or stops the engine as the real one does.
-pub(crate) const SYSTEMCTL: &str = r#"#!/bin/sh
+const SYSTEMCTL: &str = r#"#!/bin/sh
+case "$*" in is-system-running) exec cat /run/state ;; *-shutdown.service) exit ;; esac
 echo "$*" >> "$PWD/calls"
+for name; do :; done
 pid() { tr -dc 0-9 < "$ORC_DATA_DIR/engine.lock"; }
 case "$1 $2" in
-"enable --now") (exec >/dev/null 2>&1; eval "setsid $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$3.service")") &
+"enable --now" | start*) (exec >/dev/null 2>&1; eval "setsid $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$name.service")") &
   until grep -q "engine.sock" /proc/net/unix && kill -0 "$(pid)" 2>/dev/null; do sleep 0.1; done ;;
 "disable --now") kill "$(pid)"; while kill -0 "$(pid)" 2>/dev/null; do sleep 0.1; done ;;
 esac
 "#;
 
+/// Makes the machine look as if it ran systemd.
+pub(crate) fn pretend_systemd(machine: &Machine) {
+    machine.own_etc("mkdir -p etc/systemd/system");
+    machine.file("bin/systemctl", SYSTEMCTL);
+    machine.shell("chmod 755 bin/systemctl && mount --bind bin /usr/local/sbin && mkdir -p /run/systemd/system").ok();
+}
+
+#[test]
+fn a_shutdown_stops_dependents_first_with_or_without_an_engine() {
+    let mut machine = Machine::new("shutdown");
+    machine.compose(
+        "
+services:
+  db:
+    image: orc/demo
+    command: [demo, store]
+    restart: always
+    volumes: ['data:/data']
+    healthcheck: {test: [CMD, demo, get, 'http://127.0.0.1/healthz'], start_period: 20s, start_interval: 50ms}
+  web:
+    image: orc/demo
+    command: [demo, serve]
+    restart: on-failure
+    ports: ['8080:80']
+    depends_on: {db: {condition: service_healthy}}
+    pre_stop: [{command: [demo, sleep, '0.3']}, {command: [demo, put, 'http://db/kv/last', goodbye]}]
+  once: {image: orc/demo, command: [demo, stubborn], stop_grace_period: 100ms}
+volumes: {data: {}}
+",
+    );
+    let stop_unit =
+        r#"eval "$(sed -n 's/^ExecStop=//p' /run/systemd/system/orc-*-shutdown.service)""#;
+    let key = "http://127.0.0.1/kv/last";
+    for has_engine in [true, false] {
+        machine.orc(&["engine", "stop"]).ok();
+        pretend_systemd(&machine);
+        machine.orc(&["up", "-d", "--wait"]).ok();
+        machine
+            .orc(&["exec", "-T", "db", "demo", "put", key, "hello"])
+            .ok();
+        machine.orc(&["pause", "once"]).ok();
+        if !has_engine {
+            machine.orc(&["engine", "stop"]).ok();
+        }
+        machine.shell(stop_unit).ok();
+        assert_eq!(machine.pids_of("orc shim").len(), 3, "the host stays up");
+        machine
+            .shell(&format!("echo stopping > /run/state; {stop_unit}"))
+            .ok();
+        assert_eq!((machine.pids_of("demo "), machine.engine()), (vec![], None));
+        machine.orc(&["up", "-d"]).exits(1).says("shutting down");
+
+        machine.reboot();
+        assert_eq!(machine.container("once")["State"], "exited");
+        machine.answers("127.0.0.1:8080");
+        machine
+            .orc(&["exec", "-T", "db", "demo", "get", key])
+            .says("goodbye");
+    }
+    machine.leaves_nothing();
+}
+
 #[test]
 fn an_installed_engine_is_a_service_that_leaves_containers_running() {
     let machine = Machine::new("service");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
-    machine.own_etc("mkdir -p etc/systemd/system");
-    machine
-        .file("bin/systemctl", SYSTEMCTL)
-        .shell("chmod 755 bin/systemctl; mkdir -p /run/systemd/system")
-        .ok();
-    let path = format!(
-        "{}:/usr/sbin:/usr/bin:/sbin:/bin",
-        machine.work().join("bin").display()
-    );
-    let orc = |args: &[&str]| {
-        let output = machine
-            .orc_command(args)
-            .env("PATH", &path)
-            .output()
-            .expect("orc starts");
-        Outcome::new(args.join(" "), &output)
-    };
+    pretend_systemd(&machine);
+    let orc = |args: &[&str]| machine.orc(args);
     orc(&["engine", "uninstall"]).exits(0).says("not installed");
-    orc(&["up", "-d"]).ok();
+    let mut up = machine.orc_command(&["up", "-d"]);
+    up.env("HTTPS_PROXY", "http://u:$`\"@127.0.0.1:9");
+    Outcome::new("up".into(), &up.output().expect("orc starts")).ok();
     let web = machine.pids_of("demo sleep");
 
     let install = orc(&["engine", "install"]);
@@ -93,6 +144,9 @@ fn an_installed_engine_is_a_service_that_leaves_containers_running() {
     eventually("the service's engine answers", || {
         machine.pids_of("engine run --idle 0").len() == 1 && orc(&["engine", "status"]).code == 0
     });
+    let saved = machine.shell("stat -c %a /etc/orc/orc-*; . /etc/orc/orc-*; echo $HTTPS_PROXY");
+    assert_eq!(saved.ok(), "600\nhttp://u:$`\"@127.0.0.1:9");
+    orc(&["engine", "stop"]).ok();
     orc(&["ps"]).ok();
     assert_eq!(
         machine.pids_of("engine run").len(),
@@ -112,9 +166,13 @@ fn an_installed_engine_is_a_service_that_leaves_containers_running() {
     let calls = machine.shell("cut -d' ' -f1 calls | tr '\\n' ' '");
     assert_eq!(
         calls.ok().trim_end(),
-        "daemon-reload enable disable daemon-reload"
+        "daemon-reload enable reset-failed start disable daemon-reload"
     );
     assert_eq!(machine.pids_of("demo sleep"), web);
+    orc(&["engine", "shutdown"]).ok();
+    orc(&["ps"]).ok();
+    orc(&["engine", "stop"]).ok();
+    assert_eq!(machine.shell("ls /run/systemd/system").ok(), "");
     machine.leaves_nothing();
 }
 

@@ -11,6 +11,7 @@ use super::AgentCore;
 use super::endpoints::NodeView;
 use super::shared::Shared;
 use super::sharing::Sharing;
+use super::shutdown::Shutdown;
 use super::task::{Container, Goal, LocalTask};
 
 /// The state outside of a task that its decisions depend on.
@@ -30,6 +31,7 @@ pub(crate) struct TaskContext<'a> {
     /// Whether the task was found dead, and must wait for its dependencies to recover first.
     pub(super) waits_for_recovery: bool,
     pub(super) sharing: Sharing,
+    pub(super) shutdown: Option<&'a Shutdown>,
     /// The time from which the task cannot start, if it needs a lease.
     pub(super) lease_end: Option<Timestamp>,
     /// Whether the first replica of the service has run the `pre_start` steps that run once per service.
@@ -53,6 +55,7 @@ impl AgentCore {
             has_ready_peers: local.endpoint_status().running && self.has_ready_peers(local),
             waits_for_recovery: self.waits_for_recovery(local),
             sharing: self.sharing(local),
+            shutdown: self.shutdown.as_ref(),
             lease_end: self.lease_end(local),
             first_replica_done: self.first_replica_done(local),
             applied_update: self.endpoint_sync.applied(),

@@ -20,6 +20,7 @@ mod reconcile;
 mod recover;
 mod shared;
 mod sharing;
+mod shutdown;
 mod stacks;
 mod task;
 #[cfg(test)]
@@ -82,6 +83,7 @@ pub struct AgentCore {
     sharing_tasks: BTreeSet<TaskId>,
     /// The last state of each task for those that share with it. Empty if no task shares anything.
     sharing_states: BTreeMap<TaskId, SharingState>,
+    shutdown: Option<shutdown::Shutdown>,
     /// Removed networks and volumes that were not reported yet.
     removed: RemovedResources,
     owners: BTreeMap<ActionId, Owner>,
@@ -146,6 +148,7 @@ impl AgentCore {
             recovering: BTreeSet::new(),
             sharing_tasks: BTreeSet::new(),
             sharing_states: BTreeMap::new(),
+            shutdown: None,
             removed: RemovedResources::default(),
             owners: BTreeMap::new(),
             actions: 0,

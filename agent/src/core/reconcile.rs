@@ -7,7 +7,7 @@ use cluster::{NetworkName, Problem, TaskId, TaskStatus, Timestamp, VolumeName};
 use super::action::{Action, ActionId, Output, Report};
 use super::endpoints::{self, LocalStatus};
 use super::shared::{Operation, Step};
-use super::task::LocalTask;
+use super::task::{Container, LocalTask};
 use super::translate::network_spec;
 use super::{AgentCore, Key, Owner};
 
@@ -25,7 +25,7 @@ impl AgentCore {
                 && self.endpoint_sync.is_due()
             {
                 self.sync_endpoints(outputs);
-            } else {
+            } else if !self.advance_shutdown() {
                 break;
             }
         }
@@ -313,6 +313,9 @@ impl AgentCore {
             let Some(local) = self.tasks.get(&id) else {
                 continue;
             };
+            if self.shutdown.is_some() && matches!(local.container, Container::Ended(_)) {
+                continue;
+            }
             let problem = self.port_problem(local).cloned();
             let Some(local) = self.tasks.get_mut(&id) else {
                 continue;

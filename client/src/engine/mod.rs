@@ -5,4 +5,5 @@ pub mod identity;
 pub mod lock;
 pub mod log;
 pub mod privileges;
+pub mod service;
 pub mod start;

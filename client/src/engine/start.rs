@@ -2,7 +2,7 @@
 //!
 //! The engine is the same program (`orc engine run --child`) in its own session. Its standard output is a pipe to the
 //! command that starts it: the engine writes `ready` and closes it, or writes an error. So the command need not poll, and
-//! the user sees why an engine cannot start.
+//! the user sees why an engine cannot start. If the engine is installed as a service, the service manager starts it.
 
 use std::fs::OpenOptions;
 use std::io::Read;
@@ -14,6 +14,7 @@ use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::dirs::Dirs;
 use super::lock::{Lock, private_dir};
+use super::service::{self, Service};
 use super::{log, privileges};
 use crate::client;
 use crate::failure::{Context, Failure, Outcome};
@@ -21,6 +22,8 @@ use crate::limits;
 
 /// The message of an engine that accepts connections.
 pub const READY: &str = "ready\n";
+/// The signal at which the engine stops all containers, and exits.
+pub const SHUT_DOWN: Signal = Signal::POWER;
 
 /// Starts the engine unless it is running. Of several simultaneous callers, one starts it and the others wait.
 pub fn start(dirs: &Dirs) -> Outcome {
@@ -29,6 +32,15 @@ pub fn start(dirs: &Dirs) -> Outcome {
     let _starting = Lock::wait(&dirs.start_lock())?;
     if client::listener_pid(&dirs.socket())?.is_some() {
         return Ok(());
+    }
+    // A new engine would start the containers that the shutdown has stopped.
+    if service::is_host_stopping() {
+        return Err(Failure::new(
+            "cannot start the engine: this machine is shutting down",
+        ));
+    }
+    if let Some(service) = Service::installed(dirs) {
+        return service.start(dirs);
     }
     let mut child = spawn(dirs)?;
     let mut output = Vec::new();
@@ -129,6 +141,25 @@ fn wait_for(fd: &impl std::os::fd::AsFd, limit: std::time::Duration) -> Outcome<
 
 /// Stops the engine and waits until it has exited. Containers keep running. Returns whether it was running.
 pub fn stop(dirs: &Dirs) -> Outcome<bool> {
+    end(dirs, Signal::TERM, limits::ENGINE_STOP)
+}
+
+/// Makes a running engine stop all containers, and waits until it has exited. Returns whether it was running.
+pub fn shut_down(dirs: &Dirs) -> Outcome<bool> {
+    // The grace periods of the containers limit the wait.
+    end(
+        dirs,
+        SHUT_DOWN,
+        std::time::Duration::from_secs(u32::MAX.into()),
+    )
+}
+
+/// Returns the process of the engine, if it is running.
+pub fn pid(dirs: &Dirs) -> Outcome<Option<rustix::process::Pid>> {
+    client::listener_pid(&dirs.socket())
+}
+
+fn end(dirs: &Dirs, signal: Signal, limit: std::time::Duration) -> Outcome<bool> {
     let Some(pid) = client::listener_pid(&dirs.socket())? else {
         return Ok(false);
     };
@@ -145,11 +176,11 @@ pub fn stop(dirs: &Dirs) -> Outcome<bool> {
     if client::listener_pid(&dirs.socket())? != Some(pid) {
         return Err(Failure::new("the engine was restarted by another command").hint("try again"));
     }
-    pidfd_send_signal(&process, Signal::TERM).doing(|| "cannot stop the engine".to_owned())?;
-    if wait_for(&process, limits::ENGINE_STOP)? {
+    pidfd_send_signal(&process, signal).doing(|| "cannot stop the engine".to_owned())?;
+    if wait_for(&process, limit)? {
         return Ok(true);
     }
-    let seconds = limits::ENGINE_STOP.as_secs();
+    let seconds = limit.as_secs();
     Err(Failure::new(format!(
         "the engine (pid {}) did not stop within {seconds} s",
         pid.as_raw_nonzero()

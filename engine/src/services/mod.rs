@@ -47,12 +47,12 @@ impl Services {
     }
 
     /// Serves users until `end` is done or the engine's membership changes. Returns whether the services must start
-    /// again.
+    /// again. The result of `end` says whether to stop the containers first.
     pub(crate) async fn serve(
         self,
         users: &std::os::unix::net::UnixListener,
         idle_limit: Option<Duration>,
-        end: impl Future<Output = ()>,
+        end: impl Future<Output = bool>,
         ready: impl FnOnce(),
     ) -> Outcome<bool> {
         let mut restart = self.membership.restart.subscribe();
@@ -87,7 +87,13 @@ impl Services {
         };
         let result = tokio::select! {
             biased;
-            () = end => Ok(false),
+            stops_containers = end => {
+                if stops_containers {
+                    tracing::info!("stopping all containers");
+                    self.agent.stop_containers().await;
+                }
+                Ok(false)
+            }
             () = idle => Ok(false),
             _ = restart.wait_for(|restart| *restart) => Ok(true),
             ended = ended(self.manager.as_ref()) => ended.map(|()| false),

@@ -26,9 +26,7 @@ use crate::uplink::Uplink;
 impl Services {
     /// Starts the services, and answers other nodes from now on.
     pub(crate) async fn start(dirs: &Dirs, engine_id: &str) -> Outcome<Self> {
-        // The id has eight hexadecimal digits. A node id must not be 0.
-        let id = u64::from_str_radix(engine_id, 16).unwrap_or_default();
-        let node = NodeId(id.max(1));
+        let node = node_id(engine_id);
         let file = NodeFile::read(&dirs.data, node)?.map(Arc::new);
         let config = manager_config(dirs, engine_id, node, file.as_deref());
         let manager = start_manager(config, dirs, file.as_deref()).await?;
@@ -70,6 +68,19 @@ impl Services {
         Ok(services)
     }
 
+    /// Stops all containers with an agent that reaches no manager.
+    pub(crate) async fn stop_containers(dirs: &Dirs, engine_id: &str) -> Outcome {
+        let node = node_id(engine_id);
+        let file = NodeFile::read(&dirs.data, node)?;
+        let config = agent_config(dirs, engine_id, node, file.as_ref())?;
+        let mut tasks = JoinSet::new();
+        let agent = agent::start(config, in_process(Router::new(), &mut tasks)).await;
+        let agent = agent.doing(|| "cannot start the agent".to_owned())?;
+        agent.stop_containers().await;
+        agent.shutdown().await;
+        Ok(())
+    }
+
     async fn start_node(&mut self, file: &NodeFile, uplink: Uplink) -> Outcome {
         let listener = TcpListener::bind(file.listen).await.map_err(|error| {
             Failure::new(format!("cannot listen on {} for other nodes", file.listen))
@@ -96,6 +107,12 @@ impl Services {
             .spawn(self.membership.clone().follow_roster(uplink));
         Ok(())
     }
+}
+
+fn node_id(engine_id: &str) -> NodeId {
+    // The id has eight hexadecimal digits. A node id must not be 0.
+    let id = u64::from_str_radix(engine_id, 16).unwrap_or_default();
+    NodeId(id.max(1))
 }
 
 /// Starts the manager, except on a worker. One of several managers that has lost its log starts as a worker, too. It

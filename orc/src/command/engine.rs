@@ -1,5 +1,6 @@
 //! `orc engine`: manages the background engine, which other commands start automatically.
 
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::limits;
 use crate::output::{Output, error, raw};
 use client::Client;
 use client::engine::dirs::Dirs;
+use client::engine::service::{self, Init, Service};
 use client::engine::{log, privileges, start};
 use client::failure::{Context, Failure, Outcome};
 use client::now_ms;
@@ -39,6 +41,12 @@ pub(crate) enum Command {
     },
     /// Stop the engine; containers keep running
     Stop,
+    /// Stop all containers on this machine, dependents first, and then the engine
+    Shutdown {
+        /// Set by the shutdown unit: do nothing unless systemd is shutting the machine down
+        #[arg(long, hide = true)]
+        if_host_stops: bool,
+    },
     /// Print the log of the engine
     Logs,
     /// Install as a system service, so that stacks start at boot
@@ -71,7 +79,17 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             });
             Ok(())
         }
-        Command::Logs => print_log(&dirs.log(), output),
+        Command::Shutdown { if_host_stops } => {
+            if !if_host_stops || service::is_host_stopping() {
+                engine::shutdown::run(&dirs)?;
+                output.note("containers and engine stopped");
+            }
+            Ok(())
+        }
+        Command::Logs => {
+            print_log(&dirs.log(), output)?;
+            print_journal(&dirs)
+        }
         Command::Install => {
             privileges::check()?;
             let file = install::install(&dirs)?;
@@ -97,6 +115,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
 fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
     // Signals from the caller's terminal, such as Ctrl-C, must not reach the engine.
     rustix::process::setsid().doing(|| "cannot leave the caller's session".to_owned())?;
+    runtime::leave_unit(std::process::id());
     let mut ready = false;
     let result = serve::run(dirs, idle, || {
         raw::stdout(start::READY.as_bytes());
@@ -165,4 +184,21 @@ fn print_log(path: &Path, output: &Output) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Becomes `journalctl` if the engine is a service of systemd.
+fn print_journal(dirs: &Dirs) -> Outcome {
+    let Some(Service {
+        init: Init::Systemd,
+        name,
+        ..
+    }) = Service::installed(dirs)
+    else {
+        return Ok(());
+    };
+    let mut command = std::process::Command::new("journalctl");
+    let error = command
+        .args(["--no-pager", "--output=cat", "--unit", &name])
+        .exec();
+    Err(Failure::new(format!("cannot run `journalctl --unit {name}`")).because(&error))
 }

@@ -115,6 +115,8 @@ fn inspect(inner: &Inner, id: &str) -> Result<Adopted> {
     // Checks the shim first. If it exits later, its pidfd reports that; if it exited before, its record exists.
     match (shim.and_then(ProcessId::open), started) {
         (Some(handle), Some(started)) => {
+            // Version 0.1 left shims in the unit of the engine.
+            shim.inspect(|shim| crate::leave_unit(shim.pid));
             // The bundle also has the mounts that come from other containers.
             let bundle: Option<Bundle> =
                 container_dirs::read_json(&directories.bundle()).unwrap_or_default();

@@ -97,6 +97,7 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
         .stderr(log)
         .spawn()
         .map_err(Error::file("cannot start a shim from", &inner.program))?;
+    crate::leave_unit(child.id());
     let report = child.stdout.take().ok_or_else(|| Error::Start {
         id: id.to_owned(),
         reason: "its shim has no standard output".to_owned(),

@@ -49,9 +49,7 @@ fn tasks_run_where_their_devices_and_paths_are() {
 fn init_and_join_install_the_engine_as_a_service() {
     let cluster = Cluster::machines("node-service", 3);
     for machine in (1..=3).map(|number| cluster.on(number)) {
-        machine.own_etc("mkdir -p etc/systemd/system");
-        machine.file("bin/systemctl", crate::engine::SYSTEMCTL);
-        machine.shell("chmod 755 bin/systemctl && mount --bind bin /usr/local/sbin && mkdir -p /run/systemd/system").ok();
+        crate::engine::pretend_systemd(machine);
     }
     let installed = "installed the engine as a system service";
     cluster

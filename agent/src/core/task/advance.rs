@@ -21,7 +21,10 @@ impl LocalTask {
     ) -> Option<(Step, Action)> {
         self.wake = None;
         self.blocked = None;
-        let goal = self.goal(context.synced);
+        let goal = match context.shutdown {
+            Some(_) => Goal::Stopped(StopOptions::default()),
+            None => self.goal(context.synced),
+        };
         if let Some((_, step)) = &self.in_progress {
             if !can_abandon(step, &goal) {
                 self.note_slowness();
@@ -32,6 +35,9 @@ impl LocalTask {
             if stops_pre_start {
                 return Some((Step::StopPreStart, Action::StopPreStart(self.id)));
             }
+        }
+        if let Some(shutdown) = context.shutdown {
+            return self.shut_down(shutdown, context, now).err().flatten();
         }
         match self.retry.as_ref().and_then(|retry| retry.wait(now)) {
             Some(RetryWait::Forever) => return None,
@@ -173,7 +179,7 @@ impl LocalTask {
 
     /// Starts the container after `record` was saved. Otherwise, an agent that replaces this one after a crash
     /// could start it a second time.
-    fn start(&mut self, mut record: Record) -> Todo {
+    pub(crate) fn start(&mut self, mut record: Record) -> Todo {
         if self.start_recorded {
             return Err(Some((Step::Start, Action::Start(self.id))));
         }

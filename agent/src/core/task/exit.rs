@@ -52,7 +52,11 @@ impl LocalTask {
         let stop = self
             .stop
             .get_or_insert_with(|| Stop::new(context.next_update, drain_ms));
-        match stop.next(options, self.origin.as_ref(), context.applied_update, now) {
+        // A firewall that rejects updates must not block a shutdown.
+        let applied = context
+            .shutdown
+            .map_or(context.applied_update, |_| u64::MAX);
+        match stop.next(options, self.origin.as_ref(), applied, now) {
             Next::WaitForEndpoints => Err(None),
             Next::Wait(at) => {
                 self.wake_at(at);

@@ -24,6 +24,8 @@ pub(crate) struct Stop {
     left_at: Option<Timestamp>,
     signalled: Option<Timestamp>,
     killed: Option<Timestamp>,
+    /// Whether SIGKILL had to be repeated.
+    pub(crate) has_survived_kill: bool,
 }
 
 /// The next step in stopping a container.
@@ -53,6 +55,7 @@ impl Stop {
             left_at: None,
             signalled: None,
             killed: None,
+            has_survived_kill: false,
         }
     }
 
@@ -139,6 +142,6 @@ impl Stop {
 
     pub(crate) fn kill_sent(&mut self, now: Timestamp) {
         self.signalled.get_or_insert(now);
-        self.killed = Some(now);
+        self.has_survived_kill = self.killed.replace(now).is_some();
     }
 }

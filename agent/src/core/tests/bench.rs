@@ -426,6 +426,10 @@ impl Bench {
             .unwrap_or_default()
     }
 
+    pub(super) fn has_shut_down(&self) -> bool {
+        self.core.has_shut_down()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.core.is_idle()
     }

@@ -10,6 +10,7 @@ mod life;
 mod names;
 mod overlay;
 mod restart;
+mod shutdown;
 mod stacks;
 mod stop;
 mod translate;

@@ -1,0 +1,238 @@
+//! Installs the engine as a system service (`orc engine install`), so that stacks start at boot.
+//!
+//! By default, service managers kill all processes of a service. Containers must outlive the engine, so the service
+//! files restrict this to the engine's own process.
+
+mod environment;
+pub(crate) mod shutdown_unit;
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use client::engine::dirs::Dirs;
+use client::engine::service::{Init, Service, call};
+use client::engine::{identity, lock, start};
+use client::failure::{Context, Failure, Outcome};
+
+/// Installs and starts a service for the engine with these directories. Returns the path of the service file.
+///
+/// # Errors
+/// The machine has neither systemd nor OpenRC, or the service manager reports an error.
+pub fn install(dirs: &Dirs) -> Outcome<PathBuf> {
+    if Init::of_host().is_some() {
+        lock::private_dir(&dirs.data)?;
+        identity::engine_id(&dirs.data)?;
+    }
+    let service = Service::of(dirs).ok_or_else(|| without_service_manager(dirs))?;
+    let paths = Paths::of(dirs)?;
+    let variables = format!("/etc/orc/{}.env", service.name);
+    // The variables of a service's engine came from that file, which the user may have edited since.
+    let engine = start::pid(dirs)?.filter(|_| !service.file.exists());
+    environment::save(Path::new(&variables), engine)?;
+    match service.init {
+        Init::Systemd => write(&service.file, &unit(&paths, &variables), 0o644)?,
+        Init::OpenRc => write(&service.file, &script(&paths, &variables), 0o755)?,
+    }
+    // The service replaces an engine that was started on demand. Containers keep running.
+    start::stop(dirs)?;
+    match service.init {
+        Init::Systemd => {
+            call("systemctl", &["daemon-reload"])?;
+            call("systemctl", &["enable", "--now", &service.name])?;
+        }
+        Init::OpenRc => {
+            call("rc-update", &["add", &service.name, "default"])?;
+            call("rc-service", &[&service.name, "start"])?;
+        }
+    }
+    Ok(service.file)
+}
+
+/// Installs the service if this machine has a service manager, and the service does not exist yet. Returns the path of
+/// the new service file.
+///
+/// # Errors
+/// The service manager reports an error.
+pub fn install_if_possible(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
+    if Service::of(dirs).is_none_or(|service| service.file.exists()) {
+        return Ok(None);
+    }
+    install(dirs).map(Some)
+}
+
+/// Returns whether the engine starts after a reboot.
+pub fn is_installed(dirs: &Dirs) -> bool {
+    Service::installed(dirs).is_some()
+}
+
+/// Removes the service. Containers keep running. Returns whether the service existed.
+///
+/// # Errors
+/// The service cannot be stopped, or its file cannot be removed.
+pub fn uninstall(dirs: &Dirs) -> Outcome<bool> {
+    Init::of_host().ok_or_else(|| without_service_manager(dirs))?;
+    let Some(service) = Service::installed(dirs) else {
+        return Ok(false);
+    };
+    match service.init {
+        Init::Systemd => call("systemctl", &["disable", "--now", &service.name])?,
+        Init::OpenRc => {
+            call("rc-service", &["--ifstarted", &service.name, "stop"])?;
+            call("rc-update", &["del", &service.name, "default"])?;
+        }
+    }
+    fs::remove_file(&service.file)
+        .doing(|| format!("cannot remove `{}`", service.file.display()))?;
+    if service.init == Init::Systemd {
+        call("systemctl", &["daemon-reload"])?;
+    }
+    Ok(true)
+}
+
+fn without_service_manager(dirs: &Dirs) -> Failure {
+    Failure::new("cannot install a service: this machine has neither systemd nor OpenRC").hint(format!(
+        "configure your service manager to run `orc engine run --idle 0 --data-dir {}`, and to kill only that \
+         process when it stops the service",
+        dirs.data.display()
+    ))
+}
+
+/// The paths that service files name.
+struct Paths {
+    program: String,
+    data: String,
+}
+
+impl Paths {
+    fn of(dirs: &Dirs) -> Outcome<Self> {
+        let program =
+            std::env::current_exe().doing(|| "cannot find the path of this program".to_owned())?;
+        let text = |path: &Path| match path.to_str() {
+            Some(text) if !text.contains(['\n', '\r']) => Ok(text.to_owned()),
+            _ => Err(Failure::new(
+                "the paths of the program and data directory must be UTF-8 without line breaks",
+            )),
+        };
+        Ok(Self {
+            program: text(&program)?,
+            data: text(&dirs.data)?,
+        })
+    }
+
+    /// Returns the command line of a unit for a subcommand of `orc engine`.
+    fn command(&self, words: &[&str]) -> String {
+        let words = [&["engine"], words, &["--data-dir", &self.data]].concat();
+        let words: Vec<_> = words
+            .iter()
+            .map(|word| Init::Systemd.quote(word).replace('$', "$$"))
+            .collect();
+        format!("{} {}", Init::Systemd.quote(&self.program), words.join(" "))
+    }
+
+    /// Returns the lines that make a unit start after the network and the mounts, and stop before them.
+    fn dependencies(&self) -> String {
+        format!(
+            "After=network.target network-online.target nss-lookup.target local-fs.target remote-fs.target\n\
+             RequiresMountsFor={} {}\n",
+            Init::Systemd.quote(&self.program),
+            Init::Systemd.quote(&self.data)
+        )
+    }
+}
+
+/// Creates a unit file, see systemd.service(5). A start has no time limit, because it may migrate the data.
+fn unit(paths: &Paths, variables: &str) -> String {
+    format!(
+        "[Unit]\nDescription=orc engine: runs Compose stacks\n{}Wants=network-online.target\n\n\
+         [Service]\nType=notify\nEnvironmentFile=-{variables}\nExecStart={}\nTimeoutStartSec=infinity\n\
+         KillMode=process\nRestart=on-failure\nDelegate=yes\nLimitNOFILE=1048576\nTasksMax=infinity\n\n\
+         [Install]\nWantedBy=multi-user.target\n",
+        paths.dependencies(),
+        paths.command(&["run", "--idle", "0"])
+    )
+}
+
+/// Creates a service script, see openrc-run(8).
+fn script(paths: &Paths, variables: &str) -> String {
+    let quote = |word: &str| Init::OpenRc.quote(word);
+    format!(
+        "#!/sbin/openrc-run\n\nname=\"orc engine\"\ndescription=\"Runs Compose stacks\"\n\
+         supervisor=supervise-daemon\ncommand={}\ncommand_args={}\nrc_ulimit=\"-n 1048576\"\n\
+         rc_cgroup_cleanup=no\nif [ -r {variables} ]; then set -a; . {variables}; set +a; fi\n\n\
+         depend() {{\n\tneed localmount\n\tafter net netmount firewall\n}}\n",
+        quote(&paths.program),
+        quote(&format!(
+            "engine run --idle 0 --data-dir {}",
+            quote(&paths.data)
+        )),
+    )
+}
+
+/// Replaces a file atomically.
+fn write(path: &Path, text: &str, mode: u32) -> Outcome {
+    let replace = || -> io::Result<()> {
+        let directory = path.parent().unwrap_or(path);
+        fs::create_dir_all(directory)?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file()
+            .set_permissions(fs::Permissions::from_mode(mode))?;
+        file.as_file().sync_all()?;
+        Ok(file.persist(path).map(drop)?)
+    };
+    replace().doing(|| format!("cannot write `{}`", path.display()))
+}
+
+/// Notifies a service manager that the engine is ready (sd_notify(3)). Does nothing if the engine was started without
+/// one.
+pub fn notify_ready() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&name),
+    };
+    let sent = address.and_then(|address| {
+        UnixDatagram::unbound()?
+            .send_to_addr(b"READY=1", &address)
+            .map(drop)
+    });
+    match sent {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            tracing::warn!("cannot notify the service manager: {error}")
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_files_quote_the_command() {
+        let paths = Paths {
+            program: "/opt/o $rc".into(),
+            data: "/d/100%$x'\"y".into(),
+        };
+        let files = unit(&paths, "/v") + &script(&paths, "/v");
+        for line in [
+            r#"ExecStart="/opt/o $rc" "engine" "run" "--idle" "0" "--data-dir" "/d/100%%$$x'\"y""#,
+            r#"RequiresMountsFor="/opt/o $rc" "/d/100%%$x'\"y""#,
+            "KillMode=process",
+            "command='/opt/o $rc'",
+            r#"command_args='engine run --idle 0 --data-dir '\''/d/100%$x'\''\'\'''\''"y'\'''"#,
+        ] {
+            assert!(
+                files.lines().any(|found| found == line),
+                "{line} in {files}"
+            );
+        }
+    }
+}

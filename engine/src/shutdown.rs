@@ -1,0 +1,34 @@
+//! Stops all containers and the engine (`orc engine shutdown`).
+
+use client::engine::dirs::Dirs;
+use client::engine::lock::Lock;
+use client::engine::{identity, privileges, start};
+use client::failure::Outcome;
+
+use crate::limits::{LAST_ANSWERS, RESTART_RETRY};
+use crate::services::Services;
+
+/// Stops all containers, dependents first. A running engine does this itself, because it renews leases and informs the
+/// cluster meanwhile. Otherwise this process adopts the containers.
+pub fn run(dirs: &Dirs) -> Outcome {
+    privileges::check()?;
+    let _lock = loop {
+        start::shut_down(dirs)?;
+        if !agent::has_shims(&dirs.run) {
+            return Ok(());
+        }
+        match Lock::try_take(&dirs.engine_lock())? {
+            Some(lock) => break lock,
+            // An engine is starting or exiting, and has no socket.
+            None => std::thread::sleep(RESTART_RETRY),
+        }
+    };
+    crate::log::init();
+    privileges::raise_open_files();
+    privileges::set_umask();
+    let id = identity::engine_id(&dirs.data)?;
+    let runtime = crate::serve::runtime()?;
+    let result = runtime.block_on(Services::stop_containers(dirs, &id));
+    runtime.shutdown_timeout(LAST_ANSWERS);
+    result
+}
