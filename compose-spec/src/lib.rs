@@ -122,6 +122,7 @@
 mod attribute_tests;
 mod canonical;
 mod check;
+mod deprecated;
 mod diagnostic;
 mod format;
 mod limits;
@@ -135,6 +136,8 @@ mod support;
 mod yaml;
 
 pub use check::preflight::cpu_numbers;
+#[expect(deprecated)]
+pub use deprecated::defined;
 pub use diagnostic::render::render;
 pub use diagnostic::source::{FileId, Sources, Span};
 pub use diagnostic::suggest::{nearest, unknown_name_hint};

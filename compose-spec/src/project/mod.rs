@@ -43,6 +43,9 @@ pub use logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_t
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use object::{Config, FileReference, Model, Secret};
 pub use pull::PullPolicy;
+/// The former name of [`PullPolicy`].
+#[doc(hidden)]
+pub use pull::PullPolicy as PullWhen;
 pub use run::{
     Condition, CredentialSpec, Dependency, EnvFile, Extends, Healthcheck, Logging, Provider,
 };

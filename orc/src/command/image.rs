@@ -50,6 +50,9 @@ pub(crate) enum Command {
     Build(Box<super::build::ImageArgs>),
     /// Pull images, even if they are present
     Pull {
+        /// Accepted for scripts of the first release; the registry is always asked
+        #[arg(long, hide = true)]
+        always: bool,
         /// Pull on this node of the cluster, or on `all`
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
@@ -113,7 +116,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             output.missing(&nodes.failures("cannot list all images"))
         }
         Command::Build(args) => super::build::run_image(args, &mut client, global, output).await,
-        Command::Pull { node, references } => {
+        Command::Pull {
+            node, references, ..
+        } => {
             let nodes = Nodes::select(&mut client, node.as_deref()).await?;
             let pulled = pull(&nodes, references, true, output).await;
             output
