@@ -118,8 +118,8 @@ impl Group {
     }
 
     pub(super) fn tick(&mut self) {
-        if self.is_repairing() {
-            return self.tick_repair();
+        if self.waits_for_snapshot() {
+            return self.tick_without_election();
         }
         let has_timed_out = self.node.tick();
         if self.is_leader() {

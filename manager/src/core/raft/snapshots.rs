@@ -89,10 +89,19 @@ impl Group {
         self.repair_term.is_some()
     }
 
-    /// Asks each new leader for a snapshot. The time passes far enough to vote, but not to start an election.
-    pub(super) fn tick_repair(&mut self) {
+    /// Returns whether a snapshot must arrive or reach the disk before this manager may lead. Before an election, raft
+    /// would read entries that the snapshot has replaced.
+    pub(super) fn waits_for_snapshot(&self) -> bool {
+        self.is_repairing() || self.writing.iter().any(|write| write.restored.is_some())
+    }
+
+    /// Lets the time pass far enough to vote, but not to start an election. A repair asks each new leader for a snapshot.
+    pub(super) fn tick_without_election(&mut self) {
         let raft = &mut self.node.raft;
         raft.election_elapsed = ELECTION_TICKS.min(raft.election_elapsed + 1);
+        if self.repair_term.is_none() {
+            return;
+        }
         if self.repair_term.replace(raft.term) != Some(raft.term) {
             raft.pending_request_snapshot = raft::INVALID_INDEX;
         }
@@ -103,7 +112,7 @@ impl Group {
     /// Returns whether a message would make this manager the leader, or cost it entries that it has confirmed.
     pub(super) fn disturbs_repair(&self, message: &Message) -> bool {
         match message.msg_type {
-            MessageType::MsgTimeoutNow => self.is_repairing(),
+            MessageType::MsgTimeoutNow => self.waits_for_snapshot(),
             MessageType::MsgSnapshot => {
                 message.get_snapshot().get_metadata().index
                     < self.node.raft.pending_request_snapshot

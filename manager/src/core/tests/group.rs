@@ -8,6 +8,8 @@ struct Group3 {
     benches: Vec<Bench>,
     cut: Option<usize>,
     trace: Vec<String>,
+    /// The manager whose disk does not complete the write of a snapshot.
+    stalled: Option<usize>,
 }
 
 impl Group3 {
@@ -28,6 +30,7 @@ impl Group3 {
         let mut group = Self {
             benches,
             cut: None,
+            stalled: None,
             trace: Vec::new(),
         };
         for at in 0..3 {
@@ -51,7 +54,11 @@ impl Group3 {
         let lines = self.benches[from].take(outputs);
         self.trace
             .extend(lines.into_iter().map(|line| format!("{from}: {line}")));
-        while !self.benches[from].writing.is_empty() {
+        while self.benches[from]
+            .writing
+            .first()
+            .is_some_and(|next| !next.replaces_all || self.stalled != Some(from))
+        {
             let persist = self.benches[from].writing.remove(0);
             let sequence = persist.sequence;
             self.benches[from].disk.apply(persist);
@@ -198,6 +205,33 @@ fn a_manager_with_another_state_fetches_that_of_the_majority() {
 }
 
 #[test]
+fn a_voter_that_loses_its_leader_while_it_writes_a_snapshot_waits_for_the_disk() {
+    let mut group = Group3::new(1);
+    group.tick(50);
+    let (leader, slow) = (group.leader(), (group.leader() + 1) % 3);
+    (group.cut, group.stalled) = (Some(slow), Some(slow));
+    for id in 0..KEPT_ENTRIES.0 as u64 + SAVE_AFTER_ENTRIES {
+        assert!(group.request(id, "shop"));
+    }
+    group.cut = None;
+    group.tick(10);
+    assert!(group.benches[slow].writing[0].replaces_all);
+    group.cut = Some(leader);
+    let take_over = PeerMessage {
+        kind: ::raft::eraftpb::MessageType::MsgTimeoutNow as i32,
+        from: leader as u64 + 1,
+        to: slow as u64 + 1,
+        term: group.benches[leader].disk.vote.term,
+        ..PeerMessage::default()
+    };
+    group.input(slow, Input::Peer(take_over));
+    group.tick(80);
+    group.stalled = None;
+    group.tick(80);
+    assert!(group.request(u64::MAX, "blog"));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_outputs() {
     let course = |seed| {
         let mut group = Group3::new(seed);
@@ -244,6 +278,7 @@ fn a_second_manager_gets_a_vote_when_a_third_one_joins() {
         let mut group = Group3 {
             benches: std::iter::once(first).chain(others).collect(),
             cut: None,
+            stalled: None,
             trace: Vec::new(),
         };
         for _ in 0..50 {
