@@ -61,7 +61,7 @@ const UNSAFE: [&str; 13] = [
 ];
 /// Files that may print and exit: the output module of `orc`, the program of `orc/demo`, and build
 /// scripts, which print instructions for cargo.
-const PRINTING: [&str; 3] = ["orc/src/output/", "examples/demo/", "api/build.rs"];
+const PRINTING: [&str; 3] = ["orc/src/output/", "examples/demo/", "orc/build.rs"];
 /// Marks of unfinished work, and words that `docs/words.md` replaces.
 const BANNED: [&str; 7] = [
     "TODO",

@@ -31,6 +31,9 @@ enum Form {
 /// The version of docker compose that the commands and flags correspond to.
 const COMPOSE: &str = "5.5.0";
 
+/// The commit that the program was built from; empty if that is unknown.
+const COMMIT: &str = env!("ORC_COMMIT");
+
 /// Prints the version of the command line; `orc engine status` prints that of the engine.
 pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let own = env!("CARGO_PKG_VERSION");
@@ -41,8 +44,13 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     };
     output.line(&match (args.short, args.format) {
         (true, _) => version,
-        (false, Form::Json) => json!({"version": format!("{mark}{version}")}).to_string(),
-        (false, Form::Pretty) => format!("{name} version {mark}{version}"),
+        (false, Form::Json) => {
+            json!({"version": format!("{mark}{version}"), "commit": COMMIT}).to_string()
+        }
+        (false, Form::Pretty) if global.as_compose || COMMIT.is_empty() => {
+            format!("{name} version {mark}{version}")
+        }
+        (false, Form::Pretty) => format!("{name} version {version} (commit {COMMIT})"),
     });
     Ok(())
 }
