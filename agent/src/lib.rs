@@ -82,7 +82,7 @@ pub struct AgentConfig {
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     /// Proves to other nodes that this is the node.
-    pub identity: Arc<api::Identity>,
+    pub identity: api::SharedIdentity,
     /// The name that the node joined with; empty means its host name.
     pub name: String,
     /// The address at which other nodes reach the engine (TCP).

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::Identity;
+use api::SharedIdentity;
 use api::chunks::ChunkReader;
 use api::node::{Image, ImageListRequest, ImageSaveRequest};
 use api::tls::{Expected, Members, connect};
@@ -34,7 +34,7 @@ pub(crate) enum From {
 /// The other nodes of the cluster; none on a single machine. Cheap to clone; all clones share the same nodes.
 #[derive(Clone, Default)]
 pub(crate) struct Peers {
-    identity: Option<Arc<Identity>>,
+    identity: Option<SharedIdentity>,
     nodes: Arc<Mutex<BTreeMap<NodeId, NodeAddresses>>>,
     /// All nodes, with this one, for the server that answers them.
     members: Arc<watch::Sender<Option<BTreeSet<NodeId>>>>,
@@ -59,7 +59,7 @@ impl crate::NodeService {
 }
 
 impl Peers {
-    pub(crate) fn new(identity: Option<Arc<Identity>>) -> Peers {
+    pub(crate) fn new(identity: Option<SharedIdentity>) -> Peers {
         Peers {
             identity,
             ..Peers::default()
@@ -87,7 +87,7 @@ impl Peers {
                 }
             }
         }
-        if let Some(own) = &self.identity {
+        if let Some(own) = self.identity.as_ref().map(SharedIdentity::get) {
             // Assignments from before this node joined list no nodes.
             let members: BTreeSet<_> = nodes.keys().copied().collect();
             self.members

@@ -24,7 +24,7 @@ pub mod token;
 pub mod unix;
 
 pub use clock::now_ms;
-pub use identity::Identity;
+pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
 pub use size::size_text;
 
@@ -136,6 +136,7 @@ mod limited {
     use crate::control::control_server::ControlServer;
     use crate::dispatch::dispatch_server::DispatchServer;
     use crate::managers::recovery_server::RecoveryServer;
+    use crate::managers::renewal_server::RenewalServer;
     use crate::managers::replication_server::ReplicationServer;
     use crate::managers::roster_server::RosterServer;
     use crate::membership::admission_server::AdmissionServer;
@@ -192,6 +193,13 @@ mod limited {
         crate::managers::replication_server::Replication
     );
     limited!(
+        renewal_client,
+        crate::managers::renewal_client::RenewalClient<Channel>,
+        renewal_server,
+        RenewalServer,
+        crate::managers::renewal_server::Renewal
+    );
+    limited!(
         roster_client,
         crate::managers::roster_client::RosterClient<Channel>,
         roster_server,
@@ -209,6 +217,6 @@ mod limited {
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
     dispatch_server, membership_client, membership_server, node_client, node_server,
-    recovery_client, recovery_server, replication_client, replication_server, roster_client,
-    roster_server, sources_client, sources_server,
+    recovery_client, recovery_server, renewal_client, renewal_server, replication_client,
+    replication_server, roster_client, roster_server, sources_client, sources_server,
 };

@@ -3,23 +3,23 @@
 //! The DNS names of a certificate say which node it belongs to, and the node's role. `orc` never looks them up.
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use cluster::{NodeId, Role};
+use cluster::limits::CERTIFICATE_LIFE_MS;
+use cluster::{NodeId, Role, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
     SignatureAlgorithm, date_time_ymd,
 };
 use sha2::{Digest, Sha256};
+use yasna::BERReader;
+use yasna::tags::TAG_UTCTIME;
 
 use crate::hex;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates are valid from one day ago, because the clocks of two machines differ.
-const VALID_SINCE: Duration = DAY;
-/// Certificates cannot be renewed yet, so they are valid for long.
-const VALID_FOR: Duration = DAY.saturating_mul(365);
+pub(crate) const BACKDATED_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The end of all DNS names in certificates. `internal` is reserved for private use.
 const DOMAIN: &str = "orc.internal";
 /// The name of every authority. Certificates refer to it, so it must stay the same.
@@ -68,41 +68,86 @@ impl Authority {
         })
     }
 
-    /// Returns the name of the cluster for users.
+    /// Returns the name for users of a cluster that starts with this authority.
     #[must_use]
     pub fn id(&self) -> String {
         cluster_id(&self.certificate)
     }
 
-    /// Creates the certificate of a node.
+    /// Creates the certificate of a node, in a cluster with its first authority and the default settings.
     ///
     /// # Errors
     /// The public key is not a P-256 key, or the authority's own key is damaged.
     pub fn issue(&self, public_key: &[u8], node: NodeId, role: Role) -> Result<Vec<u8>, PkiError> {
-        let own = KeyPair::try_from(self.key.as_slice())?;
-        let issuer = Issuer::new(authority_params(), own);
-        let cluster = self.id();
-        let names = [node_name(node, &cluster), role_name(role, &cluster)];
+        self.issue_in(&self.id(), CERTIFICATE_LIFE_MS, public_key, node, role)
+    }
+
+    pub(crate) fn issue_in(
+        &self,
+        cluster: &str,
+        life_ms: u64,
+        public_key: &[u8],
+        node: NodeId,
+        role: Role,
+    ) -> Result<Vec<u8>, PkiError> {
+        let names = [node_name(node, cluster), role_name(role, cluster)];
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(&names[0]);
         for name in names {
             let name = SanType::DnsName(name.try_into()?);
             params.subject_alt_names.push(name);
         }
-        let since_1970 = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let now = date_time_ymd(1970, 1, 1) + since_1970;
-        (params.not_before, params.not_after) = (now - VALID_SINCE, now + VALID_FOR);
+        let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(crate::now_ms());
+        params.not_before = now - Duration::from_millis(BACKDATED_MS);
+        params.not_after = now + Duration::from_millis(life_ms);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(&PublicKey::new(public_key)?, &issuer)?;
-        Ok(certificate.der().to_vec())
+        self.sign(&params, &PublicKey::new(public_key)?)
     }
+
+    /// Creates a certificate with which a node that trusts this authority accepts those of its successor.
+    pub(crate) fn endorse(&self, successor: &Self) -> Result<Vec<u8>, PkiError> {
+        self.sign(
+            &authority_params(),
+            &KeyPair::try_from(successor.key.as_slice())?,
+        )
+    }
+
+    fn sign(
+        &self,
+        params: &CertificateParams,
+        key: &impl PublicKeyData,
+    ) -> Result<Vec<u8>, PkiError> {
+        let issuer = Issuer::new(authority_params(), KeyPair::try_from(self.key.as_slice())?);
+        Ok(params.signed_by(key, &issuer)?.der().to_vec())
+    }
+}
+
+/// Returns when the certificate of a node was issued, and when it expires.
+pub(crate) fn life_of(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
+    let field = |sequence: &[u8], position| {
+        let fields = yasna::parse_der(sequence, |reader| {
+            reader.collect_sequence_of(|field| field.read_der())
+        });
+        fields.ok()?.into_iter().nth(position)
+    };
+    let read_time = |reader: BERReader<'_, '_>| match reader.lookahead_tag()? {
+        TAG_UTCTIME => Ok(*reader.read_utctime()?.datetime()),
+        _ => Ok(*reader.read_generalized_time()?.datetime()),
+    };
+    // RFC 5280, section 4.1: the validity is the fifth field of the signed part.
+    let validity = field(&field(certificate, 0)?, 4)?;
+    let time = |position| {
+        let time = yasna::parse_der(&field(&validity, position)?, read_time).ok()?;
+        Some(Timestamp(
+            u64::try_from(time.unix_timestamp()).ok()? * 1_000,
+        ))
+    };
+    Some((time(0)?.plus_ms(BACKDATED_MS), time(1)?))
 }
 
 impl fmt::Debug for Authority {

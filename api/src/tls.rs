@@ -4,6 +4,7 @@
 //! Both ends use HTTP/2 keep-alive, or a broken connection would go unnoticed.
 
 mod client;
+mod connection;
 mod first_contact;
 mod server;
 
@@ -11,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{NodeId, Role};
+use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use webpki::EndEntityCert;
 
-pub use self::client::{Expected, connect, connect_with_keep_alive};
+pub use self::client::{Expected, connect, connect_as_stranger, connect_with_keep_alive};
 pub use self::first_contact::{
     FirstContact, FirstContactError, first_contact, first_contact_within,
 };
@@ -45,7 +47,7 @@ pub struct Peer {
 
 impl Peer {
     /// Reads the names in a verified certificate. Returns `None` if they do not identify a node.
-    fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let names: Vec<_> = certificate.valid_dns_names().collect();
         let [node, role] = names[..] else {
@@ -70,15 +72,28 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Returns the certificates that a node presents, and its key. The authority's certificate comes last, so that new
+/// Returns the certificates that a node presents, and its key. The authority's certificate is among them, so that new
 /// nodes can compare it with their token.
 fn credentials(identity: &Identity) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
-    let chain = [&identity.certificate, &identity.authority];
+    let endorsements = identity.trust.endorsements.iter().map(|der| &der.0);
+    let chain = [&identity.certificate, &identity.authority]
+        .into_iter()
+        .chain(endorsements);
     let key = PrivatePkcs8KeyDer::from(identity.key.clone());
     (
-        chain.map(|der| CertificateDer::from(der.clone())).into(),
+        chain.cloned().map(CertificateDer::from).collect(),
         key.into(),
     )
+}
+
+fn authorities(identity: &Identity) -> std::io::Result<RootCertStore> {
+    let mut authorities = RootCertStore::empty();
+    for authority in identity.trusted() {
+        authorities
+            .add(authority.as_slice().into())
+            .map_err(std::io::Error::other)?;
+    }
+    Ok(authorities)
 }
 
 #[cfg(test)]

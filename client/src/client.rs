@@ -19,6 +19,7 @@ use tonic::{Status, Streaming};
 
 use crate::engine::dirs::Dirs;
 use crate::engine::service::Service;
+use crate::engine::identity::check_engine;
 use crate::engine::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
 pub use crate::refusal::{incompatible_reply, refusal};
@@ -44,10 +45,14 @@ impl Client {
         &self.dirs.data
     }
 
-    /// Connects to the engine with these directories, and starts it if needed.
+    /// Connects to the engine with these directories, and starts it if needed. Refuses an engine of a later release.
     pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
-        if let Some(client) = Self::running(dirs).await? {
-            return Ok(client);
+        if let Some(mut client) = Self::running(dirs).await? {
+            if !dirs.has_format_1() {
+                return client.refuse_newer_engine().await.map(|()| client);
+            }
+            // This program cannot read the answers of that engine.
+            start::stop(dirs)?;
         }
         start::start(dirs)?;
         let client = Self::running(dirs).await?;
@@ -74,6 +79,15 @@ impl Client {
         }
     }
 
+    /// Fails if the engine is newer than this program, whose requests could drop what it does not know.
+    async fn refuse_newer_engine(&mut self) -> Outcome {
+        // An engine that does not answer fails the caller's own request, with a better message.
+        let Ok(engine) = self.version().await else {
+            return Ok(());
+        };
+        check_engine(&engine.program)
+    }
+
     /// Restarts the engine if it is another build. Containers keep running.
     pub async fn restart_if_outdated(&mut self, output: &dyn Report) -> Outcome {
         let version = self.version().await?;
@@ -84,6 +98,7 @@ impl Client {
             output.note("the engine's service runs another build of orc; run `orc engine install` to replace it");
             return Ok(());
         }
+        check_engine(&version.program)?;
         output.note(&format!(
             "restarting the engine, which is another version (orc {})",
             version.program

@@ -5,6 +5,7 @@
 
 pub mod activity;
 pub mod build;
+pub mod certificates;
 mod client;
 
 pub mod container_events;

@@ -277,12 +277,12 @@ pub fn port_problems(cluster: &ClusterView, ports: &[PublishedPort]) -> Vec<Stri
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use cluster::{NodeDescription, NodeId, Version};
 
     use super::*;
 
-    fn node(id: u64, name: &str) -> NodeView {
+    pub(crate) fn node(id: u64, name: &str) -> NodeView {
         let description = NodeDescription {
             name: name.into(),
             program: "1.0".into(),
@@ -305,13 +305,15 @@ mod tests {
         }
     }
 
-    fn cluster(nodes: Vec<NodeView>) -> ClusterView {
+    pub(crate) fn cluster(nodes: Vec<NodeView>) -> ClusterView {
         ClusterView {
             id: "7c1f".into(),
             authority: String::new(),
             created_at: Timestamp(0),
             tokens: Default::default(),
             group: Default::default(),
+            version: Default::default(),
+            certificates: Default::default(),
             nodes,
         }
     }

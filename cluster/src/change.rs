@@ -215,6 +215,9 @@ pub enum ChangeKind {
     },
     /// Deletes an object from the state after everything that belonged to it was removed. Its addresses become free.
     Forget(Forgotten),
+    /// Raises the version of the cluster. orc 0.1 quotes the stored name when it refuses the log.
+    #[serde(rename = "needs_newer_orc")]
+    RaiseVersion(crate::ClusterVersion),
 }
 
 /// The actions of [`ChangeKind::SetRun`].

@@ -12,6 +12,7 @@
 mod apply;
 mod apply_stack;
 mod bundle;
+mod certificates;
 mod change;
 pub mod convergence;
 mod deploy;
@@ -45,6 +46,7 @@ mod stored_file;
 mod task;
 mod time;
 mod update;
+mod upgrade;
 pub mod view;
 
 /// The types of [`ServiceSpec::compose`].
@@ -52,6 +54,7 @@ pub use compose_spec;
 
 pub use apply_stack::ApplyStack;
 pub use bundle::Bundle;
+pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
 pub use deploy::Constraint;
 pub use devices::device_names;
@@ -70,7 +73,8 @@ pub use membership::{
 };
 pub use needs::HostNeed;
 pub use node::{
-    Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, Volume, overlap,
+    Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, Volume,
+    names as node_names, overlap,
 };
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice};
 pub use pools::PoolFlags;
@@ -91,6 +95,12 @@ pub use task::{
 };
 pub use time::{Timestamp, age};
 pub use update::{Update, UpdateState, UpdateStep};
+pub use upgrade::{ClusterVersion, NewerVersion};
+
+/// Returns whether a field has its default, so that its JSON can look like that of a release without the field.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("all maps in this crate have text keys")

@@ -47,3 +47,10 @@ pub const APPLY_RETRY_DOUBLINGS: u32 = 8;
 pub const REPORTED_TEXT: usize = 4_096;
 /// Milliseconds by which the clocks of two machines usually differ, including the time that a request needs.
 pub const CLOCK_DIFFERENCE_MS: u64 = 5_000;
+/// Milliseconds for which the certificate of a node is valid, unless the user sets another time: one year.
+pub const CERTIFICATE_LIFE_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
+/// The values that users can set for [`CERTIFICATE_LIFE_MS`].
+pub const CERTIFICATE_LIFE_RANGE_MS: std::ops::RangeInclusive<u64> =
+    10_000..=10 * CERTIFICATE_LIFE_MS;
+/// Replaced authorities that are kept for absent nodes. Each adds a certificate to every TLS handshake.
+pub const FORMER_AUTHORITIES: usize = 8;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ELECTION_MS;
-use crate::{Candidate, NodeId, Role, State, Timestamp};
+use crate::{Candidate, Certificates, CertificatesAction, NodeId, Role, State, Timestamp};
 
 /// The managers of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,9 @@ pub struct Managers {
     pub moved_at: Option<Timestamp>,
     /// The ids of the latest requests that had an effect, oldest first. See [`crate::ChangeKind::Once`].
     pub requests: VecDeque<u64>,
+    /// How the managers issue certificates.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub certificates: Certificates,
 }
 
 /// A change to the managers.
@@ -40,6 +43,8 @@ pub enum ManagersAction {
     Recover(NodeId),
     /// `orc cluster restore`: a new node becomes the only manager, in a new epoch. It keeps this member number.
     Restore(Box<Candidate>, u64),
+    /// Changes the certificates of the cluster.
+    Certificates(CertificatesAction),
 }
 
 impl Default for Managers {
@@ -51,6 +56,7 @@ impl Default for Managers {
             election_ms: ELECTION_MS,
             moved_at: None,
             requests: VecDeque::new(),
+            certificates: Certificates::default(),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::{Import, Lease, Managers, NodeDescription, NodeId, NodeState, TaskId,
 /// A cluster of several nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// The name for users: the first four hexadecimal digits of the hash of the authority's certificate.
+    /// The name for users: the first four hexadecimal digits of the hash of the first authority's certificate.
     pub id: String,
     /// Signs the certificates of the nodes.
     pub authority: Authority,
@@ -99,6 +99,9 @@ pub struct Member {
     /// Whether the node can still bring the stacks that ran on it before. It does that once, when it joins.
     #[serde(default)]
     pub can_import: bool,
+    /// The certificate that the node has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<crate::CertificateStatus>,
 }
 
 /// Whether a node gets new tasks, and keeps its tasks.

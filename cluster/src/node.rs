@@ -242,3 +242,16 @@ impl Network {
 pub fn overlap(a: IpNet, b: IpNet) -> bool {
     a.contains(&b.network()) || b.contains(&a.network())
 }
+
+/// Returns the names of nodes for a message: `n2, n3`. A long list ends with the number of the others.
+pub fn names<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
+    const SHOWN: usize = 20;
+    let mut names: Vec<&str> = nodes.map(Node::name).collect();
+    names.sort_unstable();
+    match names.split_at_checked(SHOWN) {
+        Some((shown, others @ [_, ..])) => {
+            format!("{} and {} more", shown.join(", "), others.len())
+        }
+        _ => names.join(", "),
+    }
+}

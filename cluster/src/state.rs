@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::index::Index;
 use crate::rows::Table;
 use crate::{
-    Cluster, History, Network, NetworkName, Node, NodeId, Service, ServiceKey, Source, Stack,
-    StackName, StoredFile, Task, TaskId, Version, Volume, VolumeName,
+    Cluster, ClusterVersion, History, Network, NetworkName, Node, NodeId, Service, ServiceKey,
+    Source, Stack, StackName, StoredFile, Task, TaskId, Version, Volume, VolumeName,
 };
 
 /// The state that all managers agree on. Only [`State::apply`] changes it.
@@ -16,6 +16,8 @@ use crate::{
 pub struct State {
     /// The number of applied changes. Versions of objects come from it.
     pub index: Version,
+    /// The release whose fields and rules apply. A single machine has one, too, because it applies its log again after an upgrade.
+    pub cluster_version: ClusterVersion,
     /// Distinguishes clusters, so that their task ids and subnets differ.
     pub salt: u64,
     /// The number of tasks created so far.
@@ -67,6 +69,7 @@ pub struct Touched {
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         self.index == other.index
+            && self.cluster_version == other.cluster_version
             && self.salt == other.salt
             && self.task_count == other.task_count
             && self.stacks == other.stacks

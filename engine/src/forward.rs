@@ -4,10 +4,9 @@
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use api::Identity;
+use api::SharedIdentity;
 use api::node::node_server::NodeServer;
 use api::tls::{self, Expected};
 use cluster::NodeId;
@@ -28,7 +27,7 @@ const NODE_HEADER: &str = "orc-node";
 #[derive(Clone)]
 pub(crate) struct Forward {
     local: NodeServer<agent::NodeService>,
-    identity: Arc<Identity>,
+    identity: SharedIdentity,
     /// Leads to the manager of this engine.
     manager: Channel,
 }
@@ -36,7 +35,7 @@ pub(crate) struct Forward {
 impl Forward {
     pub(crate) fn new(
         local: NodeServer<agent::NodeService>,
-        identity: Arc<Identity>,
+        identity: SharedIdentity,
         manager: Channel,
     ) -> Self {
         Self {
@@ -93,7 +92,10 @@ impl Service<Request> for Forward {
     fn call(&mut self, request: Request) -> Self::Future {
         let header = request.headers().get(NODE_HEADER);
         let node = header.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-        match node.map(NodeId).filter(|node| *node != self.identity.node) {
+        match node
+            .map(NodeId)
+            .filter(|node| *node != self.identity.get().node)
+        {
             None => Box::pin(self.local.call(request)),
             Some(node) => {
                 let this = self.clone();

@@ -88,3 +88,9 @@ pub(crate) const ROLE_RETRY: Duration = Duration::from_secs(5);
 pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(100);
 /// How long `orc cluster recover` waits to see whether the managers have a leader.
 pub(crate) const ELECTION_WAIT: Duration = Duration::from_secs(2);
+/// How long a node must be without a leader before it asks whether its certificate is the reason.
+pub(crate) const CUT_OFF: Duration = Duration::from_secs(1);
+/// The longest delay between two attempts to renew or report a certificate.
+pub(crate) const RENEWAL_RETRY_LONGEST: Duration = Duration::from_secs(10);
+/// The longest wait for the time of a renewal. Timers notice neither a suspended machine nor a corrected clock.
+pub(crate) const RENEWAL_CHECK: Duration = Duration::from_secs(3_600);

@@ -1,17 +1,16 @@
 //! The file that makes an engine a node of a cluster. An engine without it runs a single machine.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use api::Identity;
 use api::managers::RosterReply;
 use client::engine::dirs::NODE_FILE;
 use client::failure::{Context, Failure, Outcome};
-use cluster::NodeId;
+use cluster::{ClusterVersion, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Everything that an engine needs to know to take part in its cluster.
@@ -48,6 +47,11 @@ pub(crate) struct Roster {
     /// The time between the heartbeats of a node.
     #[serde(default)]
     pub(crate) heartbeat_seconds: u32,
+    #[serde(default, skip_serializing_if = "cluster::is_default")]
+    pub(crate) cluster_version: ClusterVersion,
+    /// The generation of new certificates.
+    #[serde(default, skip_serializing_if = "cluster::is_default")]
+    pub(crate) generation: Generation,
 }
 
 impl Roster {
@@ -62,8 +66,12 @@ impl Roster {
 
 impl From<RosterReply> for Roster {
     fn from(reply: RosterReply) -> Self {
+        let (cluster_version, generation) =
+            serde_json::from_slice(&reply.settings_json).unwrap_or_default();
         let managers = reply.managers.into_iter();
         Self {
+            cluster_version,
+            generation,
             epoch: reply.epoch,
             version: reply.version,
             managers: managers
@@ -96,7 +104,7 @@ impl NodeFile {
         let file: Self = serde_json::from_slice(&text).map_err(|error| {
             Failure::new(format!("`{}` is damaged", path.display()))
                 .because(&error)
-                .hint("restore it from a backup, or remove it and join the cluster again")
+                .hint("restore it from a backup, or move it aside and join the cluster again")
         })?;
         if file.identity.node != node {
             let message = format!(
@@ -105,7 +113,7 @@ impl NodeFile {
                 file.identity.node
             );
             return Err(Failure::new(message).hint(
-                "write this id to `engine.id`; or remove the file if this machine is a copy, and join the cluster again",
+                "write this id to `engine.id`; if this machine is a copy, give it a data directory of its own with `--data-dir`",
             ));
         }
         Ok(Some(file))
@@ -114,17 +122,7 @@ impl NodeFile {
     /// Writes the file atomically and durably. From then on, the engine is a node.
     pub(crate) fn write(&self, data: &Path) -> Outcome {
         let path = path(data);
-        let temporary = path.with_extension("json.new");
-        let write = || -> std::io::Result<()> {
-            let text = serde_json::to_vec_pretty(self)?;
-            let mut options = OpenOptions::new();
-            let file = options.write(true).create(true).truncate(true).mode(0o600);
-            let mut file = file.open(&temporary)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)?;
-            File::open(data)?.sync_all()
-        };
+        let write = || manager::write_durably(&path, &serde_json::to_vec_pretty(self)?);
         write().doing(|| format!("cannot write `{}`", path.display()))
     }
 

@@ -11,14 +11,14 @@ use client::engine::dirs::Dirs;
 use client::engine::lock::{Lock, close_to_others, private_dir, read_holder};
 use client::engine::{identity, privileges};
 use client::failure::{Context, Failure, Outcome};
-use manager::{DiskError, ManagerError};
+use manager::ManagerError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::id_lock::IdLock;
 use crate::install::shutdown_unit::ShutdownUnit;
 use crate::limits::{LAST_ANSWERS, RESTART_RETRY, RESTART_WAIT};
-use crate::log;
 use crate::services::Services;
+use crate::log;
 
 /// Worker threads. With two of them, one slow disk operation does not block everything; more would only use memory.
 const WORKERS: usize = 2;
@@ -179,15 +179,14 @@ impl Signals {
     }
 }
 
-/// Explains why the manager cannot start. Data of another version of orc needs advice: the cause alone names a file in
-/// the data directory.
+/// Explains why the manager cannot start. The cause alone only names a file in the data directory.
 pub(crate) fn manager_failure(data_dir: &Path, error: &ManagerError) -> Failure {
     let data_dir = data_dir.display();
     if matches!(error, ManagerError::OtherEngine(_)) {
         return Failure::new("cannot start the manager")
             .because(error)
             .hint(format!(
-                "write this id to `{data_dir}/engine.id`; or remove `{data_dir}/manager` if this machine is a copy"
+                "write this id to `{data_dir}/engine.id`; if this machine is a copy, give it a data directory of its own with `--data-dir`"
             ));
     }
     if error.is_damage() {
@@ -195,12 +194,7 @@ pub(crate) fn manager_failure(data_dir: &Path, error: &ManagerError) -> Failure 
             "restore `{data_dir}/manager` from a copy, or run `orc cluster restore FILE` with an empty data directory"
         ));
     }
-    let ManagerError::Disk(error @ DiskError::OtherFormat { .. }) = error else {
-        return Failure::new("cannot start the manager").because(error);
-    };
-    Failure::new(format!("cannot open the data directory: {error}")).hint(format!(
-        "run `orc down` with the old version, then start with an empty directory: remove `{data_dir}`"
-    ))
+    Failure::new("cannot start the manager").because(error)
 }
 
 /// Refuses to start if the cluster state is missing, but containers exist. The agent would remove them, because no
@@ -215,10 +209,9 @@ pub(crate) fn refuse_lost_state(dirs: &Dirs) -> Outcome {
         "`{}` is missing, but containers of this engine still exist",
         dirs.manager().display()
     );
-    Err(Failure::new(message).hint(format!(
-        "restore it from a backup, or remove `{}` to start from scratch, which stops these containers",
-        containers.display()
-    )))
+    Err(Failure::new(message).hint(
+        "restore it from a backup, or start from scratch in another directory with `--data-dir`",
+    ))
 }
 
 /// Parses labels like `disk=ssd,zone=a`, which `deploy.placement` can select with `node.labels.disk==ssd`.
@@ -252,26 +245,4 @@ fn listen(socket: &Path) -> Outcome<UnixListener> {
     listener.set_nonblocking(true).doing(failed)?;
     fs::set_permissions(socket, fs::Permissions::from_mode(0o600)).doing(failed)?;
     Ok(listener)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn data_of_another_version_is_refused_with_advice() {
-        let error = ManagerError::Disk(DiskError::OtherFormat { found: 1 });
-        let Failure::Problem(problem) = manager_failure(Path::new("/data"), &error) else {
-            panic!("the failure has no message");
-        };
-        assert_eq!(
-            problem.message,
-            "cannot open the data directory: it has format 1, and this version needs format 2"
-        );
-        let hint = problem.hint.unwrap_or_default();
-        assert!(
-            hint.contains("`orc down`") && hint.contains("remove `/data`"),
-            "{hint}"
-        );
-    }
 }

@@ -5,13 +5,12 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use api::managers::{RosterReply, RosterRequest};
+use api::managers::RosterRequest;
 use api::relay::{self, EPOCH_HEADER, Request, Response};
 use api::tls::{self, Expected};
-use api::{Identity, Router};
+use api::{Router, SharedIdentity};
 use manager::Group;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,7 +26,7 @@ use crate::node_file::{NodeFile, Roster};
 /// The connection of a node to the leader. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Uplink {
-    identity: Arc<Identity>,
+    pub(crate) identity: SharedIdentity,
     /// The addresses that the user gave to `orc join`.
     joined_at: Vec<SocketAddr>,
     /// The manager of this engine, and a channel to its services.
@@ -42,11 +41,12 @@ impl Uplink {
     /// Starts to look for the leader.
     pub(crate) fn start(
         file: &NodeFile,
+        identity: SharedIdentity,
         own: Option<(Group, Channel)>,
         tasks: &mut JoinSet<()>,
     ) -> Self {
         let uplink = Self {
-            identity: Arc::new(file.identity.clone()),
+            identity,
             joined_at: file.managers.clone(),
             own,
             route: watch::Sender::new(Err(silent())),
@@ -91,7 +91,7 @@ impl Uplink {
         loop {
             let leader = self.own.as_ref().and_then(|(group, _)| group.leader());
             let channel = match (&self.own, leader) {
-                (Some((_, own)), Some(leader)) if leader == self.identity.node => own.clone(),
+                (Some((_, own)), Some(leader)) if leader == self.identity.get().node => own.clone(),
                 (Some((group, _)), Some(leader)) if failures.is_multiple_of(2) => {
                     group.channel(leader)
                 }
@@ -107,7 +107,10 @@ impl Uplink {
                 } else {
                     Duration::ZERO
                 };
-                tokio::time::sleep(retry_delay(failures).saturating_sub(waited)).await;
+                tokio::time::sleep(
+                    retry_delay(failures, ROUTE_RETRY_LONGEST).saturating_sub(waited),
+                )
+                .await;
             };
             let Some((group, _)) = &self.own else {
                 attempt.await;
@@ -137,7 +140,18 @@ impl Uplink {
         former.is_ok()
     }
 
-    fn connect_to_any(&self) -> Channel {
+    /// Waits until no route has worked for this time.
+    pub(crate) async fn stays_down(&self, time: Duration) {
+        let mut route = self.route.subscribe();
+        while route.wait_for(Result::is_err).await.is_ok() {
+            if timeout(time, route.wait_for(Result::is_ok)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the addresses of all known managers, in random order.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let managers = self.roster.borrow().managers.clone();
         let mut addresses = self.joined_at.clone();
         addresses.extend(
@@ -145,15 +159,26 @@ impl Uplink {
                 .values()
                 .filter(|known| !self.joined_at.contains(known)),
         );
-        let keep_alive = match self.roster.borrow().heartbeat_seconds {
-            // A large cluster cannot afford pings between its heartbeats.
-            seconds @ 2.. => Duration::from_secs(seconds.into()) + MANAGER_KEEP_ALIVE,
-            _ if managers.len() > 1 => MANAGER_KEEP_ALIVE,
-            _ => ONLY_MANAGER_KEEP_ALIVE,
-        };
         let order = RandomState::new();
         addresses.sort_by_key(|address| order.hash_one(address));
-        tls::connect_with_keep_alive(&self.identity, addresses, Expected::Manager, keep_alive)
+        addresses
+    }
+
+    fn connect_to_any(&self) -> Channel {
+        let roster = self.roster.borrow().clone();
+        let keep_alive = match roster.heartbeat_seconds {
+            // A large cluster cannot afford pings between its heartbeats.
+            seconds @ 2.. => Duration::from_secs(seconds.into()) + MANAGER_KEEP_ALIVE,
+            _ if roster.managers.len() > 1 => MANAGER_KEEP_ALIVE,
+            _ => ONLY_MANAGER_KEEP_ALIVE,
+        };
+
+        tls::connect_with_keep_alive(
+            &self.identity,
+            self.addresses(),
+            Expected::Manager,
+            keep_alive,
+        )
     }
 
     /// Receives rosters over a channel until that fails. Managers of a lower epoch refuse the call.
@@ -167,18 +192,27 @@ impl Uplink {
         )
         .await;
         let mut rosters = opened.map_err(|_| silent())??.into_inner();
-        self.route.send_modify(|route| *route = Ok(channel));
+        let mut channel = Some(channel);
         loop {
-            self.receive(rosters.message().await?.ok_or_else(silent)?);
+            let roster = Roster::from(rosters.message().await?.ok_or_else(silent)?);
+            // The agent must not act on assignments that it could misread.
+            let is_known = roster.cluster_version.check_known();
+            is_known.map_err(|newer| {
+                Status::failed_precondition(format!("the cluster was upgraded: {newer}"))
+            })?;
+            if let Some(channel) = channel.take() {
+                self.route.send_modify(|route| *route = Ok(channel));
+            }
+            self.receive(roster);
         }
     }
 
     /// Keeps a roster, unless it comes from a former leader.
-    pub(crate) fn receive(&self, reply: RosterReply) {
+    fn receive(&self, reply: Roster) {
         self.roster.send_if_modified(|roster| {
             let is_current = (reply.epoch, reply.version) >= (roster.epoch, roster.version);
             if is_current {
-                *roster = reply.into();
+                *roster = reply;
             }
             is_current
         });
@@ -197,8 +231,8 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 /// Returns a random part of a doubling delay, so that many nodes do not connect at once.
-fn retry_delay(failures: u32) -> Duration {
+pub(crate) fn retry_delay(failures: u32, limit: Duration) -> Duration {
     let longest = ROUTE_RETRY.saturating_mul(2_u32.saturating_pow(failures));
     let percent = (RandomState::new().hash_one(failures) % 100) as u32;
-    longest.min(ROUTE_RETRY_LONGEST) * percent / 100
+    longest.min(limit) * percent / 100
 }

@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use api::identity::Issued;
 use api::membership::admission_server::Admission;
 use api::membership::{AdmitReply, AdmitRequest};
 use api::now_ms;
 use api::{convert, pki, refusal, token};
-use cluster::{Candidate, ChangeKind, MembershipAction, NodeId, Role};
+use cluster::{Candidate, ChangeKind, ClusterVersion, MembershipAction, NodeId, Role};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
@@ -24,16 +25,14 @@ pub struct AdmissionService {
     events: mpsc::Sender<Event>,
     /// The manager's own node.
     node: NodeId,
-    program: String,
     attempts: Mutex<Attempts>,
 }
 
 impl AdmissionService {
-    pub(crate) fn new(events: mpsc::Sender<Event>, node: NodeId, program: String) -> Self {
+    pub(crate) fn new(events: mpsc::Sender<Event>, node: NodeId) -> Self {
         Self {
             events,
             node,
-            program,
             attempts: Mutex::default(),
         }
     }
@@ -60,13 +59,15 @@ pub(crate) async fn issue_certificate(
     node: NodeId,
     role: Role,
 ) -> Result<Vec<u8>, Status> {
-    let authority = read(events, |state| {
-        Some(state.cluster.as_ref()?.authority.clone())
-    });
-    let authority = authority.await?.ok_or_else(refusal::not_a_member)?;
-    pki::Authority::try_from(&authority)
-        .and_then(|authority| authority.issue(public_key, node, role))
-        .map_err(|error| Status::internal(error.to_string()))
+    let cluster = read(events, |state| state.cluster.clone()).await?;
+    Issued::new(
+        &cluster.ok_or_else(refusal::not_a_member)?,
+        public_key,
+        node,
+        role,
+    )
+    .map(|issued| issued.certificate.0)
+    .map_err(|error| Status::internal(error.to_string()))
 }
 
 #[tonic::async_trait]
@@ -90,13 +91,14 @@ impl Admission for AdmissionService {
             let node = state.nodes.get(&own);
             let name = node.map_or("the manager", |node| node.name()).to_owned();
             let data = node.and_then(|node| node.description.data);
-            (name, data.map_or(0, |address| address.port()))
+            (
+                name,
+                data.map_or(0, |address| address.port()),
+                state.cluster_version,
+            )
         });
-        let ((manager, data_port), node) = (manager.await?, candidate.node);
-        check_program(
-            (&candidate.name, &request.program),
-            (&manager, &self.program),
-        )?;
+        let ((manager, data_port, version), node) = (manager.await?, candidate.node);
+        check_program(&candidate.name, &request.program, version)?;
         let warning = compare_clocks((&candidate.name, request.sent_at_ms), (&manager, now_ms()))?;
         let action = MembershipAction::Admit(Box::new(candidate));
         let kind = Box::new(ChangeKind::Membership(action));
@@ -124,48 +126,36 @@ impl Admission for AdmissionService {
     }
 }
 
-/// Refuses a node with another version of `orc`. Both are pairs of a node's name and its version.
-fn check_program(node: (&str, &str), manager: (&str, &str)) -> Result<(), Status> {
-    if node.1 == manager.1 {
+/// Refuses a node whose program is older than the cluster. A newer one behaves like the cluster's version.
+fn check_program(name: &str, program: &str, version: ClusterVersion) -> Result<(), Status> {
+    if ClusterVersion::parse(program) >= Some(version) {
         return Ok(());
     }
-    let numbers = |version: &str| -> Vec<u64> {
-        let parts = version.split(['.', '-', '+']);
-        parts.map(|part| part.parse().unwrap_or_default()).collect()
-    };
-    let is_node_older = numbers(node.1) < numbers(manager.1);
-    let outdated = if is_node_older { node.0 } else { manager.0 };
     Err(refusal::status(
         Code::FailedPrecondition,
-        &format!(
-            "{} runs orc {}, and {} runs orc {}",
-            manager.0, manager.1, node.0, node.1
-        ),
-        Some(&format!("update `orc` on {outdated}")),
+        &format!("the cluster needs orc {version} or later, and {name} runs orc {program}"),
+        Some(&format!("update `orc` on {name}")),
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use api::refusal::Details;
-
     use super::*;
 
     #[test]
-    fn the_older_program_must_be_updated() {
-        assert!(check_program(("n2", "0.1.0"), ("n1", "0.1.0")).is_ok());
-        for (node, manager, outdated) in [
-            ("0.1.0", "0.2.0", "n2"),
-            ("0.10.0", "0.9.0", "n1"),
-            ("1.0.0", "0.9.0", "n1"),
+    fn only_programs_older_than_the_cluster_are_refused() {
+        for (program, is_admitted) in [
+            ("0.9.0", true),
+            ("0.10.1-rc.1", true),
+            ("1.0.0", true),
+            ("0.8.7", false),
+            ("", false),
         ] {
-            let refused = check_program(("n2", node), ("n1", manager)).unwrap_err();
             assert_eq!(
-                refused.message(),
-                format!("n1 runs orc {manager}, and n2 runs orc {node}")
+                check_program("n2", program, ClusterVersion(0, 9)).is_ok(),
+                is_admitted,
+                "{program}"
             );
-            let hint = Details::of(&refused).hint;
-            assert_eq!(hint, Some(format!("update `orc` on {outdated}")));
         }
     }
 }

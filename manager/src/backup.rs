@@ -24,7 +24,7 @@ pub struct Backup {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// The file has another format.
-    #[error("it is not a backup of this version of orc")]
+    #[error("it is not a backup of orc, or needs a later version")]
     OtherFile,
     /// The key does not belong to the file.
     #[error("wrong key")]

@@ -69,7 +69,10 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 }
 
 /// Writes a file with mode 0600 atomically and durably. The temporary file is called `NAME.RANDOM`.
-pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
+///
+/// # Errors
+/// The file or its directory cannot be written.
+pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension(api::hex::encode(&random::<4>()));
     let write = || {
         let mut options = OpenOptions::new();

@@ -29,12 +29,15 @@ mod whole_state;
 
 pub use admission::AdmissionService;
 pub use backup::{Backup, BackupError};
+pub use cipher::write_durably;
 pub use control::ControlService;
 pub use disk::DiskError;
 pub use dispatch::DispatchService;
 pub use group::{Group, GroupConfig};
 pub use limits::MAX_STATE_BYTES;
-pub use manager::{Idle, Manager, ManagerConfig, ManagerError, create_member, read_blob, start};
+pub use manager::{
+    Idle, Manager, ManagerConfig, ManagerError, create_member, create_with_state, read_blob, start,
+};
 pub use scheduler::simulate;
 pub use sources::Sources;
 pub use whole_state::WholeState;

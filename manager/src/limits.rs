@@ -113,3 +113,5 @@ pub(crate) const BLOB_GRACE_MS: u64 = 10 * 60 * 1_000;
 pub(crate) const MAX_BLOBS: usize = 16_384;
 /// Bytes of the memory cache of each file.
 pub(crate) const STORE_CACHE_BYTES: usize = 1024 * 1024;
+/// Bytes of a request for a new certificate, which any host can send.
+pub(crate) const MAX_RENEWAL_BYTES: usize = 1_024;

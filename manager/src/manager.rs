@@ -10,6 +10,7 @@ use cluster::rows::RowsError;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::admission::AdmissionService;
+use crate::backup::Backup;
 use crate::blobs::Blobs;
 use crate::cipher::Cipher;
 use crate::control::ControlService;
@@ -172,6 +173,29 @@ pub fn create_member(directory: &Path, number: u64) -> Result<(), ManagerError> 
     open_disk(directory, Some(Stored::joining(number))).map(drop)
 }
 
+/// Creates the directory of a single machine's manager with this state and these blobs.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn create_with_state(
+    directory: &Path,
+    node: NodeId,
+    content: Backup,
+) -> Result<(), ManagerError> {
+    let mut stored = Stored::first(&[node.0]);
+    stored.snapshot.rows = content.state.into_rows();
+    open_disk(directory, Some(stored))?;
+    let write = |blobs: Blobs| {
+        content
+            .blobs
+            .iter()
+            .try_for_each(|blob| blobs.put(blob).map(drop))
+    };
+    open_blobs(directory)
+        .and_then(write)
+        .map_err(directory_error(directory))
+}
+
 /// Reads a blob in the directory of a manager that does not run.
 ///
 /// # Errors
@@ -257,8 +281,7 @@ impl Manager {
     pub fn admission_service(
         &self,
     ) -> api::membership::admission_server::AdmissionServer<AdmissionService> {
-        let (node, program) = (self.config.node, self.config.program.clone());
-        let service = AdmissionService::new(self.events.clone(), node, program);
+        let service = AdmissionService::new(self.events.clone(), self.config.node);
         api::admission_server(service).max_decoding_message_size(MAX_ADMISSION_BYTES)
     }
 

@@ -53,7 +53,7 @@ impl Origins {
                     Code::AlreadyExists,
                     &format!("{other} has the same key"),
                     Some(
-                        "if this machine is a copy, remove `engine.id`, `node.json` and `manager` from its data directory",
+                        "if this machine is a copy, give it a data directory of its own with `--data-dir`",
                     ),
                 ));
             }

@@ -137,6 +137,7 @@ impl Node {
         let (authority, key) = (Authority::create().unwrap(), NodeKey::generate().unwrap());
         let public_key = key.public_key();
         let identity = Identity {
+            trust: Default::default(),
             node: NodeId(7),
             role: Role::Manager,
             cluster: authority.id(),
@@ -262,6 +263,7 @@ impl Node {
             ("worker", "n1", "")
         );
         let identity = Identity {
+            trust: Default::default(),
             node: NodeId(8),
             role: Role::Worker,
             cluster: reply.cluster,
@@ -326,7 +328,10 @@ async fn tokens_admit_one_machine_that_fits() {
     let (token, key) = (node.add_token().await, NodeKey::generate().unwrap());
     let old = node.admit(&token, &key, |request| request.program = "0.0.9".into());
     let old = old.await.unwrap_err();
-    assert_eq!(old.message(), "n1 runs orc 0.1.0, and n2 runs orc 0.0.9");
+    assert_eq!(
+        old.message(),
+        "the cluster needs orc 0.1 or later, and n2 runs orc 0.0.9"
+    );
     let late = node.admit(&token, &key, |request| request.sent_at_ms = 0);
     let late = late.await.unwrap_err();
     assert!(

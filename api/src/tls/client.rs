@@ -10,20 +10,20 @@ use std::time::Duration;
 use cluster::{NodeId, Role};
 use futures_util::future::select_ok;
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Uri};
 use tower::Service;
 
-use super::{HTTP2, KEEP_ALIVE, credentials, provider};
+use super::{HTTP2, KEEP_ALIVE, authorities, credentials, provider};
 use crate::limits::{CONNECT_AGAIN, CONNECT_STAGGER, CONNECT_TIMEOUT};
 use crate::pki::{node_name, role_name};
-use crate::{Identity, unix};
+use crate::{Identity, SharedIdentity, unix};
 
 /// The node that a client expects at the other end. All others are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Expected {
 /// Creates a channel to a node. It connects on first use, and reconnects if the connection is lost. Each time it uses
 /// the first address that answers.
 pub fn connect(
-    identity: &Arc<Identity>,
+    identity: &(impl Clone + Into<SharedIdentity>),
     addresses: Vec<SocketAddr>,
     expected: Expected,
 ) -> Channel {
@@ -46,22 +46,25 @@ pub fn connect(
 
 /// Does the same as [`connect`]. The connection counts as lost if the node is silent for twice the time `keep_alive`.
 pub fn connect_with_keep_alive(
-    identity: &Arc<Identity>,
+    identity: &(impl Clone + Into<SharedIdentity>),
     addresses: Vec<SocketAddr>,
     expected: Expected,
     keep_alive: Duration,
 ) -> Channel {
-    let name = match expected {
-        Expected::Manager => role_name(Role::Manager, &identity.cluster),
-        Expected::Node(node) => node_name(node, &identity.cluster),
-    };
-    let target = config(identity).and_then(|config| Target::new(addresses, config, name));
+    let identity: SharedIdentity = identity.clone().into();
+    let target = move || Target::of(&identity.get(), addresses.clone(), expected, true);
     channel(target, None, keep_alive)
+}
+
+/// Creates a channel to a manager of the node's cluster, without showing the node's own certificate.
+pub fn connect_as_stranger(identity: Arc<Identity>, addresses: Vec<SocketAddr>) -> Channel {
+    let target = move || Target::of(&identity, addresses.clone(), Expected::Manager, false);
+    channel(target, None, KEEP_ALIVE)
 }
 
 /// Creates a channel. The first connection may exist already.
 pub(super) fn channel(
-    target: io::Result<Target>,
+    target: impl Fn() -> io::Result<Target> + Send + Sync + 'static,
     first: Option<TlsStream<TcpStream>>,
     keep_alive: Duration,
 ) -> Channel {
@@ -76,17 +79,18 @@ pub(super) fn channel(
         .connect_with_connector_lazy(connector)
 }
 
-fn config(identity: &Identity) -> io::Result<ClientConfig> {
-    let mut authorities = RootCertStore::empty();
-    let authority = CertificateDer::from(identity.authority.clone());
-    authorities.add(authority).map_err(io::Error::other)?;
+fn config(identity: &Identity, shows_certificate: bool) -> io::Result<ClientConfig> {
     let (chain, key) = credentials(identity);
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
-        .with_root_certificates(authorities)
-        .with_client_auth_cert(chain, key)
-        .map_err(io::Error::other)?;
+        .with_root_certificates(authorities(identity)?);
+    let mut config = match shows_certificate {
+        true => builder
+            .with_client_auth_cert(chain, key)
+            .map_err(io::Error::other)?,
+        false => builder.with_no_client_auth(),
+    };
     // Every connection checks the certificates.
     config.resumption = Resumption::disabled();
     config.alpn_protocols = vec![HTTP2.to_vec()];
@@ -94,6 +98,7 @@ fn config(identity: &Identity) -> io::Result<ClientConfig> {
 }
 
 /// The other end of a channel.
+#[derive(Clone)]
 pub(super) struct Target {
     addresses: Vec<SocketAddr>,
     config: Arc<ClientConfig>,
@@ -101,6 +106,19 @@ pub(super) struct Target {
 }
 
 impl Target {
+    fn of(
+        identity: &Identity,
+        addresses: Vec<SocketAddr>,
+        expected: Expected,
+        shows_certificate: bool,
+    ) -> io::Result<Self> {
+        let name = match expected {
+            Expected::Manager => role_name(Role::Manager, &identity.cluster),
+            Expected::Node(node) => node_name(node, &identity.cluster),
+        };
+        Self::new(addresses, config(identity, shows_certificate)?, name)
+    }
+
     pub(super) fn new(
         addresses: Vec<SocketAddr>,
         config: ClientConfig,
@@ -163,8 +181,8 @@ async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
 /// Opens connections for a channel.
 #[derive(Clone)]
 struct Connector {
-    /// An error if the node's own identity is damaged.
-    target: Arc<io::Result<Target>>,
+    /// Called for each connection, because certificates change. Fails if the node's own identity is damaged.
+    target: Arc<dyn Fn() -> io::Result<Target> + Send + Sync>,
     first: Arc<Mutex<Option<TlsStream<TcpStream>>>>,
 }
 
@@ -186,10 +204,9 @@ impl Service<Uri> for Connector {
             .take();
         let target = self.target.clone();
         Box::pin(async move {
-            let stream = match (first, &*target) {
-                (Some(stream), _) => stream,
-                (None, Ok(target)) => target.open().await?,
-                (None, Err(error)) => return Err(io::Error::new(error.kind(), error.to_string())),
+            let stream = match first {
+                Some(stream) => stream,
+                None => target()?.open().await?,
             };
             Ok(TokioIo::new(stream))
         })

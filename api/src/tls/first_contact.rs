@@ -22,8 +22,8 @@ use tonic::transport::Channel;
 use super::client::{Target, channel};
 use super::{HTTP2, Peer, provider};
 use crate::limits::CONNECT_TIMEOUT;
-use crate::pki::{cluster_id, role_name};
-use crate::{hex, token};
+use crate::pki::role_name;
+use crate::token;
 
 /// A manager that belongs to the expected cluster.
 #[derive(Clone, Debug)]
@@ -92,11 +92,10 @@ pub async fn first_contact_within(
     limit: Duration,
 ) -> Result<FirstContact, FirstContactError> {
     let other = |error: io::Error| FirstContactError::Other(error.to_string());
-    // The cluster's name is the start of the hash.
-    let cluster = hex::encode(&authority_hash[..2]);
+
     let config = config(*authority_hash).map_err(|error| other(io::Error::other(error)))?;
-    let name = role_name(Role::Manager, &cluster);
-    let target = Target::new(vec![address], config, name).map_err(other)?;
+    // The verifier takes the name of the cluster from the certificate.
+    let target = Target::new(vec![address], config, Role::Manager.to_string()).map_err(other)?;
     let opened = tokio::time::timeout(limit, target.open_at(address)).await;
     let stream = opened
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -104,12 +103,16 @@ pub async fn first_contact_within(
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let authority = find_authority(chain, authority_hash);
     let authority = authority.map(|certificate| certificate.to_vec());
+    let not_orc = FirstContactError::NotOrc {
+        port: address.port(),
+    };
+    let (authority, manager) = authority
+        .zip(chain.first().and_then(Peer::of))
+        .ok_or(not_orc)?;
     Ok(FirstContact {
-        authority: authority.ok_or(FirstContactError::NotOrc {
-            port: address.port(),
-        })?,
-        channel: channel(Ok(target), Some(stream), super::KEEP_ALIVE),
-        cluster,
+        authority,
+        channel: channel(move || Ok(target.clone()), Some(stream), super::KEEP_ALIVE),
+        cluster: manager.cluster,
     })
 }
 
@@ -161,22 +164,6 @@ struct HashVerifier {
     authority_hash: [u8; 16],
 }
 
-impl HashVerifier {
-    /// Explains why the expected authority is missing in a chain.
-    fn unknown_authority(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-    ) -> Error {
-        match (Peer::of(end_entity), chain) {
-            (Some(_), [authority]) => refuse(FirstContactError::OtherCluster {
-                cluster: cluster_id(authority),
-            }),
-            _ => CertificateError::UnknownIssuer.into(),
-        }
-    }
-}
-
 fn refuse(reason: FirstContactError) -> Error {
     CertificateError::Other(OtherError(Arc::new(reason))).into()
 }
@@ -186,13 +173,17 @@ impl ServerCertVerifier for HashVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
+        _: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Peer { cluster, role, .. } =
+            Peer::of(end_entity).ok_or(CertificateError::UnknownIssuer)?;
         let Some(authority) = find_authority(intermediates, &self.authority_hash) else {
-            return Err(self.unknown_authority(end_entity, intermediates));
+            return Err(refuse(FirstContactError::OtherCluster { cluster }));
         };
+        let name = ServerName::try_from(role_name(Role::Manager, &cluster));
+        let name = name.map_err(|_| CertificateError::NotValidForName)?;
         let mut authorities = RootCertStore::empty();
         authorities.add(authority.clone().into_owned())?;
         let verifier = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider());
@@ -200,7 +191,7 @@ impl ServerCertVerifier for HashVerifier {
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
         let verify =
-            |time| verifier.verify_server_cert(end_entity, &[], server_name, ocsp_response, time);
+            |time| verifier.verify_server_cert(end_entity, &[], &name, ocsp_response, time);
         // This machine's clock may be wrong. The manager compares the clocks, and explains the difference.
         let verified = match verify(now) {
             Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
@@ -212,11 +203,11 @@ impl ServerCertVerifier for HashVerifier {
             })) => verify(not_after),
             verified => verified,
         };
-        let is_worker = Peer::of(end_entity).is_some_and(|peer| peer.role == Role::Worker);
+
         match verified {
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if is_worker => Err(refuse(FirstContactError::Worker)),
+            )) if role == Role::Worker => Err(refuse(FirstContactError::Worker)),
             verified => verified,
         }
     }

@@ -5,33 +5,30 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use cluster::{NodeId, Role};
-use rustls::pki_types::CertificateDer;
+use rustls::ServerConfig;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
-use rustls::{RootCertStore, ServerConfig};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::transport::server::{Connected, TcpConnectInfo};
+use tonic::transport::server::TcpConnectInfo;
 use tower::Service;
 
-use super::{HTTP2, KEEP_ALIVE, Peer, credentials, provider};
+use super::connection::{Client, Connection};
+use super::{HTTP2, KEEP_ALIVE, Peer, authorities, credentials, provider};
 use crate::limits::{
     HANDSHAKE_TIMEOUT, MAX_NODE_CONNECTIONS, MAX_STRANGER_REQUESTS, MAX_STRANGERS, STRANGER_TIMEOUT,
 };
 use crate::refusal::not_a_member;
-use crate::{Identity, Router, unix};
+use crate::{Identity, Router, SharedIdentity, unix};
 
 /// The delay before the next attempt after a connection could not be accepted, for example because no file descriptor
 /// was free.
@@ -72,7 +69,7 @@ pub type Members = watch::Receiver<Option<BTreeSet<NodeId>>>;
 /// The node's identity is damaged.
 pub async fn serve(
     listener: TcpListener,
-    identity: Arc<Identity>,
+    identity: impl Into<SharedIdentity>,
     routers: Routers,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
@@ -86,15 +83,19 @@ pub async fn serve(
 /// The node's identity is damaged.
 pub async fn serve_members(
     listener: TcpListener,
-    identity: Arc<Identity>,
+    identity: impl Into<SharedIdentity>,
     routers: Routers,
     members: Members,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    let shared = identity.into();
+    let identity = shared.get();
     let config = config(&identity).map_err(ServeError::Identity)?;
     let (close, closing) = watch::channel(false);
     let (accepted, connections) = mpsc::channel(1);
     let acceptor = Acceptor {
+        shared,
+        identity,
         tls: TlsAcceptor::from(Arc::new(config)),
         strangers: Arc::new(Semaphore::new(MAX_STRANGERS)),
         nodes: Arc::new(Semaphore::new(MAX_NODE_CONNECTIONS)),
@@ -131,9 +132,7 @@ pub async fn serve_members(
 }
 
 fn config(identity: &Identity) -> io::Result<ServerConfig> {
-    let mut authorities = RootCertStore::empty();
-    let authority = CertificateDer::from(identity.authority.clone());
-    authorities.add(authority).map_err(io::Error::other)?;
+    let authorities = authorities(identity)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(authorities.into(), provider())
         .allow_unauthenticated()
         .build()
@@ -155,6 +154,9 @@ fn config(identity: &Identity) -> io::Result<ServerConfig> {
 /// Accepts connections. Strangers and nodes have separate limits, so that strangers cannot keep nodes away.
 #[derive(Clone)]
 struct Acceptor {
+    shared: SharedIdentity,
+    /// The identity that `tls` uses.
+    identity: Arc<Identity>,
     tls: TlsAcceptor,
     strangers: Arc<Semaphore>,
     nodes: Arc<Semaphore>,
@@ -165,7 +167,7 @@ struct Acceptor {
 
 impl Acceptor {
     /// Accepts connections until the server stops. Connections above a limit are closed immediately.
-    async fn accept(self, listener: TcpListener) {
+    async fn accept(mut self, listener: TcpListener) {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -173,6 +175,7 @@ impl Acceptor {
             };
             match accepted {
                 Ok((stream, address)) => {
+                    self.follow_identity();
                     // Every client is a stranger until it has shown its certificate.
                     if let Ok(place) = self.strangers.clone().try_acquire_owned() {
                         tokio::spawn(self.clone().check_client(stream, address, place));
@@ -180,6 +183,16 @@ impl Acceptor {
                 }
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
+        }
+    }
+
+    /// Changes to a renewed certificate, unless it is damaged.
+    fn follow_identity(&mut self) {
+        let identity = self.shared.get();
+        if !Arc::ptr_eq(&identity, &self.identity)
+            && let Ok(config) = config(&identity)
+        {
+            (self.identity, self.tls) = (identity, Arc::new(config).into());
         }
     }
 
@@ -222,6 +235,7 @@ impl Acceptor {
             tokio::select! {
                 _ = closing.wait_for(|close| *close) => {}
                 () = limit => {}
+                () = trust_ends(&self.identity, &self.shared) => {}
             }
         };
         let connection = Connection {
@@ -247,6 +261,18 @@ async fn is_member(node: NodeId, mut members: Members) -> bool {
     found.is_ok()
 }
 
+/// Waits until the node distrusts an authority that it trusted before. Clients must then prove their identity again.
+async fn trust_ends(before: &Identity, shared: &SharedIdentity) {
+    let has_ended = |now: &Arc<Identity>| {
+        before
+            .trusted()
+            .any(|old| now.trusted().all(|new| new != old))
+    };
+    // Cannot fail: `shared` has the sender.
+    let _ = shared.subscribe().wait_for(has_ended).await;
+    tokio::time::sleep(SHUTDOWN_GRACE).await;
+}
+
 /// Waits until a node was removed, and received the answer to its last request.
 async fn removed(node: NodeId, mut members: Members) {
     let is_removed = |known: &Option<BTreeSet<_>>| {
@@ -257,76 +283,6 @@ async fn removed(node: NodeId, mut members: Members) {
         std::future::pending::<()>().await;
     }
     tokio::time::sleep(SHUTDOWN_GRACE).await;
-}
-
-/// A connection that is counted until it is dropped.
-struct Connection {
-    stream: TlsStream<TcpStream>,
-    client: Client,
-    /// Is done when the connection must be closed.
-    end: Pin<Box<dyn Future<Output = ()> + Send>>,
-    _place: OwnedSemaphorePermit,
-}
-
-/// The client of a connection.
-#[derive(Clone)]
-struct Client {
-    peer: Option<Peer>,
-    is_member: bool,
-    address: SocketAddr,
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Client;
-
-    fn connect_info(&self) -> Client {
-        self.client.clone()
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.end.as_mut().poll(cx).is_ready() {
-            // The future must not be polled again.
-            self.end = Box::pin(std::future::ready(()));
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
 }
 
 /// Passes each request to the services for its client's role.

@@ -9,13 +9,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::*;
-use crate::Router;
 use crate::dispatch::dispatch_server::Dispatch;
 use crate::dispatch::{
     Assignment, BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest, Report,
 };
+use crate::identity::Issued;
 use crate::pki::{Authority, NodeKey};
 use crate::token::authority_hash;
+use crate::{Router, SharedIdentity};
 
 type Stream<T> = tokio_stream::Iter<std::vec::IntoIter<Result<T, Status>>>;
 
@@ -82,7 +83,8 @@ struct Served {
 }
 
 impl Served {
-    async fn start(identity: Arc<Identity>) -> Self {
+    async fn start(identity: impl Into<SharedIdentity>) -> Self {
+        let identity = identity.into();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let session_ended = Arc::new(Notify::new());
@@ -127,6 +129,7 @@ impl Served {
 fn identity(authority: &Authority, node: u64, role: Role) -> Arc<Identity> {
     let (node, key) = (NodeId(node), NodeKey::generate().unwrap());
     Arc::new(Identity {
+        trust: Default::default(),
         node,
         role,
         cluster: authority.id(),
@@ -198,6 +201,72 @@ async fn certificates_of_another_authority_are_refused() {
     let to_ours = connect(&Arc::new(foreign), vec![served.address], Expected::Manager);
     assert_eq!(whoami(to_ours).await.unwrap_err().code(), Code::Unavailable);
     served.end().await;
+}
+
+#[tokio::test]
+async fn a_replaced_authority_is_trusted_until_its_rotation_ends() {
+    let first = Authority::create().unwrap();
+    let mut cluster = cluster::Cluster {
+        id: first.id(),
+        authority: (&first).into(),
+        node_subnet: Default::default(),
+        pool: None,
+        tokens: Default::default(),
+        former_nodes: Default::default(),
+        managers: Default::default(),
+        created_at: Default::default(),
+    };
+    let (manager, old) = (
+        SharedIdentity::from(identity(&first, 1, Role::Manager)),
+        identity(&first, 2, Role::Worker),
+    );
+    let served = Served::start(manager.clone()).await;
+    let open = || connect(&old, vec![served.address], Expected::Manager);
+    let early = open();
+    whoami(early.clone()).await.unwrap();
+    for rotation in 0..cluster::limits::FORMER_AUTHORITIES {
+        let former = std::mem::replace(
+            &mut cluster.authority,
+            (&Authority::create().unwrap()).into(),
+        );
+        cluster
+            .managers
+            .certificates
+            .former
+            .push((Default::default(), former));
+        for is_rotating in [true, false] {
+            cluster.managers.certificates.is_rotating = is_rotating;
+            let mut renewed = (*manager.get()).clone();
+            let key = NodeKey::from_der(&renewed.key).unwrap().public_key();
+            renewed.renew(Issued::new(&cluster, &key, renewed.node, renewed.role).unwrap());
+            manager.set(renewed);
+            assert_eq!(whoami(open()).await.is_ok(), rotation == 0 && is_rotating);
+            // An absent node still recognizes the manager, and can ask it for a certificate.
+            whoami(connect_as_stranger(old.clone(), vec![served.address]))
+                .await
+                .unwrap();
+        }
+    }
+    let is_closed = async { while whoami(early.clone()).await.is_ok() {} };
+    tokio::time::timeout(Duration::from_secs(30), is_closed)
+        .await
+        .unwrap();
+    served.end().await;
+}
+
+#[test]
+fn a_certificate_is_renewed_after_half_of_its_life_and_if_it_is_not_valid_yet() {
+    let identity = identity(&Authority::create().unwrap(), 1, Role::Worker);
+    for (days, expect) in [
+        (-2, true),
+        (0, false),
+        (182, false),
+        (183, true),
+        (400, true),
+    ] {
+        let now = cluster::Timestamp(crate::now_ms().saturating_add_signed(days * 86_400_000));
+        assert_eq!(identity.needs_renewal(now), expect, "after {days} days");
+    }
 }
 
 #[tokio::test]

@@ -108,6 +108,13 @@ impl Dirs {
         self.data.join("manager")
     }
 
+    /// Returns whether the state has the format of the first release. The next engine migrates it.
+    pub fn has_format_1(&self) -> bool {
+        // That release also creates an empty log beside the files of a later one, before it fails.
+        let has = |name| self.manager().join(name).exists();
+        has("log.redb") && !has("entries.redb") && !self.is_node()
+    }
+
     /// Returns whether the engine belongs to a cluster.
     pub fn is_node(&self) -> bool {
         self.data.join(NODE_FILE).exists()

@@ -23,8 +23,11 @@ pub fn engine_id(data: &Path) -> Outcome<String> {
             if id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                 return Ok(id.to_owned());
             }
-            Err(Failure::new(format!("`{}` does not contain an engine id", path.display()))
-                .hint("containers and networks of the engine carry the old id; remove the file only if none are left"))
+            Err(Failure::new(format!(
+                "`{}` does not contain an engine id",
+                path.display()
+            ))
+            .hint("write the id to it again; `orc engine logs` shows it"))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let id = random_id().doing(|| "cannot generate an id for the engine".to_owned())?;
@@ -50,6 +53,16 @@ fn write_once(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)
+}
+
+/// Fails if an engine with this version is of a later release than this program.
+pub(crate) fn check_engine(engine: &str) -> Outcome {
+    let own = env!("CARGO_PKG_VERSION");
+    if semver::Version::parse(engine).ok() <= semver::Version::parse(own).ok() {
+        return Ok(());
+    }
+    let message = format!("the engine runs orc {engine}, and this program is orc {own}");
+    Err(Failure::new(message).hint(format!("nothing was changed; use orc {engine} or later")))
 }
 
 /// Returns an id of this build: the linker's build id, or the size and time of the program.
@@ -119,6 +132,16 @@ fn elf_build_id(bytes: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_engine_of_a_later_release_is_refused() {
+        assert!(check_engine("0.1.0").is_ok() && check_engine(env!("CARGO_PKG_VERSION")).is_ok());
+        let refused = check_engine("0.100.0").unwrap_err().in_one_line();
+        assert!(
+            refused.starts_with("the engine runs orc 0.100.0"),
+            "{refused}"
+        );
+    }
 
     #[test]
     fn an_engine_keeps_its_id() {

@@ -104,7 +104,7 @@ impl Step<'_> {
             RunState::Stopped(options) => DesiredState::Stop(options.clone()),
             RunState::Started | RunState::Absent => DesiredState::Run,
         };
-        let id = new_task_id(self.state.salt, self.state.task_count);
+        let id = TaskId::numbered(self.state.salt, self.state.task_count);
         let origin = self
             .state
             .stacks
@@ -240,17 +240,20 @@ impl Task {
     }
 }
 
-/// Turns a counter into a task id that does not resemble its neighbours. Ids are unique because each step can be
-/// reversed: a multiplication by an odd number, and an exclusive or with the shifted value.
-///
-/// Clusters whose salts differ in the lower 32 bits share no ids before one of them has created four billion tasks.
-fn new_task_id(salt: u64, count: u64) -> TaskId {
-    let mut x = count
-        .wrapping_add(salt << 32)
-        .wrapping_add(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    TaskId(x ^ (x >> 31))
+impl TaskId {
+    /// Turns a counter into a task id that does not resemble its neighbours. Ids are unique because each step can be
+    /// reversed: a multiplication by an odd number, and an exclusive or with the shifted value.
+    ///
+    /// Clusters whose salts differ in the lower 32 bits share no ids before one of them has created four billion tasks.
+    #[must_use]
+    pub fn numbered(salt: u64, count: u64) -> TaskId {
+        let mut x = count
+            .wrapping_add(salt << 32)
+            .wrapping_add(0x9e37_79b9_7f4a_7c15);
+        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        TaskId(x ^ (x >> 31))
+    }
 }
 
 pub(super) fn find_service<'a>(state: &'a State, key: &ServiceKey) -> Result<&'a Service, Refusal> {

@@ -51,6 +51,23 @@ impl Step<'_> {
         true
     }
 
+    /// Adds the first revision of a stack that has run without a history.
+    pub(super) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
+        let content = content(self.state, name);
+        self.add_revision(
+            name,
+            content,
+            &BTreeSet::new(),
+            RevisionNote::default(),
+            None,
+        );
+        self.state
+            .histories
+            .entry(name.clone())
+            .or_default()
+            .config_files = config_files;
+    }
+
     /// Adds a revision after a service returned to its previous spec (`failure_action: rollback`).
     pub(super) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
         let content = content(self.state, name);

@@ -7,7 +7,9 @@ use crate::apply::{Step, conflict_with_hint};
 use crate::import::Import;
 use crate::index::Index;
 use crate::view::PublishedPort;
-use crate::{Event, NodeId, Refusal, Service, StackName, State, Task, Touched};
+use crate::{
+    Event, Node, NodeId, Refusal, Service, StackName, State, Task, Timestamp, Touched, Version,
+};
 
 impl Step<'_> {
     /// Adds the stacks to the state. The caller has checked them with [`check_import`].
@@ -54,6 +56,39 @@ impl Step<'_> {
         state.volumes.extend(import.volumes);
         state.lookup = Index::of(state);
         state.touched = Touched::everything(state);
+    }
+}
+
+impl State {
+    /// Creates the state of a single machine with these stacks. Each of them gets a revision for what it runs.
+    #[must_use]
+    pub fn with_stacks(node: Node, mut import: Import, now: Timestamp) -> Self {
+        let mut state = Self::with_salt(node.id.0);
+        state.index = Version(1);
+        let stacks = import.stacks.iter().filter(|(_, stack)| !stack.removing);
+        let stacks: Vec<_> = stacks
+            .map(|(name, stack)| (name.clone(), stack.config_files.clone()))
+            .collect();
+        let id = node.id;
+        state.nodes.insert(id, node);
+        for stack in import.stacks.values_mut() {
+            stack.origin = Some(id);
+            for service in stack.services.values_mut() {
+                service.home = service.spec.keeps_paths().then_some(id);
+            }
+        }
+        let mut step = Step {
+            version: state.index,
+            state: &mut state,
+            at: now,
+            events: Default::default(),
+        };
+        step.touch_member(id);
+        step.import(import);
+        for (name, config_files) in stacks {
+            step.start_history(&name, config_files);
+        }
+        state
     }
 }
 

@@ -32,6 +32,7 @@ impl Step<'_> {
         let managers = &mut self.cluster()?.managers;
         match action {
             ManagersAction::SetRole(node, role) => return self.set_role(node, role),
+            ManagersAction::Certificates(action) => return self.change_certificates(action),
             ManagersAction::Renumber(number) if wanted.contains(&number) => {
                 managers.issue(NodeId::of_member(number));
             }

@@ -126,7 +126,7 @@ impl Step<'_> {
         if let Some(node) = known.filter(|node| !is_repeated && !is_replaceable(node)) {
             return Err(conflict_with_hint(
                 format!("{} has the same key", address_of(node)),
-                "if this machine is a copy, run `orc down` and `orc engine stop`, and remove `engine.id` and `manager` from its data directory",
+                "if this machine is a copy, give it a data directory of its own with `--data-dir`",
             ));
         }
         let former = self.former_node(&candidate, is_replaceable)?;
@@ -345,6 +345,7 @@ pub(super) fn new_node(
             moved_tasks: 0,
             joined_at: now,
             can_import: true,
+            certificate: None,
         },
         version,
     }

@@ -5,6 +5,7 @@
 
 mod address;
 mod allocate;
+mod certificates;
 mod claims;
 mod conflict;
 mod decision;
@@ -189,6 +190,7 @@ impl Step<'_> {
                 desired,
             } => self.set_desired(task, version, desired),
             ChangeKind::Forget(what) => self.forget(what),
+            ChangeKind::RaiseVersion(version) => self.raise_version(version),
             // The caller handles requests and reports.
             _ => Err(conflict("the change is not a decision".to_owned())),
         }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use crate::apply::{Step, conflict};
 use crate::limits::NODES;
-use crate::{Availability, Lease, NodeId, NodeState, Refusal, TaskId};
+use crate::{Availability, ClusterVersion, Event, Lease, NodeId, NodeState, Refusal, TaskId};
 
 /// New values by name; `None` removes one.
 type Changes = BTreeMap<String, Option<String>>;
@@ -90,6 +90,24 @@ impl Step<'_> {
                 node.name()
             ),
         ))
+    }
+
+    pub(super) fn raise_version(&mut self, version: ClusterVersion) -> Result<(), Refusal> {
+        if self
+            .state
+            .nodes
+            .values()
+            .any(|node| node.release() < version)
+        {
+            return Err(conflict(format!(
+                "a node does not support version {version}"
+            )));
+        }
+        if self.state.cluster_version < version {
+            self.state.cluster_version = version;
+            self.events.insert(Event::Membership);
+        }
+        Ok(())
     }
 
     pub(super) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {

@@ -103,6 +103,9 @@ impl KnownRows {
 #[serde(rename_all = "snake_case")]
 enum Key {
     Head,
+    /// Absent in the first version. orc 0.1 quotes the stored name when it refuses the rows.
+    #[serde(rename = "needs_newer_orc")]
+    ClusterVersion,
     Counters,
     Cluster,
     Spec(SpecId),

@@ -8,7 +8,7 @@ use serde_json::from_slice;
 
 use super::{Counters, HasSpecs, Key, KnownRows, Rows, checksum};
 use crate::index::Index;
-use crate::{ServiceSpec, SpecId, State, Task, Touched, json};
+use crate::{ClusterVersion, NewerVersion, ServiceSpec, SpecId, State, Task, Touched, json};
 
 /// The reason why rows do not form a state.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +16,9 @@ pub enum RowsError {
     /// The checksum of all rows is wrong.
     #[error("rows of the state are damaged or missing")]
     Damaged,
+    /// A later release wrote the rows.
+    #[error(transparent)]
+    Newer(#[from] NewerVersion),
     /// The rows are intact, but this program does not understand them.
     #[error("another version of orc wrote the state: {0}")]
     OtherVersion(#[from] serde_json::Error),
@@ -40,6 +43,11 @@ impl State {
             )]
         {
             return Err(RowsError::Damaged);
+        }
+        // The version comes first, because it explains why other rows cannot be read.
+        let version_key = json(&Key::ClusterVersion);
+        if let Some((_, value)) = others.iter().find(|(key, _)| *key == version_key) {
+            from_slice::<ClusterVersion>(value)?.check_known()?;
         }
         let (mut reader, mut known, mut later) =
             (Reader::default(), KnownRows::default(), Vec::new());
@@ -76,6 +84,7 @@ impl Reader {
         let state = &mut self.state;
         match key {
             Key::Head => {}
+            Key::ClusterVersion => state.cluster_version = from_slice(value)?,
             Key::Counters => {
                 let Counters {
                     index,

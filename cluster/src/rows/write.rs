@@ -39,6 +39,8 @@ impl KnownRows {
             task_count: state.task_count,
         };
         writer.write(&Key::Counters, Some(counters), Vec::new());
+        let version = Some(state.cluster_version).filter(|version| !crate::is_default(version));
+        writer.write(&Key::ClusterVersion, version, Vec::new());
         writer.write(&Key::Cluster, state.cluster.as_ref(), Vec::new());
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::view::{GroupView, Waits};
-use crate::{Node, NodeId, State, Task, Timestamp, Token, VolumeName};
+use crate::{ClusterVersion, Generation, Node, NodeId, State, Task, Timestamp, Token, VolumeName};
 
 /// The cluster without its secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,6 +22,25 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// The group of managers. The state does not contain it: the manager that answers fills it in.
     pub group: GroupView,
+    /// The version of the cluster.
+    #[serde(default)]
+    pub version: ClusterVersion,
+    /// The settings of its certificates.
+    #[serde(default)]
+    pub certificates: CertificatesView,
+}
+
+/// [`crate::Certificates`] without the keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificatesView {
+    /// Milliseconds for which a new certificate is valid; `None` if the manager is too old to say.
+    pub life_ms: Option<u64>,
+    /// The generation of new certificates.
+    pub generation: Generation,
+    /// Certificates of lower generations come from a replaced authority.
+    pub authority_since: Generation,
+    /// Whether nodes still trust the last replaced authority.
+    pub is_rotating: bool,
 }
 
 /// A node as users see it.
@@ -132,6 +151,7 @@ impl State {
             })
             .collect();
         nodes.sort_by(|a, b| a.node.name().cmp(b.node.name()));
+        let certificates = &cluster.managers.certificates;
         Some(ClusterView {
             id: cluster.id.clone(),
             authority: cluster.authority.certificate.clone(),
@@ -139,6 +159,13 @@ impl State {
             tokens: cluster.tokens.clone(),
             nodes,
             group: GroupView::default(),
+            version: self.cluster_version,
+            certificates: CertificatesView {
+                life_ms: Some(certificates.life_ms),
+                generation: cluster.managers.generation(),
+                authority_since: certificates.authority_since(),
+                is_rotating: certificates.is_rotating,
+            },
         })
     }
 }

@@ -47,7 +47,7 @@ impl MembershipService {
             created_at: Timestamp::default(),
         };
         cluster.managers.keep_only(number);
-        let (identity, key) = self.manager_identity(authority)?;
+        let (identity, key) = self.manager_identity(&cluster)?;
         let mut file = addresses.node_file(identity, name.clone());
         file.roster = Roster::of_only_manager(number, cluster.managers.epoch);
         // If the engine is killed before it writes the file, it is a single machine, and the state's cluster is replaced

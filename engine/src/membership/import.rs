@@ -68,7 +68,7 @@ async fn send_once(parts: &[Kind], manager: &Channel) -> Result<(), tonic::Statu
     dispatch.import(tokio_stream::iter(parts)).await.map(drop)
 }
 
-pub(super) fn remove_directory(path: &Path) -> Outcome {
+pub(crate) fn remove_directory(path: &Path) -> Outcome {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(Failure::new(format!("cannot remove `{}`", path.display())).because(&error))

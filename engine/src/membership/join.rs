@@ -55,6 +55,8 @@ impl MembershipService {
             certificate: admitted.certificate,
             key: key.key,
             authority: contact.authority,
+            // The first renewal completes it, if the cluster has changed its settings.
+            trust: Default::default(),
         };
         let mut file = addresses.node_file(identity, candidate.name);
         file.managers = vec![address];

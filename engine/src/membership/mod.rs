@@ -12,6 +12,7 @@ mod leave;
 mod pending_key;
 mod recovery;
 mod rejoin;
+mod renew;
 mod subnet;
 
 use std::path::PathBuf;

@@ -1,12 +1,13 @@
 //! `orc cluster backup`, `restore` and `recover`. See `api/proto/managers.proto`.
 
 use api::Identity;
+use api::identity::Issued;
 use api::limits::CHUNK_BYTES;
 use api::managers::recovery_server::Recovery;
 use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
 use api::membership::NodeOptions;
-use api::pki::{Authority, NodeKey, key_hash};
-use cluster::{Candidate, Role, State};
+use api::pki::{NodeKey, key_hash};
+use cluster::{Candidate, Cluster, Role, State};
 use manager::{Backup, Group, MAX_STATE_BYTES, WholeState};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -158,8 +159,7 @@ impl MembershipService {
         (machine.control, machine.data) = (Some(addresses.control), Some(addresses.data));
         let cluster = backup.state.cluster.as_ref();
         let cluster = cluster.ok_or_else(|| "the backup has no cluster".to_owned())?;
-        let authority = Authority::try_from(&cluster.authority).map_err(|e| e.to_string())?;
-        let (identity, key) = self.manager_identity(authority)?;
+        let (identity, key) = self.manager_identity(cluster)?;
         let epoch = cluster.managers.epoch + 1;
         let mut file = addresses.node_file(identity, name.clone());
         file.roster = Roster::of_only_manager(state.number, epoch);
@@ -179,20 +179,19 @@ impl MembershipService {
     }
 
     /// Creates the identity of a cluster's first manager. Also returns the hash of its public key.
-    pub(super) fn manager_identity(
-        &self,
-        authority: Authority,
-    ) -> Result<(Identity, String), String> {
+    pub(super) fn manager_identity(&self, cluster: &Cluster) -> Result<(Identity, String), String> {
         let key = NodeKey::generate().map_err(|error| error.to_string())?;
         let public_key = key.public_key();
-        let certificate = authority.issue(&public_key, self.node, Role::Manager);
+        let issued = Issued::new(cluster, &public_key, self.node, Role::Manager)
+            .map_err(|error| error.to_string())?;
         let identity = Identity {
             node: self.node,
             role: Role::Manager,
-            cluster: authority.id(),
-            certificate: certificate.map_err(|error| error.to_string())?,
+            cluster: cluster.id.clone(),
+            certificate: issued.certificate.0,
             key: key.key,
-            authority: authority.certificate,
+            authority: issued.authority.0,
+            trust: issued.trust,
         };
         Ok((identity, key_hash(&public_key)))
     }

@@ -10,7 +10,7 @@ use tonic::{Code, Response};
 use super::address::{address, towards};
 use super::follow::is_own;
 use super::join::resolve;
-use super::{MembershipService, Refused, reply};
+use super::{MembershipService, Refused, renew, reply};
 use crate::node_file::{NodeFile, Roster};
 
 impl MembershipService {
@@ -23,6 +23,16 @@ impl MembershipService {
             return Err(Refused::new("a new node needs `--token`", hint));
         };
         file.managers = resolve(&request.addresses).await?;
+        // The certificate may have expired while the node could not find its cluster. `locate` explains a failure.
+        if let Ok(issued) = renew::ask_managers(
+            &file.identity,
+            file.identity.trust.generation,
+            file.managers.clone(),
+        )
+        .await
+        {
+            file.identity.renew(issued);
+        }
         let found = locate(&file).await?;
         let is_worker = found.epoch != file.roster.epoch || file.roster.number.is_none();
         if found.epoch < file.roster.epoch && self.state.is_some() {

@@ -27,6 +27,8 @@ pub(crate) struct Services {
     /// Follows repositories; `None` on a worker.
     follower: Option<Follower>,
     agent: Agent,
+    /// `None` on a single machine.
+    identity: Option<api::SharedIdentity>,
     /// Set when the server for users must stop.
     stop: watch::Sender<bool>,
     /// Work that ends with the services.

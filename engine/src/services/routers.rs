@@ -1,7 +1,5 @@
 //! Decides which services users, workers, managers and other hosts can use.
 
-use std::sync::Arc;
-
 use api::tls::{Members, Routers};
 use api::{
     Router, control_server, membership_server, node_server, recovery_server, sources_server,
@@ -40,13 +38,12 @@ impl Services {
             return router.with(control_server(control)).with(node);
         };
         let control = Router::new().with(manager.control_service());
-        let (Some(group), Some(file)) = (manager.group(), &membership.file) else {
+        let (Some(group), Some(identity)) = (manager.group(), self.identity.clone()) else {
             return router
                 .with_all(&control)
                 .with_all(&self.sources())
                 .with(node);
         };
-        let identity = Arc::new(file.identity.clone());
         router
             .with_all(&group.up_to_date(control))
             .with_all(&group.on_leader(self.sources()))
@@ -66,6 +63,7 @@ impl Services {
             let for_nodes = group
                 .on_leader(for_nodes(manager, group))
                 .with_all(&routers.strangers);
+            routers.strangers = routers.strangers.with_all(&group.renewal_service());
             routers.workers = routers.workers.with_all(&for_nodes);
             routers.managers = (routers.managers.with_all(&for_nodes))
                 .with_all(&group.on_leader(self.sources()))

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent::{AgentConfig, MemberConfig};
-use api::{Router, tls};
+use api::{Router, SharedIdentity, tls};
 use client::engine::dirs::Dirs;
 use client::engine::identity;
 use client::failure::{Context, Failure, Outcome};
@@ -23,22 +23,29 @@ use crate::node_file::NodeFile;
 use crate::serve::{manager_failure, node_labels, refuse_lost_state};
 use crate::uplink::Uplink;
 
+/// The file of a cluster's node as it was at the start, and its current identity; `None` on a single machine.
+type Member<'a> = Option<(&'a NodeFile, &'a SharedIdentity)>;
+
 impl Services {
     /// Starts the services, and answers other nodes from now on.
     pub(crate) async fn start(dirs: &Dirs, engine_id: &str) -> Outcome<Self> {
         let node = node_id(engine_id);
         let file = NodeFile::read(&dirs.data, node)?.map(Arc::new);
-        let config = manager_config(dirs, engine_id, node, file.as_deref());
+        let identity = file
+            .as_ref()
+            .map(|file| Arc::new(file.identity.clone()).into());
+        let member = file.as_deref().zip(identity.as_ref());
+        let config = manager_config(dirs, engine_id, node, member);
         let manager = start_manager(config, dirs, file.as_deref()).await?;
         let mut tasks = JoinSet::new();
-        let (channel, uplink) = connect(manager.as_ref(), file.as_deref(), &mut tasks);
+        let (channel, uplink) = connect(manager.as_ref(), member, &mut tasks);
         if file
             .as_ref()
             .is_some_and(|file| file.roster.number.is_none())
         {
             import::send(&dirs.data, &channel).await?;
         }
-        let config = agent_config(dirs, engine_id, node, file.as_deref())?;
+        let config = agent_config(dirs, engine_id, node, member)?;
         let agent = agent::start(config, channel.clone()).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
         let mut services = Self {
@@ -59,6 +66,7 @@ impl Services {
                 .map(|manager| Follower::new(manager.sources(), dirs.clone())),
             manager,
             agent,
+            identity,
             stop: watch::Sender::default(),
             tasks,
         };
@@ -87,7 +95,7 @@ impl Services {
                 .because(&error)
                 .hint("stop the program that uses the port, for example another engine")
         })?;
-        let (identity, members) = (Arc::new(file.identity.clone()), self.members());
+        let (identity, members) = (uplink.identity.clone(), self.members());
         let server = tls::serve_members(
             listener,
             identity,
@@ -100,6 +108,10 @@ impl Services {
                 tracing::error!("cannot answer other nodes: {error}");
             }
         });
+        self.tasks
+            .spawn(self.membership.clone().renew_certificates(uplink.clone()));
+        self.tasks
+            .spawn(self.membership.clone().report_certificates(uplink.clone()));
         let routes = self.agent.route_changes();
         self.tasks
             .spawn(self.membership.clone().follow_address(routes));
@@ -144,7 +156,7 @@ async fn start_manager(
 /// Returns a channel to the leader's services for nodes, and to the Control service of this engine's own manager.
 fn connect(
     manager: Option<&Manager>,
-    file: Option<&NodeFile>,
+    member: Member<'_>,
     tasks: &mut JoinSet<()>,
 ) -> (Channel, Option<Uplink>) {
     let mut router = Router::new();
@@ -160,7 +172,7 @@ fn connect(
             )
         });
     }
-    let uplink = file.map(|file| Uplink::start(file, own, tasks));
+    let uplink = member.map(|(file, identity)| Uplink::start(file, identity.clone(), own, tasks));
     if let Some(uplink) = &uplink {
         router = router.with_all(&uplink.services());
     }
@@ -174,15 +186,10 @@ fn in_process(router: Router, tasks: &mut JoinSet<()>) -> Channel {
     channel
 }
 
-fn manager_config(
-    dirs: &Dirs,
-    engine_id: &str,
-    node: NodeId,
-    file: Option<&NodeFile>,
-) -> ManagerConfig {
+fn manager_config(dirs: &Dirs, engine_id: &str, node: NodeId, member: Member<'_>) -> ManagerConfig {
     ManagerConfig {
-        group: file.map(|file| GroupConfig {
-            identity: Arc::new(file.identity.clone()),
+        group: member.map(|(file, identity)| GroupConfig {
+            identity: identity.clone(),
             address: file.control,
             known_addresses: file
                 .managers
@@ -216,10 +223,10 @@ fn agent_config(
     dirs: &Dirs,
     engine_id: &str,
     node: NodeId,
-    file: Option<&NodeFile>,
+    member: Member<'_>,
 ) -> Outcome<AgentConfig> {
-    let member = file.map(|file| MemberConfig {
-        identity: Arc::new(file.identity.clone()),
+    let member = member.map(|(file, identity)| MemberConfig {
+        identity: identity.clone(),
         name: file.name.clone(),
         control: file.control,
         data: file.data,

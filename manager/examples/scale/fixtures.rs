@@ -20,6 +20,7 @@ pub(crate) fn identity(
     role: Role,
 ) -> Arc<Identity> {
     Arc::new(Identity {
+        trust: Default::default(),
         node,
         role,
         cluster: authority.id(),

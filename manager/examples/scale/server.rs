@@ -70,7 +70,7 @@ async fn start(directory: &Path, identity: &Arc<Identity>) -> Manager {
     let node = identity.node;
     let data_dir = directory.join(node.to_string());
     let group = GroupConfig {
-        identity: identity.clone(),
+        identity: identity.clone().into(),
         address: address(node),
         known_addresses: vec![address(fixtures::worker(0)), address(fixtures::worker(1))],
         epoch: 1,

@@ -184,7 +184,7 @@ impl ManagerCore {
         let failure = match (self.group.is_leader(), self.queue.has_room()) {
             (false, _) => Some(Failure::NotLeader),
             (true, false) => Some(Failure::Overloaded),
-            (true, true) => None,
+            (true, true) => self.state.check_change(&kind).err().map(Failure::Refused),
         };
         match failure {
             Some(failure) => out.push(Output::Reply {

@@ -1,6 +1,6 @@
 //! Runs the scheduler, and proposes its decisions and queued changes as log entries.
 
-use cluster::{Change, ChangeKind, Timestamp};
+use cluster::{CertificatesAction, Change, ChangeKind, ManagersAction, Timestamp};
 
 use super::batch::InFlight;
 use super::io::{Failure, Output, StateChanges};
@@ -48,8 +48,26 @@ impl ManagerCore {
             return;
         }
         self.decide_after = None;
+        if self.state.touched.nodes_changed {
+            self.queue.decide(self.decide_for_all_nodes());
+        }
         let decisions = self.run_scheduler(now, out);
         self.queue.decide(decisions);
+    }
+
+    /// Returns the steps that have waited for the last node: a higher version, and the end of a rotation.
+    fn decide_for_all_nodes(&self) -> Vec<ChangeKind> {
+        let raise = self
+            .state
+            .next_cluster_version()
+            .map(ChangeKind::RaiseVersion);
+        let finish = ChangeKind::Managers(ManagersAction::Certificates(
+            CertificatesAction::FinishRotation,
+        ));
+        raise
+            .into_iter()
+            .chain(self.state.can_finish_rotation().then_some(finish))
+            .collect()
     }
 
     /// Finds out why tasks wait, so that a follower can answer queries from its own state. Only leaders decide.

@@ -2,7 +2,7 @@
 //! outside.
 
 use cluster::rows::Rows;
-use cluster::{Change, State};
+use cluster::{Change, ChangeKind, State};
 use serde::{Deserialize, Serialize};
 
 use super::members::MemberChange;
@@ -138,8 +138,18 @@ pub(super) fn changes_of(entry: &LogEntry) -> Result<Vec<Change>, serde_json::Er
     match member_change_of(entry) {
         Some(change) => change.map(|_| Vec::new()),
         None if entry.data.is_empty() => Ok(Vec::new()),
-        None => serde_json::from_slice(&entry.data),
+        None => serde_json::from_slice(&entry.data).and_then(check_version),
     }
+}
+
+/// Refuses the entry with which the cluster moves to rules that this program lacks.
+fn check_version(changes: Vec<Change>) -> Result<Vec<Change>, serde_json::Error> {
+    for change in &changes {
+        if let ChangeKind::RaiseVersion(version) = change.kind {
+            version.check_known().map_err(serde::de::Error::custom)?;
+        }
+    }
+    Ok(changes)
 }
 
 /// Parses the change of members in an entry; `None` for other kinds of entries.

@@ -2,11 +2,12 @@
 //!
 //! `links` and `snapshots` carry Raft messages, and `service` receives them. `submit` takes requests to the leader, and
 //! `blobs` copies their secrets and configs. `forward` passes on calls that only the leader can answer. `roster` tells
-//! nodes about the managers.
+//! nodes about the managers, and `renewal` gives them new certificates.
 
 mod blobs;
 mod forward;
 mod links;
+mod renewal;
 mod roster;
 mod service;
 mod snapshots;
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::managers::replication_client::ReplicationClient;
 use api::tls::{self, Expected};
-use api::{Identity, Router};
+use api::{Router, SharedIdentity};
 use cluster::view::GroupView;
 use cluster::{NodeId, Version};
 use tokio::sync::{Notify, mpsc, watch};
@@ -36,7 +37,7 @@ use crate::run::{Clock, Event};
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     /// Proves to the other managers that this node is one of them.
-    pub identity: Arc<Identity>,
+    pub identity: SharedIdentity,
     /// The address at which they reach this engine.
     pub address: SocketAddr,
     /// Addresses of managers that the state may lack, such as the one of `orc join`.
@@ -163,7 +164,7 @@ impl Group {
     }
 
     pub(crate) fn node(&self) -> NodeId {
-        self.0.config.identity.node
+        self.0.config.identity.get().node
     }
 
     fn epoch(&self) -> u64 {

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use api::convert::{from_json, to_json};
 use api::managers::{
-    CertifyReply, CertifyRequest, ManagerAddress, RosterReply, RosterRequest, roster_server,
+    CertificateRecorded, CertificateReport, CertifyReply, CertifyRequest, ManagerAddress,
+    RosterReply, RosterRequest, roster_server,
 };
 use api::tls::Peer;
 use api::{pki, refusal};
-use cluster::{ChangeKind, ManagersAction, NodeId, Role, State, Version};
+use cluster::{
+    CertificatesAction, ChangeKind, ClusterVersion, Generation, ManagersAction, NodeId, Role,
+    State, Version,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -28,6 +33,7 @@ pub(super) struct Roster {
     numbers: BTreeMap<NodeId, u64>,
     addresses: Vec<ManagerAddress>,
     heartbeat_seconds: u32,
+    settings: (ClusterVersion, Generation),
 }
 
 impl Roster {
@@ -53,6 +59,10 @@ impl Roster {
                 &mut self.heartbeat_seconds,
                 seconds.try_into().unwrap_or(u32::MAX),
             )
+            | set(
+                &mut self.settings,
+                (state.cluster_version, managers.generation()),
+            )
             | set(&mut self.numbers, managers.numbers.clone())
             | set(&mut self.addresses, addresses.collect())
     }
@@ -64,6 +74,7 @@ impl Roster {
             managers: self.addresses.clone(),
             number: self.numbers.get(&node).copied(),
             heartbeat_seconds: self.heartbeat_seconds,
+            settings_json: to_json(&self.settings),
         }
     }
 }
@@ -114,6 +125,23 @@ impl roster_server::Roster for Group {
     async fn locate(&self, request: Request<RosterRequest>) -> Answer<RosterReply> {
         let node = self.caller(&request).await?;
         Ok(Response::new(self.0.roster.borrow().reply_to(node)))
+    }
+
+    async fn report_certificate(
+        &self,
+        request: Request<CertificateReport>,
+    ) -> Answer<CertificateRecorded> {
+        let node = self.caller(&request).await?;
+        let status = from_json(&request.get_ref().status_json, "the certificate")?;
+        let known = read(&self.0.events, move |state| {
+            state.nodes.get(&node)?.member.certificate
+        });
+        if known.await? != Some(status) {
+            let action = ManagersAction::Certificates(CertificatesAction::Report(node, status));
+            let recorded = self.propose(Some(ChangeKind::Managers(action))).await;
+            recorded.map_err(|failure| failure_status(&failure))?;
+        }
+        Ok(Response::new(CertificateRecorded {}))
     }
 
     async fn certify(&self, request: Request<CertifyRequest>) -> Answer<CertifyReply> {

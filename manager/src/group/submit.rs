@@ -7,7 +7,7 @@ use cluster::{ChangeKind, ManagersAction, NodeId, Refusal, Role, Version};
 use tokio::time::timeout;
 
 use super::Group;
-use crate::ask::ask;
+use crate::ask::{ask, read};
 use crate::cipher::random;
 use crate::core::{Applied, Failure};
 use crate::limits::{LEADER_WAIT, PING_INTERVAL, QUERY_WAIT};
@@ -25,6 +25,14 @@ impl Group {
                 .check_quorum_without(node)
                 .map_err(Failure::Refused)?;
         }
+        // An older leader could not even read the request.
+        let kind = read(&self.0.events, |state| {
+            state.check_change(&kind).map(|()| kind)
+        })
+        .await;
+        let kind = kind
+            .map_err(|_| Failure::NotLeader)?
+            .map_err(Failure::Refused)?;
         self.share_new_blobs().await.map_err(Failure::NoQuorum)?;
         let request = ChangeKind::Once(u64::from_le_bytes(random()), Box::new(kind));
         let applied = timeout(LEADER_WAIT, self.ask_leader(Some(&request))).await;

@@ -1,13 +1,14 @@
 //! `orc cluster`: creates a cluster, admits nodes with tokens, and shows the state of all nodes.
 
 mod recovery;
+mod settings;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use client::api::membership::{CreateRequest, NodeOptions};
 use client::cluster::view::ClusterView;
-use client::cluster::{ManagersAction, MembershipAction, Role, Timestamp, Token};
+use client::cluster::{MembershipAction, Role, Timestamp, Token};
 use serde_json::{Value, json};
 
 use super::join::{self, NodeFlags};
@@ -40,11 +41,10 @@ pub(crate) enum Command {
         format: Form,
     },
     /// Change the settings of the cluster
-    Set {
-        /// Longest time without a leader before an election starts; 1s in a new cluster
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-        election: Duration,
-    },
+    Set(settings::SetArgs),
+    /// Manage the certificate authority
+    #[command(subcommand)]
+    Ca(settings::CaCommand),
     /// Save the state, secrets and certificate authority in an encrypted file
     Backup {
         /// File to create
@@ -134,18 +134,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Init(args) => init(&mut client, args, global, output).await,
         Command::Token(command) => token(&mut client, command, output).await,
         Command::Status { format } => status(&mut client, format, output).await,
-        Command::Set { election } => {
-            let ms = u64::try_from(election.as_millis()).unwrap_or(u64::MAX);
-            client
-                .set_managers(
-                    &ManagersAction::SetElection(ms),
-                    "cannot change the cluster",
-                )
-                .await?;
-            let note = format!("elections start after {:?} to {election:?}", *election / 2);
-            join::show_done("cluster", "changed", &note, output);
-            Ok(())
-        }
+        Command::Set(args) => settings::set(&mut client, args, output).await,
+        Command::Ca(settings::CaCommand::Rotate) => settings::rotate(&mut client, output).await,
         Command::Backup { file } => recovery::backup(&mut client, file, output).await,
         Command::Restore(args) => recovery::restore(&mut client, args, global, output).await,
         Command::Recover { force } => recovery::recover(&mut client, *force, output).await,
@@ -284,6 +274,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     let now = Timestamp(now_ms());
     problems.extend(cluster.group.problem_texts());
     problems.extend(membership::problems(&cluster, now));
+    problems.extend(client::certificates::problems(&cluster, now));
     if !matches!(format, Form::Table) {
         let nodes: Value = cluster
             .nodes
@@ -294,6 +285,8 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             "ID": cluster.id, "CreatedAt": super::ps::time(cluster.created_at), "Nodes": nodes, "Problems": problems,
             "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
+            "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms.map(|ms| ms / 1_000),
+            "RootRotationInProgress": cluster.certificates.is_rotating,
         });
         return format.listing(&[object], &Table::new(&[]), output);
     }
@@ -303,7 +296,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     Ok(())
 }
 
-/// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready`.
+/// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready   version 0.2`.
 fn headline(cluster: &ClusterView, now: Timestamp) -> String {
     let group = &cluster.group;
     if group.recovered_at.is_some() {
@@ -318,8 +311,8 @@ fn headline(cluster: &ClusterView, now: Timestamp) -> String {
     let ready = group.voters().filter(|node| group.is_ready(*node)).count();
     let voters = group.voters().count();
     format!(
-        "cluster {}   {leader}   {quorum}: {ready} of {voters} voters ready",
-        cluster.id
+        "cluster {}   {leader}   {quorum}: {ready} of {voters} voters ready   version {}",
+        cluster.id, cluster.version
     )
 }
 

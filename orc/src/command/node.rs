@@ -309,7 +309,7 @@ pub(super) fn row(view: &NodeView, group: &GroupView) -> Value {
         "EngineVersion": node.description.program,
         // Docker has no such fields.
         "Role": node.member.role.to_string(), "Address": address(node), "Tasks": view.tasks,
-        "Labels": joined(&node.member.labels),
+        "Labels": joined(&node.member.labels), "CertExpiresAt": node.member.certificate.map(|status| rfc3339(status.expires_at)),
     })
 }
 

@@ -15,6 +15,7 @@ mod links;
 mod managers;
 mod moves;
 mod refusals;
+mod renewal;
 mod troubles;
 mod volumes;
 mod waiting;

@@ -39,7 +39,7 @@ pub(crate) fn row(machine: &Machine, stack: &str) -> serde_json::Value {
 
 /// Runs `orc` with arguments that contain no spaces.
 pub(crate) fn orc(machine: &Machine, line: &str) -> Outcome {
-    machine.orc(&line.split(' ').collect::<Vec<_>>())
+    machine.run(line)
 }
 
 /// Writes the Compose file of a stack into the working copy. It has the service `web` with further attributes.

@@ -138,9 +138,23 @@ impl Machine {
 
     /// Returns a command for `orc` with these arguments.
     pub(crate) fn orc_command(&self, args: &[&str]) -> Command {
-        let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_orc")));
+        let installed = fs::read_link(self.path("orc"));
+        let mut command = self.command(&installed.unwrap_or(env!("CARGO_BIN_EXE_orc").into()));
         command.args(args);
         command
+    }
+
+    /// Uses another build of `orc` from now on; `None` is the one under test.
+    pub(crate) fn install(&self, program: Option<&Path>) {
+        let _ = fs::remove_file(self.path("orc"));
+        if let Some(program) = program {
+            std::os::unix::fs::symlink(program, self.path("orc")).expect("create a link");
+        }
+    }
+
+    /// Runs `orc` with arguments that contain no spaces.
+    pub(crate) fn run(&self, line: &str) -> Outcome {
+        self.orc(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Runs a shell script on the machine.

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use super::*;
 use crate::view::Waits;
 use crate::{
-    Authority, Availability, Candidate, Cluster, MembershipAction, Node, NodeState, Role, Token,
+    Authority, Availability, Candidate, CertificatesAction, Cluster, ClusterVersion,
+    MembershipAction, Node, NodeState, Role, Token,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -358,4 +359,94 @@ fn services_can_share_a_port_with_mode_host_on_several_nodes() {
         refusal(&mut state, one_service("log", everywhere)),
         "host port 8080/tcp is already published by service `web` of stack `blog`"
     );
+}
+
+#[test]
+fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
+    let mut state = cluster();
+    add_worker(&mut state, 2);
+    let run = |state: &mut State, node, program: &str| {
+        let description = NodeDescription {
+            program: program.into(),
+            ..describe(node)
+        };
+        apply(
+            state,
+            ChangeKind::PutNode {
+                node: NodeId(node.into()),
+                description,
+            },
+        )
+        .unwrap();
+        state.next_cluster_version()
+    };
+    let (new, raise) = (
+        certificates(CertificatesAction::FinishRotation),
+        ChangeKind::RaiseVersion(ClusterVersion(0, 2)),
+    );
+    assert_eq!(run(&mut state, 1, "9.0.0"), None);
+    assert!(apply(&mut state, raise.clone()).is_err());
+    assert!(
+        state
+            .check_change(&new)
+            .unwrap_err()
+            .hint()
+            .unwrap()
+            .starts_with("upgrade n2;")
+    );
+    assert_eq!(run(&mut state, 2, "0.2.5"), Some(ClusterVersion(0, 2)));
+    apply(&mut state, raise).unwrap();
+    assert_eq!(
+        (run(&mut state, 2, "0.1.0"), state.check_change(&new)),
+        (None, Ok(()))
+    );
+    assert_eq!(
+        State::from_rows(&state.clone().into_rows()).unwrap().0,
+        state
+    );
+    state.cluster_version = ClusterVersion(9, 0);
+    let refused = State::from_rows(&state.into_rows())
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.starts_with("it needs orc 9.0 or later"),
+        "{refused}"
+    );
+}
+
+fn certificates(action: CertificatesAction) -> ChangeKind {
+    ChangeKind::Managers(crate::ManagersAction::Certificates(action))
+}
+
+#[test]
+fn replaced_authorities_are_kept_only_for_absent_nodes() {
+    let mut state = cluster();
+    add_worker(&mut state, 2);
+    disconnect(&mut state, 2);
+    let rotate = certificates(CertificatesAction::Rotate(
+        state.cluster.clone().unwrap().authority,
+    ));
+    let report = |state: &mut State, node| {
+        let status = crate::CertificateStatus {
+            generation: state.managers().unwrap().generation(),
+            ..Default::default()
+        };
+        apply(
+            state,
+            certificates(CertificatesAction::Report(NodeId(node), status)),
+        )
+        .unwrap();
+        apply(state, certificates(CertificatesAction::FinishRotation)).unwrap();
+        state.managers().unwrap().certificates.former.len()
+    };
+    for missed in 1..=crate::limits::FORMER_AUTHORITIES {
+        apply(&mut state, rotate.clone()).unwrap();
+        assert!(!state.can_finish_rotation());
+        assert_eq!(report(&mut state, 1), missed);
+    }
+    assert!(text(apply(&mut state, rotate.clone())).starts_with("n2 missed 8 rotations"));
+    connect(&mut state, 2).unwrap();
+    report(&mut state, 2);
+    apply(&mut state, rotate).unwrap();
+    assert_eq!([1, 2].map(|node| report(&mut state, node)), [1, 0]);
 }

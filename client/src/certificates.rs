@@ -1,0 +1,142 @@
+//! The certificates of a cluster: changing their life and their authority, and naming their problems.
+
+use std::time::Duration;
+
+use api::pki::Authority;
+use cluster::limits::CERTIFICATE_LIFE_MS;
+use cluster::view::ClusterView;
+use cluster::{
+    CertificateStatus, CertificatesAction, ChangeKind, ClusterVersion, ManagersAction, Node,
+    NodeState, Timestamp,
+};
+
+use crate::client::Client;
+use crate::failure::{Context, Outcome};
+use crate::refusal::refusal_in_one_line;
+use crate::task_text::span;
+
+impl Client {
+    /// Sets the life of certificates. Returns the cluster once all connected nodes have a new one, or after ten seconds.
+    pub async fn set_certificate_life(&mut self, life: Duration) -> Outcome<ClusterView> {
+        let ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX);
+        self.change_certificates(CertificatesAction::SetLife(ms), "cannot change the cluster")
+            .await
+    }
+
+    /// Replaces the authority. Returns the cluster once no connected node trusts the old one, or after ten seconds.
+    pub async fn rotate_authority(&mut self) -> Outcome<ClusterView> {
+        let doing = "cannot replace the certificate authority";
+        let authority = Authority::create().doing(|| doing.to_owned())?;
+        self.change_certificates(CertificatesAction::Rotate((&authority).into()), doing)
+            .await
+    }
+
+    async fn change_certificates(
+        &mut self,
+        action: CertificatesAction,
+        doing: &str,
+    ) -> Outcome<ClusterView> {
+        let (cluster, action) = (self.cluster().await?, ManagersAction::Certificates(action));
+        // This machine's own engine may be too old to explain that.
+        let nodes = cluster.nodes.iter().map(|view| &view.node);
+        let checked = cluster
+            .version
+            .check_change(&ChangeKind::Managers(action.clone()), nodes);
+        checked
+            .map_err(|refusal| refusal_in_one_line(doing, &api::refusal::to_status(&refusal)))?;
+        self.set_managers(&action, doing).await?;
+        self.wait_for_cluster(|cluster| {
+            let mut connected = cluster
+                .nodes
+                .iter()
+                .filter(|view| view.node.state == NodeState::Ready);
+            let settings = &cluster.certificates;
+            !settings.is_rotating
+                && connected.all(|view| view.node.generation() >= settings.generation)
+        })
+        .await
+    }
+}
+
+/// Returns the problems of the nodes' certificates as of `now`, each with its remedy.
+pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
+    // Without a leader, nodes renew their certificates but cannot report that.
+    let has_reports = cluster.group.reachable_leader().is_some();
+    let nodes = cluster.nodes.iter().map(|view| &view.node);
+    let nodes = nodes.filter(|node| has_reports || node.state != NodeState::Ready);
+    nodes
+        .filter_map(|node| problem(cluster, node, now))
+        .collect()
+}
+
+fn problem(cluster: &ClusterView, node: &Node, now: Timestamp) -> Option<String> {
+    let renews = node.release() >= ClusterVersion::CERTIFICATES;
+    let issued_at = node.member.joined_at;
+    let first = CertificateStatus {
+        issued_at,
+        expires_at: issued_at.plus_ms(CERTIFICATE_LIFE_MS),
+        ..Default::default()
+    };
+    let status = node.member.certificate.or((!renews).then_some(first))?;
+    let fault = if now >= status.expires_at {
+        format!("expired {} ago", span(now, status.expires_at))
+    } else if status.generation < cluster.certificates.authority_since {
+        "is from a replaced authority".to_owned()
+    } else if now.ms_since(status.renew_at()) > status.expires_at.ms_since(now) {
+        format!("expires in {}", span(status.expires_at, now))
+    } else {
+        return None;
+    };
+    let name = node.name();
+    let remedy = match node.state {
+        _ if !renews => format!("upgrade orc on {name}, which renews it"),
+        NodeState::Ready => format!("see `orc engine logs` on {name}"),
+        _ => format!("{name} gets a new one when it returns"),
+    };
+    Some(format!("the certificate of {name} {fault}; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::{cluster, node};
+
+    #[test]
+    fn a_certificate_is_a_problem_in_the_last_quarter_of_its_life() {
+        const DAY_MS: u64 = 86_400_000;
+        let cases = [
+            ("0.2.0", Some(100), 70, ""),
+            (
+                "0.2.0",
+                Some(100),
+                80,
+                "expires in 20d; see `orc engine logs` on n1",
+            ),
+            (
+                "0.2.0",
+                Some(100),
+                103,
+                "expired 3d ago; see `orc engine logs` on n1",
+            ),
+            ("0.2.0", None, 400, ""),
+            ("0.1.0", None, 200, ""),
+            (
+                "0.1.0",
+                None,
+                360,
+                "expires in 5d; upgrade orc on n1, which renews it",
+            ),
+        ];
+        for (program, life, today, expect) in cases {
+            let mut node = node(1, "n1").node;
+            node.description.program = program.into();
+            node.member.certificate = life.map(|days| CertificateStatus {
+                expires_at: Timestamp(days * DAY_MS),
+                ..Default::default()
+            });
+            let found =
+                problem(&cluster(Vec::new()), &node, Timestamp(today * DAY_MS)).unwrap_or_default();
+            assert_eq!(found.trim_start_matches("the certificate of n1 "), expect);
+        }
+    }
+}

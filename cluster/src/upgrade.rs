@@ -1,0 +1,128 @@
+//! The version of a cluster: the release whose fields and rules all nodes know.
+//!
+//! Managers of two releases apply the same log, and must arrive at the same rows. So a release behaves like the cluster's
+//! version, not like its own: new changes wait for it ([`ChangeKind::needed_version`]), new fields are left out of the
+//! JSON while they are unset, and new rules of `apply` test [`State::cluster_version`].
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ChangeKind, ManagersAction, Node, Refusal, State};
+
+/// The first two numbers of a release. Releases that differ only in the third one have the same formats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u32, pub u32);
+
+impl ClusterVersion {
+    /// The version of a state that does not name one.
+    pub const FIRST: Self = Self(0, 1);
+    /// Adds [`crate::Certificates`].
+    pub const CERTIFICATES: Self = Self(0, 2);
+    /// The version of this program.
+    pub const CURRENT: Self = Self(0, 2);
+
+    /// Parses the version of a release: `0.2` or `0.2.1`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.trim().split('.').map(|number| number.parse().ok());
+        Some(Self(numbers.next()??, numbers.next()??))
+    }
+
+    /// Checks that this program knows the version.
+    ///
+    /// # Errors
+    /// The version is newer than this program.
+    pub fn check_known(self) -> Result<(), NewerVersion> {
+        (self <= Self::CURRENT)
+            .then_some(())
+            .ok_or(NewerVersion(self))
+    }
+
+    /// Checks that a cluster with this version and these nodes can apply a change.
+    ///
+    /// # Errors
+    /// The change needs a higher version. The refusal names the nodes to upgrade.
+    pub fn check_change<'a>(
+        self,
+        kind: &ChangeKind,
+        nodes: impl Iterator<Item = &'a Node>,
+    ) -> Result<(), Refusal> {
+        let needed = kind.needed_version();
+        if needed <= self {
+            return Ok(());
+        }
+        let older = crate::node::names(nodes.filter(|node| node.release() < needed));
+        Err(Refusal::Conflict {
+            message: format!(
+                "this needs orc {needed} on all nodes, and the cluster has version {self}"
+            ),
+            hint: Some(match older.is_empty() {
+                true => {
+                    "the version rises as soon as the managers have a leader; try again".to_owned()
+                }
+                false => {
+                    format!("upgrade {older}; `orc node rm` removes a node that will not return")
+                }
+            }),
+        })
+    }
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+/// Data or a cluster belongs to a later release than this program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it needs orc {0} or later, and this is orc {own}", own = ClusterVersion::CURRENT)]
+pub struct NewerVersion(pub ClusterVersion);
+
+impl Node {
+    /// Returns the highest cluster version that the node's program knows.
+    #[must_use]
+    pub fn release(&self) -> ClusterVersion {
+        ClusterVersion::parse(&self.description.program).unwrap_or_default()
+    }
+}
+
+impl ChangeKind {
+    /// Returns the version that a cluster needs before the change may enter its log. Older managers could not read it.
+    #[must_use]
+    pub fn needed_version(&self) -> ClusterVersion {
+        match self {
+            Self::Once(_, kind) => kind.needed_version(),
+            Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
+            _ => ClusterVersion::FIRST,
+        }
+    }
+}
+
+impl State {
+    /// Returns the version that all nodes support, if the cluster has not reached it. Nodes that are down count, because
+    /// they may return.
+    #[must_use]
+    pub fn next_cluster_version(&self) -> Option<ClusterVersion> {
+        let mut releases = self.nodes.values().map(Node::release);
+        let lowest = releases.try_fold(ClusterVersion::CURRENT, |lowest, release| {
+            Some(lowest.min(release)).filter(|lowest| *lowest > self.cluster_version)
+        });
+        lowest.filter(|_| !self.nodes.is_empty())
+    }
+
+    /// Checks that all managers can read a change.
+    ///
+    /// # Errors
+    /// See [`ClusterVersion::check_change`].
+    pub fn check_change(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        self.cluster_version.check_change(kind, self.nodes.values())
+    }
+}

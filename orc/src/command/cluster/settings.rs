@@ -1,0 +1,64 @@
+//! `orc cluster set` and `orc cluster ca`.
+
+use std::time::Duration;
+
+use client::cluster::{ManagersAction, Timestamp};
+use client::failure::Outcome;
+use client::{Client, certificates, now_ms};
+
+use super::{in_words, parse_duration};
+use crate::command::join::show_done;
+use crate::output::Output;
+
+/// Flags of `orc cluster set`.
+#[derive(Debug, clap::Args)]
+#[group(required = true)]
+pub(crate) struct SetArgs {
+    /// Longest time without a leader before an election starts; 1s in a new cluster
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    election: Option<Duration>,
+    /// Life of the nodes' certificates, which are renewed after half of it; 365d in a new cluster
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    cert_expiry: Option<Duration>,
+}
+
+/// The subcommands of `orc cluster ca`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum CaCommand {
+    /// Replace the certificate authority and the certificates of all nodes, and revoke all tokens
+    Rotate,
+}
+
+pub(super) async fn set(client: &mut Client, args: &SetArgs, output: &Output) -> Outcome {
+    if let Some(life) = args.cert_expiry {
+        client.set_certificate_life(life).await?;
+        let note = format!("certificates are valid for {}", in_words(life));
+        show_done("cluster", "changed", &note, output);
+    }
+    if let Some(election) = args.election {
+        let ms = u64::try_from(election.as_millis()).unwrap_or(u64::MAX);
+        client
+            .set_managers(
+                &ManagersAction::SetElection(ms),
+                "cannot change the cluster",
+            )
+            .await?;
+        let note = format!("elections start after {:?} to {election:?}", election / 2);
+        show_done("cluster", "changed", &note, output);
+    }
+    Ok(())
+}
+
+pub(super) async fn rotate(client: &mut Client, output: &Output) -> Outcome {
+    let cluster = client.rotate_authority().await?;
+    let note = match cluster.certificates.is_rotating {
+        true => "the old one is trusted until all connected nodes have a new certificate",
+        false => "the old one is no longer trusted",
+    };
+    show_done("authority", "replaced", note, output);
+    for problem in certificates::problems(&cluster, Timestamp(now_ms())) {
+        output.warning(&problem);
+    }
+    output.note("Tokens are revoked, and backups hold the old authority: run `orc cluster backup FILE` again.");
+    Ok(())
+}
