@@ -51,6 +51,9 @@ const PATTERNS: [(&str, &str); 17] = [
     ("settle", r"(?i)settl(e|es|ed|ing)\b"),
 ];
 
+/// Files with the keys that the first release stored.
+const OLD_NAMES: [&str; 2] = ["format_1/names.rs", "examples/random_logs.rs"];
+
 /// Counts by rule and crate. Documents count as one crate, `docs`.
 type Counts = BTreeMap<(String, String), usize>;
 
@@ -61,7 +64,7 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// Returns the texts of the workspace by crate. Generated code and this test are left out.
+/// Returns the texts of the workspace by crate. Generated code, the stored names of the first release and this test are left out.
 fn texts() -> Vec<(String, String)> {
     let mut texts = Vec::new();
     let mut directories = vec![root()];
@@ -85,7 +88,10 @@ fn texts() -> Vec<(String, String)> {
                 if !["target", "generated"].contains(&name.as_str()) && !name.starts_with('.') {
                     directories.push(path);
                 }
-            } else if name.ends_with(".rs") && name != "wording.rs" {
+            } else if name.ends_with(".rs")
+                && name != "wording.rs"
+                && !OLD_NAMES.iter().any(|file| path.ends_with(file))
+            {
                 texts.push((
                     first.unwrap_or_default(),
                     fs::read_to_string(&path).expect("a source"),

@@ -18,8 +18,8 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::engine::dirs::Dirs;
-use crate::engine::service::Service;
 use crate::engine::identity::check_engine;
+use crate::engine::service::Service;
 use crate::engine::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
 pub use crate::refusal::{incompatible_reply, refusal};

@@ -12,6 +12,7 @@ pub mod install;
 mod limits;
 mod log;
 mod membership;
+mod migrate;
 mod node_file;
 pub mod serve;
 mod services;

@@ -18,7 +18,7 @@ use crate::id_lock::IdLock;
 use crate::install::shutdown_unit::ShutdownUnit;
 use crate::limits::{LAST_ANSWERS, RESTART_RETRY, RESTART_WAIT};
 use crate::services::Services;
-use crate::log;
+use crate::{log, migrate};
 
 /// Worker threads. With two of them, one slow disk operation does not block everything; more would only use memory.
 const WORKERS: usize = 2;
@@ -26,6 +26,7 @@ const WORKERS: usize = 2;
 /// `ready` once the engine answers requests.
 pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome {
     privileges::check()?;
+    migrate::refuse_newer(&dirs.data)?;
     private_dir(&dirs.data)?;
     // The permissions are fixed before the engine creates any files.
     let was_open = close_to_others(&dirs.data)?;
@@ -43,6 +44,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     privileges::lower_oom_score();
     let id = identity::engine_id(&dirs.data)?;
     let _name = IdLock::take(&id, &dirs.data)?;
+    migrate::run(dirs, &id)?;
     let _unit = ShutdownUnit::start(dirs);
     let mut engine = Engine {
         dirs,

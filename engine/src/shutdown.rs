@@ -12,6 +12,7 @@ use crate::services::Services;
 /// cluster meanwhile. Otherwise this process adopts the containers.
 pub fn run(dirs: &Dirs) -> Outcome {
     privileges::check()?;
+    crate::migrate::refuse_newer(&dirs.data)?;
     let _lock = loop {
         start::shut_down(dirs)?;
         if !agent::has_shims(&dirs.run) {
@@ -27,6 +28,7 @@ pub fn run(dirs: &Dirs) -> Outcome {
     privileges::raise_open_files();
     privileges::set_umask();
     let id = identity::engine_id(&dirs.data)?;
+    crate::migrate::run(dirs, &id)?;
     let runtime = crate::serve::runtime()?;
     let result = runtime.block_on(Services::stop_containers(dirs, &id));
     runtime.shutdown_timeout(LAST_ANSWERS);

@@ -45,4 +45,5 @@ mod support;
 mod survive;
 mod up;
 mod updates;
+mod upgrade;
 mod waiting;

@@ -2,7 +2,7 @@
 //! worker, only an agent.
 
 mod routers;
-mod start;
+pub(crate) mod start;
 
 use std::time::Duration;
 

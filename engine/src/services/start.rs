@@ -80,7 +80,10 @@ impl Services {
     pub(crate) async fn stop_containers(dirs: &Dirs, engine_id: &str) -> Outcome {
         let node = node_id(engine_id);
         let file = NodeFile::read(&dirs.data, node)?;
-        let config = agent_config(dirs, engine_id, node, file.as_ref())?;
+        let identity = file
+            .as_ref()
+            .map(|file| Arc::new(file.identity.clone()).into());
+        let config = agent_config(dirs, engine_id, node, file.as_ref().zip(identity.as_ref()))?;
         let mut tasks = JoinSet::new();
         let agent = agent::start(config, in_process(Router::new(), &mut tasks)).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
@@ -121,7 +124,7 @@ impl Services {
     }
 }
 
-fn node_id(engine_id: &str) -> NodeId {
+pub(crate) fn node_id(engine_id: &str) -> NodeId {
     // The id has eight hexadecimal digits. A node id must not be 0.
     let id = u64::from_str_radix(engine_id, 16).unwrap_or_default();
     NodeId(id.max(1))

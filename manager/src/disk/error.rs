@@ -23,7 +23,9 @@ pub enum DiskError {
         what: String,
     },
     /// Another version of orc wrote the file.
-    #[error("it has format {found}, and this version needs format {FORMAT}")]
+    #[error(
+        "it has format {found}, which needs a later version of orc; this one has format {FORMAT}"
+    )]
     OtherFormat {
         /// The format of the file.
         found: u64,

@@ -25,8 +25,6 @@ const FORMAT: u64 = 2;
 const LOG_FILE: &str = "entries.redb";
 const ROWS_FILE: &str = "rows.redb";
 const MARK_FILE: &str = "entries.mark";
-/// Format 1 had the log and the whole state in this file.
-const FORMAT_1_FILE: &str = "log.redb";
 
 /// The open files of a manager.
 pub(crate) struct Disk {
@@ -68,9 +66,7 @@ impl Disk {
                 path: directory.into(),
             });
         }
-        if directory.join(FORMAT_1_FILE).exists() {
-            return Err(DiskError::OtherFormat { found: 1 });
-        }
+
         let cipher = Cipher::open(directory).map_err(cannot_open)?;
         let mut disk = Self {
             log: DataFile::open(directory.join(LOG_FILE), cipher.clone())?,

@@ -120,6 +120,27 @@ mod tests {
     }
 
     #[test]
+    fn messages_of_earlier_releases_keep_their_form() {
+        let lines = concat!(
+            include_str!("../../../tests/upgrade/samples/256e6b9/shim.jsonl"),
+            include_str!("../../../tests/upgrade/samples/b5db2ec/shim.jsonl"),
+        );
+        assert!(lines.lines().count() >= 8);
+        for line in lines.lines() {
+            let request = serde_json::from_str::<Request>(line).map(|message| encode(&message));
+            let bytes =
+                request.or(serde_json::from_str::<Reply>(line).map(|message| encode(&message)));
+            let bytes = bytes.unwrap().unwrap();
+            let advice = "shims of earlier releases still run, see tests/upgrade/README.md";
+            assert_eq!(
+                (bytes[0], &*String::from_utf8_lossy(&bytes[HEADER_BYTES..])),
+                (1, line),
+                "{advice}"
+            );
+        }
+    }
+
+    #[test]
     fn invalid_headers_are_rejected_before_allocating() {
         let check = |bytes: &[u8], expect: &str| {
             let error = decode::<Request>(bytes).unwrap_err().to_string();

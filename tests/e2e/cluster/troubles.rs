@@ -98,25 +98,6 @@ fn f08_the_only_manager_refuses_damaged_files() {
     machine.leaves_nothing();
 }
 
-#[test]
-fn a_data_directory_in_format_1_is_refused() {
-    let machine = Machine::new("old-format");
-    let in_manager = |script| {
-        machine
-            .shell(&format!("d=\"$ORC_DATA_DIR\"/manager; {script}"))
-            .ok()
-            .to_owned()
-    };
-    in_manager("umask 077; mkdir -p $d && echo old > $d/log.redb");
-    machine
-        .orc(&["ls"])
-        .exits(1)
-        .says("cannot open the data directory: it has format 1, and this version needs format 2")
-        .says("run `orc down` with the old version, then start with an empty directory");
-    assert_eq!(in_manager("cat $d/* && rm -r $d").trim(), "old");
-    machine.shows_nothing_left();
-}
-
 /// A command that writes to a file until this value is dropped.
 struct Stream(Child, std::path::PathBuf);
 

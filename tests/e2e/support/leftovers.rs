@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 3] = ["lo", "eth0", "eth1"];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 13] = [
+const KEPT_FILES: [&str; 15] = [
     "agent.redb",
     "blobs",
     "build",
@@ -20,10 +20,12 @@ const KEPT_FILES: [&str; 13] = [
     "engine.lock",
     "engine.log",
     "engine.log.1",
+    "format-1",
     "images",
     "manager",
     "run",
     "start.lock",
+    "version",
     "volumes",
 ];
 

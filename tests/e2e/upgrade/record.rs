@@ -1,0 +1,80 @@
+//! Lets the release `ORC_RECORD` write the samples of its data directories.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use super::{FORMAT_1, fill, prepare, program_of, sample};
+use crate::support::{Cluster, GitServer, Machine};
+
+/// Installs the release with the data directory `/run/data`.
+fn install(machine: &Machine, release: &str) {
+    prepare(machine);
+    machine.file(
+        "release",
+        &format!(
+            "#!/bin/sh\nORC_DATA_DIR=/run/data exec {} \"$@\"",
+            program_of(release).display()
+        ),
+    );
+    let script = machine.work().join("release");
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("the script exists");
+    machine.install(Some(&script));
+}
+
+/// Saves the files that survive a power failure.
+fn save(machine: &Machine, file: &str) {
+    machine.run("engine stop").ok();
+    machine
+        .shell(&format!(
+            "tar -cJf {file} -C /run/data --exclude ./run --exclude ./engine.log ."
+        ))
+        .ok();
+}
+
+#[test]
+#[ignore = "run by `tests/upgrade/run.sh record COMMIT`"]
+fn a_release_writes_its_samples() {
+    let release = std::env::var("ORC_RECORD").expect("the commit of a release");
+    let machine = Machine::new("record");
+    install(&machine, &release);
+    fill(&machine);
+    let trace = format!(
+        r#"strace -f -s 4096 -o trace -p {} 2>attached & until [ -s attached ]; do :; done
+        for command in /tools/demo\ id /missing; do ./release -p shop exec -T store $command; done
+        ./release -p shop restart web; kill $!; wait
+        sed 's/\\"/"/g' trace | grep -oE '\{{"(Exec|Signal|Started|Exited|Failed)":\{{[^}}]*\}}\}}' | sort -u > {}"#,
+        machine.engine().expect("an engine"),
+        sample(&release, "shim.jsonl"),
+    );
+    machine.shell(&trace).ok();
+    save(&machine, &sample(&release, "machine.tar.xz"));
+    if release != FORMAT_1 {
+        record_cluster(&release);
+    }
+}
+
+fn record_cluster(release: &str) {
+    let cluster = Cluster::machines("record", 2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    install(n1, release);
+    install(n2, release);
+    cluster.create_with_managers(1, 1);
+    fill(n1);
+    n1.run("secret create token first.env").ok();
+    let server = GitServer::new(n1, "10.0.0.11:3000");
+    server.push(
+        "name: blog\nservices: {idle: {image: localhost/box, command: [none], scale: 0}}",
+        "Start",
+    );
+    n1.run(&format!("git add --insecure {}", server.url)).ok();
+    let backup = n1.run("cluster backup backup.orc");
+    fs::copy(n1.work().join("backup.orc"), sample(release, "backup.orc"))
+        .expect("the backup exists");
+    fs::write(
+        sample(release, "backup.key"),
+        backup.ok().rsplit(' ').next().expect("a key"),
+    )
+    .expect("the key is saved");
+    save(n2, &sample(release, "worker.tar.xz"));
+    save(n1, &sample(release, "manager.tar.xz"));
+}

@@ -1,0 +1,129 @@
+//! Upgrades from running programs of earlier releases.
+
+use std::fs;
+
+use super::{FORMAT_1, FORMAT_2, check, fill, go_through_daily_work, prepare, program_of};
+use crate::support::{Cluster, GitServer, Load, Machine, eventually};
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn containers_of_each_release_keep_running() {
+    for release in [FORMAT_1, FORMAT_2] {
+        let machine = Machine::new(release);
+        prepare(&machine);
+        machine.install(Some(&program_of(release)));
+        fill(&machine);
+        let before = machine.pids_of("/tools/demo");
+        machine.install(None);
+        // The first command meets the old engine.
+        check(&machine);
+        machine.run("engine stop").ok();
+        check(&machine);
+        machine.run("engine stop").ok();
+        // The old program must do no harm either.
+        machine
+            .program(&program_of(release), &["ls"])
+            .exits(1)
+            .never_says("remove ");
+        check(&machine);
+        assert_eq!(machine.pids_of("/tools/demo"), before);
+        go_through_daily_work(&machine);
+        machine.leaves_nothing();
+    }
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_cluster_is_upgraded_with_its_leader_first() {
+    upgrade_cluster("leader-first", [1, 2, 3, 4]);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_cluster_is_upgraded_with_its_leader_last() {
+    upgrade_cluster("leader-last", [4, 3, 2, 1]);
+}
+
+const DATABASE: &str = "
+name: books
+services:
+  db:
+    image: postgres:17
+    environment: {POSTGRES_PASSWORD: word}
+    volumes: ['data:/var/lib/postgresql/data']
+    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s, start_period: 1m}
+  job: {image: orc/demo, command: [demo, count], environment: {STEP: 'NUMBER'}}
+volumes: {data: {}}
+";
+
+fn upgrade_cluster(name: &str, order: [usize; 4]) {
+    let cluster = Cluster::machines(name, 5);
+    assert!(cluster.serve_images());
+    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(FORMAT_2))));
+    cluster.create_with_managers(3, 1);
+    cluster.start_shop(4);
+    let (n1, outside) = (cluster.on(1), cluster.on(5));
+    let server = GitServer::new(outside, "10.0.0.15:3000");
+    server.push(DATABASE, "Start");
+    n1.run(&format!("git add --insecure {} --interval 1s", server.url))
+        .ok();
+    let sql = |text: &str| {
+        n1.orc(&[
+            "-p", "books", "exec", "-T", "db", "psql", "-U", "postgres", "-tAc", text,
+        ])
+        .ok()
+        .to_owned()
+    };
+    sql("create table steps (node int)");
+    let processes = || {
+        (
+            cluster.pids(1..=4),
+            sql("select pg_postmaster_start_time()"),
+        )
+    };
+    let before = processes();
+    assert_eq!(cluster.leader(1), 1);
+    for node in order {
+        n1.program(
+            env!("CARGO_BIN_EXE_orc").as_ref(),
+            &["cluster", "ca", "rotate"],
+        )
+        .exits(1)
+        .says(&format!("n{node}"));
+        let load = Load::start(outside, &format!("10.0.0.1{node}:8080"));
+        std::thread::scope(|scope| {
+            let changes = scope.spawn(|| fill_log(cluster.on(node % 3 + 1)));
+            cluster.on(node).install(None);
+            cluster.on(node).run("engine stop").ok();
+            cluster.on(node).run("ls").ok();
+            cluster.becomes_healthy(1, 3);
+            server.push(&DATABASE.replace("NUMBER", &node.to_string()), "Step");
+            eventually("the commit runs", || {
+                n1.run("-p books exec -T job demo env STEP").stdout.trim() == node.to_string()
+            });
+            changes.join().expect("no change fails");
+        });
+        assert_eq!(load.failures().len(), 0);
+        sql(&format!("insert into steps values ({node})"));
+    }
+    n1.run("cluster ca rotate").ok();
+    assert_eq!(
+        (processes(), sql("select count(*) from steps")),
+        (before, "4".to_owned())
+    );
+    for node in 1..=3 {
+        let log = fs::read_to_string(cluster.on(node).data().join("engine.log")).expect("a log");
+        assert!(
+            !log.contains("another state") && !log.contains("panicked"),
+            "{log}"
+        );
+    }
+}
+
+/// Adds enough entries for the managers to compare their checksums.
+fn fill_log(manager: &Machine) {
+    for _ in 0..500 {
+        manager.run("cluster token worker").ok();
+        manager.run("cluster token revoke --all").ok();
+    }
+}

@@ -1,0 +1,127 @@
+//! The data directories that earlier releases have left open whole. An engine's id names its cgroups, so only one scenario
+//! may run the containers of a sample.
+
+use std::fs;
+
+use super::{FORMAT_1, FORMAT_2, check, go_through_daily_work, prepare, sample};
+use crate::support::{Cluster, Machine, eventually};
+
+fn unpack(machine: &Machine, release: &str, name: &str) {
+    prepare(machine);
+    machine
+        .shell(&format!("tar -xf {} -C /run/data", sample(release, name)))
+        .ok();
+}
+
+/// Returns the names and checksums of all files in a directory, except those of a starting engine.
+fn files(machine: &Machine, directory: &str) -> String {
+    let list = format!(
+        "cd {directory} && find . -type f ! -name '*.lock' ! -name engine.log | sort | xargs sha256sum"
+    );
+    machine.shell(&list).ok().to_owned()
+}
+
+#[test]
+fn format_1_opens_whole_although_its_migration_is_killed_at_each_step() {
+    let machine = Machine::new("format-1");
+    unpack(&machine, FORMAT_1, "machine.tar.xz");
+    let before = files(&machine, "/run/data/manager");
+    let mut kills = 0;
+    while machine.data().join("manager/log.redb").exists() {
+        // Each attempt gets one step further, and starts from what the last one has left. Threads start after the migration.
+        kills += 1;
+        let orc = env!("CARGO_BIN_EXE_orc");
+        machine.shell(&format!("strace -o /dev/null -e inject=fsync,fdatasync:signal=KILL:when={kills} -e inject=clone,clone3:signal=KILL {orc} engine run")).exits(137);
+    }
+    assert!(kills > 10, "{kills} steps");
+    check(&machine);
+    assert_eq!(files(&machine, "/run/data/format-1/manager"), before);
+    go_through_daily_work(&machine);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn damaged_and_newer_data_stays_as_it_is() {
+    let machine = Machine::new("unusable-data");
+    unpack(&machine, FORMAT_1, "machine.tar.xz");
+    machine.shell("echo 0badda7a > /run/data/engine.id").ok();
+    for (change, message) in [
+        ("echo >> /run/data/manager/log.redb", "log.redb` is damaged"),
+        ("echo 7.1 > /run/data/version", "it needs orc 7.1 or later"),
+    ] {
+        machine.shell(change).ok();
+        let before = files(&machine, "/run/data");
+        machine
+            .run("ls")
+            .exits(1)
+            .says(message)
+            .never_says("remove");
+        assert_eq!(files(&machine, "/run/data"), before);
+    }
+}
+
+#[test]
+fn format_2_opens_whole() {
+    let machine = Machine::new("format-2");
+    unpack(&machine, FORMAT_2, "machine.tar.xz");
+    check(&machine);
+    machine.run("-p shop history").says("r2");
+    go_through_daily_work(&machine);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_cluster_of_format_2_gets_new_commands_with_its_last_node() {
+    let cluster = Cluster::machines("cluster-format-2", 2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    unpack(n1, FORMAT_2, "manager.tar.xz");
+    unpack(n2, FORMAT_2, "worker.tar.xz");
+    eventually("only n2 is missing", || {
+        n1.run("cluster ca rotate")
+            .exits(1)
+            .stderr
+            .contains("upgrade n2;")
+    });
+    n2.run("ls").ok();
+    eventually("the version rises", || {
+        cluster.status(1)["Version"] != "0.1"
+    });
+    n1.run("cluster ca rotate").ok();
+    check(n1);
+    n1.run("git ls").says("infra");
+    n1.run("secret ls").says("token");
+    go_through_daily_work(n1);
+}
+
+#[test]
+fn a_backup_of_format_2_is_restored_and_lost_nodes_do_not_block_the_version() {
+    let cluster = Cluster::machines("backup-format-2", 1);
+    let (new, key) = (
+        cluster.on(1),
+        fs::read_to_string(sample(FORMAT_2, "backup.key")).unwrap(),
+    );
+    new.orc(&[
+        "cluster",
+        "restore",
+        &sample(FORMAT_2, "backup.orc"),
+        "--key",
+        &key,
+        "--name",
+        "new",
+    ])
+    .ok();
+    new.run("-p shop history").says("r2");
+    new.run("git ls").says("infra");
+    new.run("secret ls").says("token");
+    new.run("cluster set --cert-expiry 30d")
+        .exits(1)
+        .says("upgrade n1, n2;");
+    for node in ["n1", "n2"] {
+        eventually("the node is removed", || {
+            new.run(&format!("node rm --lose-volumes {node}")).code == 0
+        });
+    }
+    eventually("the version rises", || {
+        new.run("cluster set --cert-expiry 30d").code == 0
+    });
+}

@@ -1,0 +1,225 @@
+//! Fails if this program would store, send or decide something else than the earlier releases. See `README.md` beside it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use cluster::compose_spec::{LoadRequest, MemoryFiles, load};
+use cluster::feed::{Publisher, Reader};
+use cluster::rows::Rows;
+use cluster::view::ClusterView;
+use cluster::{Change, ClusterVersion, NodeId, StackSpec, State};
+use regex::Regex;
+use serde_json::{Value, from_value, json};
+
+const KEEP_RULES: &str = "Managers of the last release would get another state. Leave a new field out of the JSON while it is \
+    unset, and let a new rule wait for `State::cluster_version`; see tests/upgrade/README.md. Do not record the samples again.";
+const KEEP_HASH: &str = "The first `up` after an upgrade would replace containers. Let only attributes that the last release \
+    refused change the hash; see tests/upgrade/README.md.";
+const KEEP_MESSAGES: &str = "Nodes of the last release would misread this message. Only add fields that have a default; see \
+    tests/upgrade/README.md.";
+
+static SAMPLES: LazyLock<Vec<Value>> = LazyLock::new(|| {
+    let file = root().join("tests/upgrade/samples/b5db2ec/logs.jsonl.xz");
+    let lines = Command::new("xz")
+        .arg("-dc")
+        .arg(file)
+        .output()
+        .expect("xz is installed")
+        .stdout;
+    let samples = serde_json::Deserializer::from_slice(&lines).into_iter();
+    let samples: Vec<Value> = samples.map(|sample| sample.expect("JSON")).collect();
+    assert!(samples.len() >= 20);
+    samples
+});
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a text")
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().expect("a list")
+}
+
+fn stored_state(sample: &Value) -> State {
+    let mut rows = Rows::default();
+    for row in list(&sample["rows"]) {
+        rows.push(text(&row[0]).as_bytes(), text(&row[1]).as_bytes());
+    }
+    State::from_rows(&rows).expect(KEEP_RULES).0
+}
+
+/// Checks that a message has all fields of an earlier one, with their values.
+fn assert_extends(new: &Value, old: &Value, path: &str) {
+    match old {
+        Value::Object(fields) => fields
+            .iter()
+            .for_each(|(key, old)| assert_extends(&new[key], old, &format!("{path}/{key}"))),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .for_each(|(at, old)| assert_extends(&new[at], old, path)),
+        _ => assert_eq!(new, old, "{path}: {KEEP_MESSAGES}"),
+    }
+}
+
+#[test]
+fn logs_of_the_last_release_lead_to_the_same_rows_and_checksum() {
+    for sample in &*SAMPLES {
+        let changes: Vec<Change> = serde_json::from_str(text(&sample["log"])).expect(KEEP_RULES);
+        assert!(
+            serde_json::to_string(&changes).unwrap() == text(&sample["log"]),
+            "{KEEP_RULES}"
+        );
+        let mut replayed = State::new();
+        changes
+            .into_iter()
+            .for_each(|change| drop(replayed.apply(change)));
+        for state in [replayed, stored_state(sample)] {
+            // The last row has the checksum of all others.
+            for ((key, value), old) in state.into_rows().iter().zip(list(&sample["rows"])) {
+                assert_eq!(
+                    json!([key, value].map(String::from_utf8_lossy)),
+                    *old,
+                    "{KEEP_RULES}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn services_keep_their_hash() {
+    let request = LoadRequest {
+        working_dir: "/work".into(),
+        ..LoadRequest::default()
+    };
+    for file in SAMPLES.iter().flat_map(|sample| list(&sample["files"])) {
+        let project = load(
+            &request,
+            &MemoryFiles::fixture(&request.working_dir, text(&file[0])),
+        )
+        .project;
+        for (name, spec) in StackSpec::from_project(&project.unwrap(), &Default::default())
+            .unwrap()
+            .services
+        {
+            assert_eq!(
+                spec.hash,
+                file[1]["services"][name]["hash"],
+                "{KEEP_HASH}\n{}",
+                text(&file[0])
+            );
+        }
+    }
+}
+
+#[test]
+fn assignments_and_views_are_understood_in_both_directions() {
+    let parts = |feed: &[u8]| -> Value {
+        serde_json::Deserializer::from_slice(feed)
+            .into_iter::<Value>()
+            .flatten()
+            .collect()
+    };
+    for sample in &*SAMPLES {
+        let (state, node, waits) = (stored_state(sample), NodeId(1), Default::default());
+        let old_feed = text(&sample["feed"]).as_bytes();
+        assert!(Reader::default().read(old_feed).is_ok(), "{KEEP_MESSAGES}");
+        from_value::<Vec<cluster::view::StackView>>(sample["stacks"].clone()).expect(KEEP_MESSAGES);
+        from_value::<Option<ClusterView>>(sample["cluster"].clone()).expect(KEEP_MESSAGES);
+        let mut publisher = Publisher::default();
+        publisher.subscribe(node, 0);
+        let feed = publisher.publish(&state, &[], [node].into())[&node].concat();
+        assert_extends(&parts(&feed), &parts(old_feed), "feed");
+        let stacks: Vec<_> = state
+            .stacks
+            .keys()
+            .map(|name| state.stack_view(name, &waits))
+            .collect();
+        for (name, new) in [
+            ("stacks", json!(stacks)),
+            ("assignments", json!(state.assignments(node))),
+            ("cluster", json!(state.cluster_view(&waits))),
+        ] {
+            assert_extends(&new, &sample[name], name);
+        }
+    }
+}
+
+#[test]
+fn the_cluster_version_is_that_of_the_program() {
+    assert_eq!(
+        ClusterVersion::parse(env!("CARGO_PKG_VERSION")),
+        Some(ClusterVersion::CURRENT)
+    );
+}
+
+/// Returns the sources below a directory, without their comments.
+fn sources(directory: &Path) -> String {
+    let read = |path: PathBuf| match path.is_dir() {
+        true => sources(&path),
+        false => fs::read_to_string(path).expect("a source"),
+    };
+    let all: String = fs::read_dir(directory)
+        .expect("a directory")
+        .map(|entry| read(entry.expect("an entry").path()))
+        .collect();
+    all.lines()
+        .flat_map(|line| [line.split("//").next().unwrap_or_default(), "\n"])
+        .collect()
+}
+
+/// Samples cannot contain every variant of every type. This list notices changes to the others.
+#[test]
+fn each_change_of_a_stored_or_sent_type_is_deliberate() {
+    let definition = Regex::new(concat!(
+        r"(?m)^#\[derive\([^\]]*Serialize[^\]]*\]\n((?:#.*\n)*.*(?:;$|\{\n(?s:.*?)\n\}))",
+        r"|^((?:message|service) .*(?:\} *$|\{ *\n(?s:.*?)\n\}))",
+    ))
+    .unwrap();
+    let mut found = BTreeSet::new();
+    for directory in [
+        "agent/src",
+        "api/proto",
+        "api/src",
+        "cluster/src",
+        "engine/src",
+        "images/src",
+        "manager/src",
+        "runtime/src",
+    ] {
+        for one in definition.captures_iter(&sources(&root().join(directory))) {
+            let words = one
+                .get(1)
+                .or(one.get(2))
+                .unwrap()
+                .as_str()
+                .split_whitespace();
+            let words: Vec<_> = words
+                .filter(|word| *word != "pub" && !word.starts_with("pub("))
+                .collect();
+            found.insert(format!("{directory}: {}\n", words.join(" ")));
+        }
+    }
+    let path = root().join("tests/upgrade/types.txt");
+    if std::env::var_os("BLESS").is_some() {
+        fs::write(&path, String::from_iter(found.clone())).unwrap();
+    }
+    let known = fs::read_to_string(path)
+        .unwrap()
+        .split_inclusive('\n')
+        .map(str::to_owned)
+        .collect();
+    let changed = String::from_iter(found.symmetric_difference(&known).cloned());
+    assert!(
+        changed.is_empty(),
+        "{changed}\nCheck these types against tests/upgrade/README.md, then run this test with BLESS=1."
+    );
+}
