@@ -314,7 +314,7 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
     machine.describe()
 }
 
-pub use overlay_net::{has_vxlan, overlay_device};
+pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device};
 pub use runtime::has_shims;
 
 pub(crate) use images::chain;

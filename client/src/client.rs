@@ -52,7 +52,7 @@ impl Client {
                 return client.refuse_newer_engine().await.map(|()| client);
             }
             // This program cannot read the answers of that engine.
-            start::stop(dirs)?;
+            start::restart(dirs)?;
         }
         start::start(dirs)?;
         let client = Self::running(dirs).await?;
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Fails if the engine is newer than this program, whose requests could drop what it does not know.
-    async fn refuse_newer_engine(&mut self) -> Outcome {
+    pub async fn refuse_newer_engine(&mut self) -> Outcome {
         // An engine that does not answer fails the caller's own request, with a better message.
         let Ok(engine) = self.version().await else {
             return Ok(());
@@ -98,13 +98,12 @@ impl Client {
             output.note("the engine's service runs another build of orc; run `orc engine install` to replace it");
             return Ok(());
         }
-        check_engine(&version.program)?;
+
         output.note(&format!(
             "restarting the engine, which is another version (orc {})",
             version.program
         ));
-        start::stop(&self.dirs)?;
-        start::start(&self.dirs)?;
+        start::restart(&self.dirs)?;
         *self = Self::running(&self.dirs.clone())
             .await?
             .ok_or_else(|| start::exited_early(&self.dirs))?;

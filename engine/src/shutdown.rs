@@ -1,4 +1,4 @@
-//! Stops all containers and the engine (`orc engine shutdown`).
+//! Ends the engine: with all containers (`orc engine shutdown`), or for a new one (`orc engine restart`).
 
 use client::engine::dirs::Dirs;
 use client::engine::lock::Lock;
@@ -33,4 +33,12 @@ pub fn run(dirs: &Dirs) -> Outcome {
     let result = runtime.block_on(Services::stop_containers(dirs, &id));
     runtime.shutdown_timeout(LAST_ANSWERS);
     result
+}
+
+/// Replaces the engine with one of this program. Containers keep running, and their name lookups wait.
+pub fn restart(dirs: &Dirs) -> Outcome {
+    privileges::check()?;
+    crate::migrate::refuse_newer(&dirs.data)?;
+    privileges::raise_open_files();
+    agent::hold_dns_queries(&dirs.run, || start::restart(dirs))
 }

@@ -25,6 +25,7 @@ mod tables;
 mod tests;
 mod worker;
 
+pub use dns::hold_dns_queries;
 pub use error::{Error, Result};
 pub use link::tunnel::has_vxlan;
 pub use net::Net;

@@ -60,3 +60,12 @@ pub const DNS_PER_CONNECTION: usize = 1_000;
 
 /// How long a TCP connection may be silent.
 pub const DNS_IDLE: Duration = Duration::from_secs(10);
+
+/// Queries of one namespace that are answered after a restart of the engine. The default buffer of a socket holds as many.
+pub const DNS_HELD: usize = 256;
+
+/// How long a restart waits for a sign that the engine serves names in a namespace, before it asks again.
+pub const DNS_PROBE: Duration = Duration::from_millis(50);
+
+/// How long a new engine may take to serve names in all namespaces.
+pub const DNS_RESUME: Duration = Duration::from_secs(5);

@@ -144,6 +144,18 @@ pub fn stop(dirs: &Dirs) -> Outcome<bool> {
     end(dirs, Signal::TERM, limits::ENGINE_STOP)
 }
 
+/// Replaces the engine with one of this program. Containers keep running.
+pub fn restart(dirs: &Dirs) -> Outcome {
+    if Service::installed(dirs).is_some_and(|service| service.has_other_program()) {
+        return Err(
+            Failure::new("the engine's service runs another build of orc")
+                .hint("run `orc engine install` to replace it"),
+        );
+    }
+    stop(dirs)?;
+    start(dirs)
+}
+
 /// Makes a running engine stop all containers, and waits until it has exited. Returns whether it was running.
 pub fn shut_down(dirs: &Dirs) -> Outcome<bool> {
     // The grace periods of the containers limit the wait.

@@ -41,6 +41,8 @@ pub(crate) enum Command {
     },
     /// Stop the engine; containers keep running
     Stop,
+    /// Replace the engine with one of this program; containers keep running
+    Restart,
     /// Stop all containers on this machine, dependents first, and then the engine
     Shutdown {
         /// Set by the shutdown unit: do nothing unless systemd is shutting the machine down
@@ -79,6 +81,15 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             });
             Ok(())
         }
+        Command::Restart => {
+            super::runtime()?.block_on(refuse_newer_engine(&dirs))?;
+            engine::shutdown::restart(&dirs)?;
+            output.note(concat!(
+                "engine restarted with orc ",
+                env!("CARGO_PKG_VERSION")
+            ));
+            Ok(())
+        }
         Command::Shutdown { if_host_stops } => {
             if !if_host_stops || service::is_host_stopping() {
                 engine::shutdown::run(&dirs)?;
@@ -92,6 +103,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         }
         Command::Install => {
             privileges::check()?;
+            super::runtime()?.block_on(refuse_newer_engine(&dirs))?;
             let file = install::install(&dirs)?;
             output.note(&format!(
                 "installed the engine as a system service: `{}`",
@@ -132,6 +144,13 @@ fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
             Err(Failure::Exit(1))
         }
         Ok(()) => Ok(()),
+    }
+}
+
+async fn refuse_newer_engine(dirs: &Dirs) -> Outcome {
+    match Client::running(dirs).await? {
+        Some(mut client) => client.refuse_newer_engine().await,
+        None => Ok(()),
     }
 }
 

@@ -5,8 +5,10 @@
 
 mod answer;
 mod forward;
+mod hold;
 mod rate;
 mod server;
 mod zone;
 
+pub use hold::hold_dns_queries;
 pub(crate) use server::{Dns, Sockets};

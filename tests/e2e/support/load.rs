@@ -15,9 +15,14 @@ pub(crate) struct Load {
 impl Load {
     /// Starts to send requests from a machine. Each has its own thread, so that a slow one delays no other.
     pub(crate) fn start(machine: &Machine, address: &str) -> Self {
+        Self::of_path(machine, address, "/")
+    }
+
+    /// Does the same for another path.
+    pub(crate) fn of_path(machine: &Machine, address: &str, path: &'static str) -> Self {
         let address = address.parse().expect("an address with a port");
         let (stop, stopped) = channel();
-        let get = move || http::get(address, "/").is_ok_and(|answer| answer.status == 200);
+        let get = move || http::get(address, path).is_ok_and(|answer| answer.status == 200);
         let send = move || {
             let (mut requests, mut next) = (Vec::new(), Instant::now());
             while stopped.recv_timeout(next.saturating_duration_since(Instant::now()))

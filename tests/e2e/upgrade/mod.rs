@@ -6,7 +6,7 @@ mod samples;
 
 use std::path::{Path, PathBuf};
 
-use crate::support::{Machine, eventually};
+use crate::support::{Load, Machine, eventually};
 
 /// The releases with data format 1 and 2.
 const FORMAT_1: &str = "256e6b9";
@@ -152,4 +152,23 @@ fn go_through_daily_work(machine: &Machine) {
     machine
         .run("exec -T store /tools/demo cat /anonymous/file")
         .says("anonymous");
+}
+
+#[test]
+fn name_lookups_wait_while_the_engine_restarts() {
+    let machine = Machine::new("restart-lookups");
+    prepare(&machine);
+    fill(&machine);
+    let (engine, load) = (
+        machine.engine(),
+        Load::of_path(&machine, "127.0.0.1:8080", "/kv/colour"),
+    );
+    for _ in 0..3 {
+        machine.run("engine restart").ok();
+        check(&machine);
+    }
+    assert_eq!(load.failures().len(), 0);
+    assert_ne!(machine.engine(), engine);
+    machine.compose(SHOP).file("password", "");
+    machine.leaves_nothing();
 }

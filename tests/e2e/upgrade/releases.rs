@@ -90,21 +90,31 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
         )
         .exits(1)
         .says(&format!("n{node}"));
-        let load = Load::start(outside, &format!("10.0.0.1{node}:8080"));
+        // Each request looks up a name, and most cross the network between nodes.
+        let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
         std::thread::scope(|scope| {
-            let changes = scope.spawn(|| fill_log(cluster.on(node % 3 + 1)));
-            cluster.on(node).install(None);
-            cluster.on(node).run("engine stop").ok();
-            cluster.on(node).run("ls").ok();
-            cluster.becomes_healthy(1, 3);
-            server.push(&DATABASE.replace("NUMBER", &node.to_string()), "Step");
-            eventually("the commit runs", || {
-                n1.run("-p books exec -T job demo env STEP").stdout.trim() == node.to_string()
+            let restart = scope.spawn(|| {
+                cluster.on(node).install(None);
+                cluster.on(node).run("engine restart")
             });
-            changes.join().expect("no change fails");
+            while !restart.is_finished() {
+                add_two_entries(cluster.on(node % 3 + 1));
+            }
+            restart.join().expect("no panic").ok();
         });
+
+        cluster.becomes_healthy(1, 3);
+        server.push(&DATABASE.replace("NUMBER", &node.to_string()), "Step");
+        eventually("the commit runs", || {
+            n1.run("-p books exec -T job demo env STEP").stdout.trim() == node.to_string()
+        });
+
         assert_eq!(load.failures().len(), 0);
         sql(&format!("insert into steps values ({node})"));
+        if node == order[1] {
+            // Managers of both releases compare their checksums every 1,000 entries.
+            (0..500).for_each(|_| add_two_entries(n1));
+        }
     }
     n1.run("cluster ca rotate").ok();
     assert_eq!(
@@ -120,10 +130,7 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
     }
 }
 
-/// Adds enough entries for the managers to compare their checksums.
-fn fill_log(manager: &Machine) {
-    for _ in 0..500 {
-        manager.run("cluster token worker").ok();
-        manager.run("cluster token revoke --all").ok();
-    }
+fn add_two_entries(manager: &Machine) {
+    manager.run("cluster token worker").ok();
+    manager.run("cluster token revoke --all").ok();
 }
