@@ -3,12 +3,13 @@
 //! With the built-in runtime, the process has no restrictions here, because [`crate::confine`] applies them as the
 //! last step. `crun` and `runc` get everything from this file.
 
+mod init;
 pub(crate) mod mounts;
 mod resources;
 
-use std::path::{Path, PathBuf};
-
 use serde_json::{Value, json};
+
+pub(crate) use init::args;
 
 use crate::bundle::{Bundle, Kind};
 use crate::config::ContainerConfig;
@@ -40,51 +41,6 @@ const READ_ONLY: [&str; 5] = [
     "/proc/sys",
     "/proc/sysrq-trigger",
 ];
-
-/// Path of the init program in the container. `/dev` is always a new tmpfs, so the path also works with a read-only
-/// root and never hides a file of the image.
-const INIT_PATH: &str = "/dev/orc-init";
-/// The path of the init program if a service mounts the host's `/dev`, where no file may be created.
-const INIT_PATH_OUTSIDE_DEV: &str = "/.orc-init";
-
-fn init_path(config: &ContainerConfig) -> &'static str {
-    let is_devices =
-        |mount: &crate::config::Mount| Path::new(&mount.target) == Path::new(mounts::DEVICES);
-    if config.mounts.iter().any(is_devices) {
-        INIT_PATH_OUTSIDE_DEV
-    } else {
-        INIT_PATH
-    }
-}
-
-/// Returns the paths of [`Bundle::init_files`] in the container.
-fn init_paths(config: &ContainerConfig, libraries: &[PathBuf]) -> Vec<String> {
-    let init = init_path(config);
-    let names = libraries
-        .iter()
-        .map(|file| file.file_name().unwrap_or_default());
-    let libraries = names.map(|name| format!("{init}-lib/{}", name.display()));
-    std::iter::once(init.to_owned()).chain(libraries).collect()
-}
-
-/// Returns the arguments of the main process, including those of the init program.
-pub(crate) fn args(config: &ContainerConfig, libraries: &[PathBuf]) -> Vec<String> {
-    let mut args = Vec::new();
-    if config.init {
-        let init = init_path(config);
-        // The image may have another C library, or none.
-        if let Some(loader) = init_paths(config, libraries).get(1) {
-            args.extend([
-                loader.clone(),
-                "--library-path".to_owned(),
-                format!("{init}-lib"),
-            ]);
-        }
-        args.extend([init, "init", "--"].map(str::to_owned));
-    }
-    args.extend_from_slice(&config.args);
-    args
-}
 
 /// Returns the configuration. `external` means that another runtime than the built-in one applies the restrictions.
 pub(crate) fn oci(bundle: &Bundle, process: &Process, devices: &Devices, external: bool) -> Value {

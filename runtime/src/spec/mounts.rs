@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::init_paths;
+use super::init::init_paths;
 use crate::bundle::{Bundle, Kind};
 use crate::config::Tmpfs;
 use crate::config::{ContainerConfig, Mount, MountSource, Propagation, Recursive};
