@@ -301,7 +301,7 @@ mod tests {
             last,
             [
                 (
-                    &json!(INIT_PATH),
+                    &json!(init::INIT_PATH),
                     &json!(["rbind", "rprivate", "ro", "rro"])
                 ),
                 (&json!("/a"), &json!(["rbind", "rprivate", "ro", "rro"])),
@@ -321,7 +321,7 @@ mod tests {
         );
         assert_eq!(
             spec["process"]["args"],
-            json!([INIT_PATH, "init", "--", "run"])
+            json!([init::INIT_PATH, "init", "--", "run"])
         );
     }
 

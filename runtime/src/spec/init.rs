@@ -7,7 +7,7 @@ use crate::config::ContainerConfig;
 
 /// Path of the init program in the container. `/dev` is always a new tmpfs, so the path also works with a read-only
 /// root and never hides a file of the image.
-const INIT_PATH: &str = "/dev/orc-init";
+pub(super) const INIT_PATH: &str = "/dev/orc-init";
 /// The path of the init program if a service mounts the host's `/dev`, where no file may be created.
 const INIT_PATH_OUTSIDE_DEV: &str = "/.orc-init";
 
