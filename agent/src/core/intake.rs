@@ -8,7 +8,7 @@ use overlay_net::NetworkSpec;
 
 use super::action::{ActionId, Failure, Input, Inventory, Outcome, Output, Update};
 use super::shared::Shared;
-use super::shutdown::Shutdown;
+
 use super::task::{LocalTask, NetnsState};
 use super::translate::network_spec;
 use super::{AgentCore, Key, Owner};
@@ -50,13 +50,7 @@ impl AgentCore {
                 self.endpoint_sync
                     .request_update(self.networks.keys().cloned());
             }
-            Input::ShutDown => {
-                self.shutdown = Some(Shutdown {
-                    network_deadline: now.plus_ms(crate::limits::SHUTDOWN_NETWORK_MS),
-                    due: Default::default(),
-                });
-                self.touched.tasks.extend(self.tasks.keys());
-            }
+            Input::ShutDown => self.begin_shutdown(now),
             Input::Wake => {
                 self.next_wake = None;
                 for key in self.timers.due(now) {

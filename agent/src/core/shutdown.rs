@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::compose_spec::Condition;
 use cluster::{ServiceKey, StopOptions, TaskId, Timestamp};
 
 use super::AgentCore;
@@ -12,17 +13,37 @@ use super::context::TaskContext;
 use super::task::record::Record;
 use super::task::restart::Policy;
 use super::task::{Container, Goal, LocalTask, Step, Todo};
+use crate::limits::SHUTDOWN_NETWORK_MS;
 
 /// The progress of a shutdown.
 #[derive(Clone, Debug)]
 pub(super) struct Shutdown {
     /// Until this time, containers that were just adopted wait for their DNS server, which hooks may need.
-    pub(super) network_deadline: Timestamp,
+    network_deadline: Timestamp,
     /// The tasks whose dependents have stopped.
-    pub(super) due: BTreeSet<TaskId>,
+    due: BTreeSet<TaskId>,
+    /// The services whose completion a task waits for.
+    awaited: BTreeSet<ServiceKey>,
 }
 
 impl AgentCore {
+    pub(super) fn begin_shutdown(&mut self, now: Timestamp) {
+        let mut awaited = BTreeSet::new();
+        for task in self.tasks.values().filter_map(|local| local.task.as_ref()) {
+            for (name, dependency) in &task.spec.compose.depends_on {
+                if dependency.condition == Condition::CompletedSuccessfully {
+                    awaited.insert(ServiceKey::new(&task.service.stack, name));
+                }
+            }
+        }
+        self.shutdown = Some(Shutdown {
+            network_deadline: now.plus_ms(SHUTDOWN_NETWORK_MS),
+            due: BTreeSet::new(),
+            awaited,
+        });
+        self.touched.tasks.extend(self.tasks.keys());
+    }
+
     /// Returns whether [`super::Input::ShutDown`] has stopped all containers that can be stopped.
     #[must_use]
     pub fn has_shut_down(&self) -> bool {
@@ -104,17 +125,21 @@ impl LocalTask {
                 }
                 self.stop_container(&StopOptions::default(), context, now)
             }
-            (Container::Ended(ended), Goal::Running) if ended.stopped => self.record_next_start(),
+            (Container::Ended(ended), Goal::Running) if ended.stopped => {
+                self.record_next_start(shutdown)
+            }
             _ => Ok(()),
         }
     }
 
     /// Records a start for the next agent to complete. Otherwise, a container with `restart: on-failure` that stops
-    /// cleanly would not return.
-    fn record_next_start(&mut self) -> Todo {
+    /// cleanly would not return, and an interrupted job would count as completed.
+    fn record_next_start(&mut self, shutdown: &Shutdown) -> Todo {
         let generation = self.record.generation;
         let returns = self.task.as_ref().is_some_and(|task| {
-            task.generation == generation && Policy::of(&task.spec).ever_restarts()
+            task.generation == generation
+                && (Policy::of(&task.spec).ever_restarts()
+                    || shutdown.awaited.contains(&task.service))
         });
         if !returns || self.start_recorded || self.retry.is_some() {
             return Ok(());

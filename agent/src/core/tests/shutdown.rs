@@ -57,3 +57,20 @@ fn a_shutdown_stops_a_container_that_is_starting() {
     bench.work();
     assert!(bench.has_seen("do signal 1"));
 }
+
+#[test]
+fn an_interrupted_job_that_others_wait_for_runs_again_although_it_exits_cleanly() {
+    let mut bench = Bench::new();
+    let completed = json!({"condition": "service_completed_successfully", "required": true});
+    bench.task("migrate", 1, plain());
+    bench.task("web", 2, json!({"depends_on": {"migrate": completed}}));
+    bench.up();
+    bench.give(Input::ShutDown);
+    for task in [2, 1] {
+        bench.work();
+        bench.exit(task, 0);
+    }
+    bench.work();
+    assert!(bench.has_shut_down());
+    assert!(bench.has_seen("do save record 1") && !bench.has_seen("do save record 2"));
+}
