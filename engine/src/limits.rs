@@ -93,4 +93,6 @@ pub(crate) const CUT_OFF: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts to renew or report a certificate.
 pub(crate) const RENEWAL_RETRY_LONGEST: Duration = Duration::from_secs(10);
 /// The longest wait for the time of a renewal. Timers notice neither a suspended machine nor a corrected clock.
-pub(crate) const RENEWAL_CHECK: Duration = Duration::from_secs(3_600);
+pub(crate) const RENEWAL_CHECK: Duration = Duration::from_secs(30);
+/// How long a shutdown waits for an engine that has the lock, but no socket.
+pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(60);

@@ -1,11 +1,14 @@
 //! Ends the engine: with all containers (`orc engine shutdown`), or for a new one (`orc engine restart`).
 
-use client::engine::dirs::Dirs;
-use client::engine::lock::Lock;
-use client::engine::{identity, privileges, start};
-use client::failure::Outcome;
+use std::time::Instant;
 
-use crate::limits::{LAST_ANSWERS, RESTART_RETRY};
+use client::engine::dirs::Dirs;
+use client::engine::lock::{self, Lock};
+use client::engine::service::{Init, Service, call};
+use client::engine::{identity, privileges, start};
+use client::failure::{Failure, Outcome};
+
+use crate::limits::{LAST_ANSWERS, LOCK_WAIT, RESTART_RETRY};
 use crate::services::Services;
 
 /// Stops all containers, dependents first. A running engine does this itself, because it renews leases and informs the
@@ -13,6 +16,15 @@ use crate::services::Services;
 pub fn run(dirs: &Dirs) -> Outcome {
     privileges::check()?;
     crate::migrate::refuse_newer(&dirs.data)?;
+    // Only an engine can take over the containers of format 1.
+    if dirs.has_format_1() && agent::has_shims(&dirs.run) {
+        start::restart(dirs)?;
+    }
+    // OpenRC would answer the engine's exit with a new engine, which starts the containers again.
+    if let Some(service) = Service::installed(dirs).filter(|service| service.init == Init::OpenRc) {
+        call("rc-service", &[&service.name, "stop"])?;
+    }
+    let deadline = Instant::now() + LOCK_WAIT;
     let _lock = loop {
         start::shut_down(dirs)?;
         if !agent::has_shims(&dirs.run) {
@@ -21,14 +33,20 @@ pub fn run(dirs: &Dirs) -> Outcome {
         match Lock::try_take(&dirs.engine_lock())? {
             Some(lock) => break lock,
             // An engine is starting or exiting, and has no socket.
-            None => std::thread::sleep(RESTART_RETRY),
+            None if Instant::now() < deadline => std::thread::sleep(RESTART_RETRY),
+            None => {
+                let holder = lock::read_holder(&dirs.engine_lock());
+                return Err(
+                    Failure::new(format!("the engine ({holder}) does not answer"))
+                        .hint("see `orc engine logs`"),
+                );
+            }
         }
     };
     crate::log::init();
     privileges::raise_open_files();
     privileges::set_umask();
     let id = identity::engine_id(&dirs.data)?;
-    crate::migrate::run(dirs, &id)?;
     let runtime = crate::serve::runtime()?;
     let result = runtime.block_on(Services::stop_containers(dirs, &id));
     runtime.shutdown_timeout(LAST_ANSWERS);

@@ -22,6 +22,7 @@ use client::failure::{Context, Failure, Outcome};
 /// # Errors
 /// The machine has neither systemd nor OpenRC, or the service manager reports an error.
 pub fn install(dirs: &Dirs) -> Outcome<PathBuf> {
+    crate::migrate::refuse_newer(&dirs.data)?;
     if Init::of_host().is_some() {
         lock::private_dir(&dirs.data)?;
         identity::engine_id(&dirs.data)?;
