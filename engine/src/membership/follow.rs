@@ -123,7 +123,7 @@ impl MembershipService {
     }
 
     /// Reads the node's file; `None` if the services restart, because they belong to an older one.
-    pub(super) fn current_file(&self) -> Result<Option<NodeFile>, Refused> {
+    fn current_file(&self) -> Result<Option<NodeFile>, Refused> {
         Ok(NodeFile::read(&self.data, self.node)?.filter(|_| !*self.restart.borrow()))
     }
 }

@@ -4,8 +4,8 @@
 //! nothing. The agent's session begins later, or the manager would tell the agent to remove unknown containers.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,12 +22,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Saves the stacks before the engine becomes a node.
 pub(super) fn save(data: &Path, import: &Import) -> Outcome {
     let path = path(data);
-    let write = || -> std::io::Result<()> {
-        let mut file = File::create(&path)?;
-        file.write_all(&to_json(import))?;
-        file.sync_all()
-    };
-    write().doing(|| format!("cannot write `{}`", path.display()))
+    manager::write_durably(&path, &to_json(import))
+        .doing(|| format!("cannot write `{}`", path.display()))
 }
 
 /// Sends the saved stacks to the manager, and removes the state of the former single machine. Does nothing if that is

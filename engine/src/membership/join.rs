@@ -183,7 +183,9 @@ fn hint(error: &FirstContactError) -> Option<String> {
                 "check the address, and open TCP port {port} and UDP port {PORT} between the hosts"
             ));
         }
-        FirstContactError::OtherCluster { .. } => "get a token from a manager of that cluster",
+        FirstContactError::OtherCluster { .. } => {
+            "get a token from a manager of that cluster; `orc cluster ca rotate` revokes all earlier tokens"
+        }
         FirstContactError::Worker => "use the address of the manager",
         FirstContactError::NotOrc { .. } | FirstContactError::Other(_) => return None,
     };

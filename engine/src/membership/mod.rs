@@ -12,7 +12,7 @@ mod leave;
 mod pending_key;
 mod recovery;
 mod rejoin;
-mod renew;
+pub(crate) mod renew;
 mod subnet;
 
 use std::path::PathBuf;

@@ -1,9 +1,7 @@
 //! The key of a node that is joining. It is saved before the request, so that the same key asks again if the answer was
 //! lost: the manager then accepts the same token once more.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::pki::NodeKey;
@@ -17,14 +15,7 @@ pub(super) fn load_or_create(data: &Path) -> Result<NodeKey, String> {
         return Ok(key);
     }
     let key = NodeKey::generate().map_err(|error| error.to_string())?;
-    let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    options
-        .open(&path)
-        .and_then(|mut file| {
-            file.write_all(&key.key)?;
-            file.sync_all()
-        })
+    manager::write_durably(&path, &key.key)
         .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
     Ok(key)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::managers::RosterRequest;
 use api::membership::{JoinRequest, MembershipReply};
 use api::tls::{self, Expected};
+use cluster::Generation;
 use tonic::{Code, Response};
 
 use super::address::{address, towards};
@@ -24,12 +25,8 @@ impl MembershipService {
         };
         file.managers = resolve(&request.addresses).await?;
         // The certificate may have expired while the node could not find its cluster. `locate` explains a failure.
-        if let Ok(issued) = renew::ask_managers(
-            &file.identity,
-            file.identity.trust.generation,
-            file.managers.clone(),
-        )
-        .await
+        if let Ok(issued) =
+            renew::ask_managers(&file.identity, Generation::default(), file.managers.clone()).await
         {
             file.identity.renew(issued);
         }

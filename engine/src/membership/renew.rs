@@ -1,6 +1,7 @@
 //! Keeps the certificate of this node valid. A manager signs its own; other nodes ask any manager.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +11,27 @@ use api::managers::{CertificateReport, RenewRequest};
 use api::pki::NodeKey;
 use api::{Identity, tls};
 use cluster::{ClusterVersion, Generation, Role, Timestamp};
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tonic::transport::Channel;
 
-use super::{MembershipService, Refused};
+use super::Refused;
 use crate::limits::{CUT_OFF, RENEWAL_CHECK, RENEWAL_RETRY_LONGEST, ROUTE_WAIT};
+use crate::node_file::NodeFile;
 use crate::uplink::{Uplink, retry_delay};
 
-impl MembershipService {
+/// The fields of [`super::MembershipService`] that a renewal needs. They exist before the agent, whose start can depend
+/// on a valid certificate.
+pub(crate) struct Renewer {
+    pub(crate) data: PathBuf,
+    pub(crate) group: Option<manager::Group>,
+    pub(crate) restart: watch::Sender<bool>,
+    pub(crate) busy: Arc<Mutex<()>>,
+}
+
+impl Renewer {
     /// Renews the certificate when it is due, and when the cluster has changed its settings.
-    pub(crate) async fn renew_certificates(self, uplink: Uplink) {
+    pub(crate) async fn run(self, uplink: Uplink) {
         let mut rosters = uplink.roster.subscribe();
         let (mut attempts, mut has_warned) = (0, false);
         loop {
@@ -30,6 +43,12 @@ impl MembershipService {
                 // The authority may have been replaced while this node was away.
                 () = uplink.stays_down(CUT_OFF) => {}
             }
+            // Successes count, too: with a wrong clock, a new certificate is due at once.
+            attempts = if start.elapsed() > 2 * CUT_OFF {
+                0
+            } else {
+                attempts + 1
+            };
             let is_due = identity.needs_renewal(now());
             let is_needed = is_due || rosters.borrow_and_update().generation > wanted;
             wanted.changes += u64::from(!is_due);
@@ -44,12 +63,7 @@ impl MembershipService {
                 }
                 Err(_) => {}
             }
-            // Successes count, too: with a wrong clock, a new certificate is due at once.
-            attempts = if start.elapsed() > 2 * CUT_OFF {
-                0
-            } else {
-                attempts + 1
-            };
+
             let _ = timeout(
                 retry_delay(attempts, RENEWAL_RETRY_LONGEST),
                 rosters.changed(),
@@ -81,7 +95,8 @@ impl MembershipService {
                 .into());
         }
         let _busy = self.busy.lock().await;
-        let Some(mut file) = self.current_file()? else {
+        let file = NodeFile::read(&self.data, identity.node)?;
+        let Some(mut file) = file.filter(|_| !*self.restart.borrow()) else {
             return Ok(());
         };
         file.identity.renew(issued);
@@ -94,35 +109,34 @@ impl MembershipService {
         }
         Ok(saved?)
     }
+}
 
-    /// Reports each certificate to the leader, as soon as the version of the cluster can store that.
-    pub(crate) async fn report_certificates(self, uplink: Uplink) {
-        let (mut identities, mut rosters) =
-            (uplink.identity.subscribe(), uplink.roster.subscribe());
-        let mut failures = 0;
-        // The waits cannot fail: `uplink` has the senders.
-        while rosters
-            .wait_for(|roster| roster.cluster_version >= ClusterVersion::CERTIFICATES)
+/// Reports each certificate to the leader, as soon as the version of the cluster can store that.
+pub(crate) async fn report_certificates(uplink: Uplink, manager: Channel) {
+    let (mut identities, mut rosters) = (uplink.identity.subscribe(), uplink.roster.subscribe());
+    let mut failures = 0;
+    // The waits cannot fail: `uplink` has the senders.
+    while rosters
+        .wait_for(|roster| roster.cluster_version >= ClusterVersion::CERTIFICATES)
+        .await
+        .is_ok()
+    {
+        let status_json = to_json(&identities.borrow_and_update().status());
+        let mut leader = api::roster_client(manager.clone());
+        if leader
+            .report_certificate(CertificateReport { status_json })
             .await
             .is_ok()
         {
-            let status_json = to_json(&identities.borrow_and_update().status());
-            let mut leader = api::roster_client(self.manager.clone());
-            if leader
-                .report_certificate(CertificateReport { status_json })
-                .await
-                .is_ok()
-            {
-                failures = 0;
-                let _ = identities.changed().await;
-            } else {
-                failures += 1;
-                let _ = timeout(
-                    retry_delay(failures, RENEWAL_RETRY_LONGEST),
-                    rosters.changed(),
-                )
-                .await;
-            }
+            failures = 0;
+            let _ = identities.changed().await;
+        } else {
+            failures += 1;
+            let _ = timeout(
+                retry_delay(failures, RENEWAL_RETRY_LONGEST),
+                rosters.changed(),
+            )
+            .await;
         }
     }
 }

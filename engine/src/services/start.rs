@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 
 use super::{Services, routers};
 use crate::git::Follower;
+use crate::membership::renew::{Renewer, report_certificates};
 use crate::membership::{MembershipService, import};
 use crate::node_file::NodeFile;
 use crate::serve::{manager_failure, node_labels, refuse_lost_state};
@@ -39,6 +40,18 @@ impl Services {
         let manager = start_manager(config, dirs, file.as_deref()).await?;
         let mut tasks = JoinSet::new();
         let (channel, uplink) = connect(manager.as_ref(), member, &mut tasks);
+        let group = manager.as_ref().and_then(Manager::group).cloned();
+        let (restart, busy) = (watch::Sender::default(), Arc::default());
+        if let Some(uplink) = &uplink {
+            let renewer = Renewer {
+                data: dirs.data.clone(),
+                group: group.clone(),
+                restart: restart.clone(),
+                busy: Arc::clone(&busy),
+            };
+            tasks.spawn(renewer.run(uplink.clone()));
+            tasks.spawn(report_certificates(uplink.clone(), channel.clone()));
+        }
         if file
             .as_ref()
             .is_some_and(|file| file.roster.number.is_none())
@@ -56,10 +69,10 @@ impl Services {
                 file: file.clone(),
                 manager: channel,
                 state: manager.as_ref().map(Manager::whole_state),
-                group: manager.as_ref().and_then(Manager::group).cloned(),
+                group,
                 agent: agent.node_service(),
-                restart: watch::Sender::default(),
-                busy: Arc::default(),
+                restart,
+                busy,
             },
             follower: manager
                 .as_ref()
@@ -111,10 +124,6 @@ impl Services {
                 tracing::error!("cannot answer other nodes: {error}");
             }
         });
-        self.tasks
-            .spawn(self.membership.clone().renew_certificates(uplink.clone()));
-        self.tasks
-            .spawn(self.membership.clone().report_certificates(uplink.clone()));
         let routes = self.agent.route_changes();
         self.tasks
             .spawn(self.membership.clone().follow_address(routes));

@@ -18,7 +18,7 @@ impl Group {
     ///
     /// # Errors
     /// The change was refused, or no leader has confirmed it.
-    pub async fn apply(&self, kind: ChangeKind) -> Result<Applied, Failure> {
+    pub async fn apply(&self, mut kind: ChangeKind) -> Result<Applied, Failure> {
         self.check_quorum().await.map_err(Failure::NoQuorum)?;
         if let ChangeKind::Managers(ManagersAction::SetRole(node, Role::Worker)) = kind {
             self.view()
@@ -26,13 +26,15 @@ impl Group {
                 .map_err(Failure::Refused)?;
         }
         // An older leader could not even read the request.
-        let kind = read(&self.0.events, |state| {
-            state.check_change(&kind).map(|()| kind)
-        })
-        .await;
-        let kind = kind
-            .map_err(|_| Failure::NotLeader)?
-            .map_err(Failure::Refused)?;
+        if kind.needed_version() > cluster::ClusterVersion::FIRST {
+            let checked = read(&self.0.events, |state| {
+                state.check_change(&kind).map(|()| kind)
+            });
+            kind = checked
+                .await
+                .map_err(|_| Failure::NotLeader)?
+                .map_err(Failure::Refused)?;
+        }
         self.share_new_blobs().await.map_err(Failure::NoQuorum)?;
         let request = ChangeKind::Once(u64::from_le_bytes(random()), Box::new(kind));
         let applied = timeout(LEADER_WAIT, self.ask_leader(Some(&request))).await;

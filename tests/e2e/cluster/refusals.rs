@@ -51,7 +51,7 @@ fn a_machine_is_refused_with_a_reason() {
             "10.0.0.11",
             &foreign,
             &*format!("the token is not for its cluster, {cluster_id}"),
-            "get a token from a manager of that cluster",
+            "get a token from a manager of that cluster; `orc cluster ca rotate` revokes all earlier tokens",
         ),
         (
             "10.0.0.11",
