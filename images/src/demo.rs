@@ -89,9 +89,7 @@ fn create(
         bytes,
         blob: None,
     };
-    store.add(&id, vec![layer], &[(reference.clone(), None)])?;
-    // Removes earlier versions of this image. Built images also have layers without blobs, but other files.
-    store.remove_unnamed(&id, |record| matches!(&record.layers[..], [layer] if layer.blob.is_none() && store.layers().tree(&layer.chain).join("bin/demo").exists()))
+    store.add(&id, vec![layer], &[(reference.clone(), None)])
 }
 
 fn config(diff_id: &Digest, libraries: &[PathBuf]) -> serde_json::Value {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use super::locks::locked;
-use super::{ImageStore, Record, find};
+use super::{ImageStore, find};
 use crate::snapshot;
 use crate::{Digest, Error, Reference, Result};
 
@@ -93,23 +93,6 @@ impl ImageStore {
             self.sweep()?;
         }
         Ok(removed)
-    }
-
-    /// Removes images without a name for which `matches` returns true, except `keep`. The next sweep removes their
-    /// layers.
-    pub(crate) fn remove_unnamed(
-        &self,
-        keep: &Digest,
-        matches: impl Fn(&Record) -> bool,
-    ) -> Result<()> {
-        self.change_index(|index| {
-            let named: BTreeSet<Digest> =
-                index.names.values().map(|name| name.id.clone()).collect();
-            index
-                .images
-                .retain(|id, record| id == keep || named.contains(id) || !matches(record));
-            Ok(())
-        })
     }
 
     /// Prevents sweeps until the returned guard is dropped. Must be called before parts of a new image are added.

@@ -95,21 +95,15 @@ fn the_demo_image_is_replaced_when_the_program_changes() {
     fs::write(test.program(), b"\x7fELF a new one").unwrap();
     let second = demo(&store);
     assert_ne!(second.id, first.id);
-    assert_eq!(store.list().unwrap().len(), 1, "the old image was removed");
     assert_eq!(
         fs::read(second.layers[0].join("bin/demo")).unwrap(),
         b"\x7fELF a new one"
     );
     drop(store);
+    let old = test.store().get(&first.id).unwrap();
     assert!(
-        !{ test.store() }
-            .get(&first.id)
-            .unwrap()
-            .is_some_and(|_| true)
-    );
-    assert!(
-        !first.layers[0].exists(),
-        "the next start removes its layer"
+        old.is_some() && first.layers[0].exists(),
+        "a rollback needs the old image"
     );
 }
 
