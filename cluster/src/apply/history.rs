@@ -53,6 +53,7 @@ impl Step<'_> {
 
     /// Adds the first revision of a stack that has run without a history.
     pub(super) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
+        let is_ready = self.state.rollout_progress(name, self.at) == RolloutProgress::Ready;
         let content = content(self.state, name);
         self.add_revision(
             name,
@@ -66,6 +67,10 @@ impl Step<'_> {
             .entry(name.clone())
             .or_default()
             .config_files = config_files;
+        if is_ready {
+            // The scheduler would wait for stopped services. This cannot fail: the revision was just added.
+            let _ = self.finish_rollout(name, 1);
+        }
     }
 
     /// Adds a revision after a service returned to its previous spec (`failure_action: rollback`).

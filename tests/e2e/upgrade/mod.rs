@@ -130,7 +130,7 @@ fn check(machine: &Machine) {
         .run("-p shop exec -T beside /tools/demo cat /anonymous/file")
         .says("anonymous");
     machine.run("-p shop logs stopped").says("| 1");
-    machine.run("-p shop history").says("r1");
+    machine.run("-p shop history").says("r1").says("succeeded");
 }
 
 /// Checks that the stack can be used as before: the same file replaces nothing, and a changed one keeps the volumes.
