@@ -9,7 +9,7 @@ use api::membership::{
 use api::token::JoinToken;
 use api::{convert, hex};
 use cluster::view::{ClusterView, NodeView, PublishedPort};
-use cluster::{MembershipAction, Node, NodeState, Role, Timestamp, Token};
+use cluster::{MembershipAction, NodeState, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use crate::client::{Client, incompatible_reply, refusal};
@@ -227,7 +227,7 @@ pub fn find_node<'a>(cluster: &'a ClusterView, name: &str) -> Outcome<&'a NodeVi
     }
 }
 
-/// Returns the problems of a cluster as of `now`: nodes that do not answer, have another version, or cannot publish ports.
+/// Returns the problems of a cluster as of `now`: nodes that do not answer, need an upgrade, or cannot publish ports.
 pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
     let nodes = || cluster.nodes.iter().map(|view| &view.node);
     let down = nodes().filter_map(|node| match node.state {
@@ -238,19 +238,20 @@ pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
             span(now, since)
         )),
     });
-    let manager = nodes().find(|node| node.member.role == Role::Manager);
-    let manager = manager.map(|node| (node.name(), node.description.program.as_str()));
-    let (name, version) = manager.unwrap_or_default();
-    let differs = |node: &&Node| {
-        let own = &node.description.program;
-        !own.is_empty() && own != version
+    let versions = || {
+        nodes().filter_map(|node| {
+            Some((
+                semver::Version::parse(&node.description.program).ok()?,
+                node.name(),
+            ))
+        })
     };
-    let other = nodes().filter(differs).map(|node| {
-        let own = &node.description.program;
-        format!(
-            "{} runs orc {own}, but {name} runs orc {version}",
-            node.name()
-        )
+    let newest = versions().max();
+    let other = versions().filter_map(|(own, name)| {
+        let (version, ahead) = newest.as_ref().filter(|(version, _)| own < *version)?;
+        Some(format!(
+            "{name} runs orc {own}, but {ahead} runs orc {version}"
+        ))
     });
     let ports = nodes().flat_map(|node| {
         let problems = node.description.port_problems.iter();
@@ -285,7 +286,7 @@ pub(crate) mod tests {
     pub(crate) fn node(id: u64, name: &str) -> NodeView {
         let description = NodeDescription {
             name: name.into(),
-            program: "1.0".into(),
+            program: "1.0.0".into(),
             ..NodeDescription::default()
         };
         NodeView {
@@ -326,11 +327,11 @@ pub(crate) mod tests {
             since: Timestamp(0),
         };
         nodes[1].node.member.role = Role::Worker;
-        nodes[2].node.description.program = "1.1".into();
+        nodes[0].node.description.program = "0.9.0".into();
         nodes[2].node.description.port_problems = vec!["cannot publish port 80/tcp".into()];
         let expect = [
             "n2 has not answered for 5m",
-            "n3 runs orc 1.1, but n1 runs orc 1.0",
+            "n1 runs orc 0.9.0, but n3 runs orc 1.0.0",
             "n3 cannot publish port 80/tcp",
         ];
         assert_eq!(problems(&cluster(nodes), Timestamp(300_000)), expect);

@@ -33,7 +33,7 @@ impl Renewer {
     /// Renews the certificate when it is due, and when the cluster has changed its settings.
     pub(crate) async fn run(self, uplink: Uplink) {
         let mut rosters = uplink.roster.subscribe();
-        let (mut attempts, mut has_warned) = (0, false);
+        let (mut attempts, mut failures) = (0, 0_u64);
         loop {
             let (identity, start) = (uplink.identity.get(), Instant::now());
             let mut wanted = identity.trust.generation;
@@ -53,13 +53,16 @@ impl Renewer {
             let is_needed = is_due || rosters.borrow_and_update().generation > wanted;
             wanted.changes += u64::from(!is_due);
             match self.renew(&uplink, wanted).await {
-                Ok(()) => has_warned = false,
-                Err(refused) if is_needed && !has_warned => {
-                    tracing::warn!(
-                        "cannot renew the certificate of this node: {}",
-                        refused.reason
-                    );
-                    has_warned = true;
+                Ok(()) => failures = 0,
+                Err(refused) if is_needed => {
+                    failures += 1;
+                    // The first attempt can reach a manager that has not applied the change yet.
+                    if failures == 2 {
+                        tracing::warn!(
+                            "cannot renew the certificate of this node: {}",
+                            refused.reason
+                        );
+                    }
                 }
                 Err(_) => {}
             }
