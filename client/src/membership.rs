@@ -279,7 +279,7 @@ pub fn port_problems(cluster: &ClusterView, ports: &[PublishedPort]) -> Vec<Stri
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use cluster::{NodeDescription, NodeId, Version};
+    use cluster::{Node, NodeDescription, NodeId, Version};
 
     use super::*;
 
