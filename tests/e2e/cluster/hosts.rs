@@ -67,3 +67,23 @@ fn init_and_join_install_the_engine_as_a_service() {
     assert_eq!(services, [1, 1, 0]);
     cluster.dissolves();
 }
+
+#[test]
+fn tasks_of_a_node_return_after_its_shutdown() {
+    let cluster = Cluster::new("node-shutdown", 1);
+    cluster.on(1).compose(
+        "services: {web: {image: orc/demo, command: [demo, sleep], restart: on-failure, deploy: {mode: global}}}",
+    );
+    cluster.on(1).orc(&["up", "-d"]).ok();
+    for (number, has_engine) in [(2, true), (2, false), (1, true), (1, false)] {
+        let node = cluster.on(number);
+        if !has_engine {
+            node.orc(&["engine", "stop"]).ok();
+        }
+        node.orc(&["engine", "shutdown"]).ok();
+        assert_eq!((node.pids_of("demo sleep"), node.engine()), (vec![], None));
+        node.orc(&["image", "ls"]).ok();
+        eventually("the task is back", || node.pids_of("demo sleep").len() == 1);
+    }
+    cluster.leaves_nothing();
+}
