@@ -68,12 +68,24 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Writes a file with mode 0600 atomically and durably. The temporary file is called `NAME.RANDOM`.
+const UNFINISHED: &str = ".unfinished";
+
+/// Removes what [`write_durably`] has left in a directory when its process was killed. These files can contain keys.
+pub fn remove_unfinished(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
+            // The next start tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+/// Writes a file with mode 0600 atomically and durably. The temporary file is called `NAME.RANDOM.unfinished`.
 ///
 /// # Errors
 /// The file or its directory cannot be written.
 pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension(api::hex::encode(&random::<4>()));
+    let temporary = path.with_extension(api::hex::encode(&random::<4>()) + UNFINISHED);
     let write = || {
         let mut options = OpenOptions::new();
         let mut file = options
