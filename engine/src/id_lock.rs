@@ -45,7 +45,7 @@ impl IdLock {
                     data.display()
                 );
                 return Err(Failure::new(message)
-                    .hint("stop the other engine, or remove `engine.id` and `manager` from the copy so that it gets its own id"));
+                    .hint("stop the other engine, or move `engine.id` and `manager` out of the copy so that it gets its own id"));
             }
             std::thread::sleep(limits::NAME_RETRY);
         }

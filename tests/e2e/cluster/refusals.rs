@@ -171,7 +171,7 @@ fn f24_a_copied_machine_is_refused() {
     };
     // The machine was copied before it joined.
     copy("engine.id");
-    let hint = "if this machine is a copy, run `orc down` and `orc engine stop`, and remove `engine.id` and `manager`";
+    let hint = "if this machine is a copy, give it a data directory of its own with `--data-dir`";
     let token = cluster.token();
     let join = ["join", "10.0.0.11", "--token", &token, "--name", "n3"];
     refuses(
