@@ -9,7 +9,7 @@ use api::membership::{
 use api::token::JoinToken;
 use api::{convert, hex};
 use cluster::view::{ClusterView, NodeView, PublishedPort};
-use cluster::{MembershipAction, NodeState, Role, Timestamp, Token};
+use cluster::{MembershipAction, Node, NodeState, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use crate::client::{Client, incompatible_reply, refusal};
@@ -238,14 +238,8 @@ pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
             span(now, since)
         )),
     });
-    let versions = || {
-        nodes().filter_map(|node| {
-            Some((
-                semver::Version::parse(&node.description.program).ok()?,
-                node.name(),
-            ))
-        })
-    };
+    let version = |node: &Node| semver::Version::parse(&node.description.program).ok();
+    let versions = || nodes().filter_map(|node| Some((version(node)?, node.name())));
     let newest = versions().max();
     let other = versions().filter_map(|(own, name)| {
         let (version, ahead) = newest.as_ref().filter(|(version, _)| own < *version)?;
@@ -279,7 +273,7 @@ pub fn port_problems(cluster: &ClusterView, ports: &[PublishedPort]) -> Vec<Stri
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use cluster::{Node, NodeDescription, NodeId, Version};
+    use cluster::{NodeDescription, NodeId, Version};
 
     use super::*;
 
