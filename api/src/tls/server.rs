@@ -270,6 +270,7 @@ async fn trust_ends(before: &Identity, shared: &SharedIdentity) {
     };
     // Cannot fail: `shared` has the sender.
     let _ = shared.subscribe().wait_for(has_ended).await;
+    // Requests in progress get time for their answers.
     tokio::time::sleep(SHUTDOWN_GRACE).await;
 }
 
