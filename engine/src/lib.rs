@@ -4,7 +4,6 @@
 //! `client::engine`.
 
 mod forward;
-mod git;
 mod id_lock;
 mod idle;
 mod image_access;

@@ -2,14 +2,6 @@
 
 use std::time::Duration;
 
-/// Commits that are read at the same time.
-pub(crate) const PARALLEL_READS: usize = 4;
-/// Followed stacks that are built and applied at the same time.
-pub(crate) const PARALLEL_APPLIES: usize = 16;
-/// The delay before a job of a sync is repeated, after the manager or the local copy has failed.
-pub(crate) const SYNC_RETRY: Duration = Duration::from_secs(5);
-/// The shortest time between two messages about the progress of a sync.
-pub(crate) const SYNC_VIEW_PAUSE: Duration = Duration::from_millis(25);
 /// How long the kernel may take to release the name of a killed engine.
 pub(crate) const NAME_WAIT: Duration = Duration::from_secs(1);
 /// The delay between two attempts to take the name.
@@ -22,55 +14,6 @@ pub(crate) const RESTART_RETRY: Duration = Duration::from_millis(20);
 pub(crate) const LAST_ANSWERS: Duration = Duration::from_millis(500);
 /// How long `orc leave --force` tries to reach the manager.
 pub(crate) const FORCED_LEAVE: Duration = Duration::from_secs(1);
-
-/// The longest time for listing the refs of a repository.
-pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(45);
-/// The longest time for fetching a commit.
-pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
-/// Bytes that one call of `git` may print.
-pub(crate) const GIT_OUTPUT_BYTES: u64 = 64 << 20;
-/// Bytes of the messages of `git` that are read.
-pub(crate) const GIT_MESSAGES_BYTES: u64 = 64 << 10;
-/// Characters that are kept of an error of `git`, and of a commit's author and subject.
-pub(crate) const GIT_TEXT_CHARS: usize = 300;
-/// Concurrent calls of one server. OpenSSH allows ten sessions on a connection.
-pub(crate) const CALLS_PER_SERVER: usize = 6;
-/// Bytes by which a local copy may exceed one and a half times its first size.
-pub(crate) const COPY_SLACK_BYTES: u64 = 2 << 20;
-/// Milliseconds between two checks that webhooks request.
-pub(crate) const REQUEST_INTERVAL_MS: u64 = 1_000;
-/// A source with a working webhook is polled this many times less often.
-pub(crate) const WEBHOOK_POLL_FACTOR: u64 = 10;
-/// Milliseconds until a server that failed is asked again, unless the interval is shorter.
-pub(crate) const FIRST_BACK_OFF_MS: u64 = 10_000;
-/// Milliseconds of the longest back-off.
-pub(crate) const MAX_BACK_OFF_MS: u64 = 15 * 60_000;
-/// How long a followed directory must be unchanged.
-pub(crate) const QUIET: Duration = Duration::from_millis(300);
-/// How long a check waits for that, before it names the file that keeps changing.
-pub(crate) const QUIET_WAIT: Duration = Duration::from_secs(20);
-/// Files of a followed directory up to this size are compared by content, larger ones by time and size.
-pub(crate) const HASHED_FILE_BYTES: u64 = 256 << 10;
-/// Files and directories of a followed directory.
-pub(crate) const DIRECTORY_ENTRIES: usize = 100_000;
-/// Symbolic links that are followed for one path.
-pub(crate) const MAX_LINKS: usize = 16;
-/// Bytes of a symbolic link's target.
-pub(crate) const LINK_BYTES: u64 = 4096;
-/// Bytes of all files that a stack mounts.
-pub(crate) const MOUNTED_BYTES: u64 = 64 << 20;
-/// Bytes of the contexts of one build.
-pub(crate) const CONTEXT_BYTES: u64 = 4 << 30;
-/// The largest body of a webhook, which is GitHub's own limit.
-pub(crate) const WEBHOOK_BODY_BYTES: u64 = 25 << 20;
-/// Concurrent connections of a webhook listener. Further ones wait.
-pub(crate) const WEBHOOK_CONNECTIONS: usize = 64;
-/// The longest time for a webhook's request.
-pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Seconds by which the signed time of a webhook may differ from the clock.
-pub(crate) const WEBHOOK_CLOCK_SECONDS: u64 = 300;
-/// The delay after a listener failed, for example because its port or a file descriptor was not free.
-pub(crate) const LISTEN_RETRY: Duration = Duration::from_secs(1);
 /// How long a node waits for the leader at its start, before it answers its own users.
 pub(crate) const MANAGER_WAIT: Duration = Duration::from_secs(2);
 /// How long a call waits for a route to the leader.

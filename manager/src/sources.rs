@@ -1,10 +1,8 @@
 //! Gives the engine access to the sources that it follows.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Instant;
 
-use cluster::{ChangeKind, SourceAction, SourceSettings, State};
+use cluster::{ChangeKind, SourceAction, State};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
@@ -17,40 +15,7 @@ use crate::run::Event;
 #[derive(Clone)]
 pub struct Sources(pub(crate) mpsc::Sender<Event>, pub(crate) Blobs);
 
-/// The options of all sources, by name.
-type Settings = Arc<BTreeMap<String, SourceSettings>>;
-
 impl Sources {
-    /// Returns the options of all sources.
-    ///
-    /// # Errors
-    /// The manager has stopped.
-    pub async fn settings(&self) -> Result<Settings, Status> {
-        self.read(|state| {
-            let all = state.sources.iter();
-            Arc::new(
-                all.map(|(name, source)| (name.clone(), source.settings.clone()))
-                    .collect(),
-            )
-        })
-        .await
-    }
-
-    /// Returns the options of all sources as soon as they differ from the known ones.
-    ///
-    /// # Errors
-    /// The manager has stopped.
-    pub async fn next_settings(&self, known: Settings) -> Result<Settings, Status> {
-        let mut changes = self.changes().await?;
-        let are_known = move |state: &State| {
-            let all = state.sources.iter();
-            all.map(|(name, source)| (name, &source.settings))
-                .eq(&*known)
-        };
-        while self.read(are_known.clone()).await? && changes.changed().await.is_ok() {}
-        self.settings().await
-    }
-
     /// Returns the content of a credential.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 //! worker, only an agent.
 
 mod routers;
+mod sources;
 pub(crate) mod start;
 
 use std::time::Duration;
@@ -9,12 +10,12 @@ use std::time::Duration;
 use agent::Agent;
 use api::clients::Clients;
 use client::failure::{Context, Outcome};
+use gitops::Follower;
 use manager::{Group, Manager};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::git::Follower;
 use crate::idle::idle_for;
 use crate::limits::{LAST_ANSWERS, MANAGER_WAIT};
 use crate::membership::MembershipService;

@@ -10,14 +10,15 @@ use client::engine::identity;
 use client::failure::{Context, Failure, Outcome};
 use client::project;
 use cluster::NodeId;
+use gitops::Follower;
 use manager::{GroupConfig, Manager, ManagerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
+use super::sources::LocalManager;
 use super::{Services, routers};
-use crate::git::Follower;
 use crate::membership::renew::{Renewer, report_certificates};
 use crate::membership::{MembershipService, import};
 use crate::node_file::NodeFile;
@@ -76,7 +77,7 @@ impl Services {
             },
             follower: manager
                 .as_ref()
-                .map(|manager| Follower::new(manager.sources(), dirs.clone())),
+                .map(|manager| Follower::new(LocalManager(manager.sources()), dirs.clone())),
             manager,
             agent,
             identity,

@@ -10,24 +10,24 @@ use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName,
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::Follower;
-use super::inputs::Recorder;
-use super::load::{CommitReader, KnownStacks};
-use super::prepare::Prepared;
-use super::snapshot::Snapshot;
+use crate::Follower;
+use crate::inputs::Recorder;
+use crate::load::{CommitReader, KnownStacks};
+use crate::prepare::Prepared;
+use crate::snapshot::Snapshot;
 
 /// The commit of a source that was read last, with its stacks.
 #[derive(Default)]
-pub(super) struct Cache {
+pub(crate) struct Cache {
     snapshot: Option<Snapshot>,
     stacks: KnownStacks,
 }
 
 /// Its lock also keeps the reads of a source in order.
-pub(super) type SharedCache = Arc<Mutex<Cache>>;
+pub(crate) type SharedCache = Arc<Mutex<Cache>>;
 
 /// Empties all caches when it is dropped. A manager that no longer leads must not keep local copies.
-pub(super) struct CacheGuard<'a>(pub(super) &'a Follower);
+pub(crate) struct CacheGuard<'a>(pub(super) &'a Follower);
 
 impl Drop for CacheGuard<'_> {
     fn drop(&mut self) {
@@ -43,7 +43,7 @@ impl Drop for CacheGuard<'_> {
 impl Follower {
     /// Records what the newest commit of a source defines. `retries` also loads unchanged stacks that had a mistake,
     /// because some mistakes depend on the host.
-    pub(super) async fn read_newest(&self, name: &str, retries: bool) -> Result<(), Status> {
+    pub(crate) async fn read_newest(&self, name: &str, retries: bool) -> Result<(), Status> {
         let mut cache = self.cache_of(name).lock_owned().await;
         let source = self.source(name).await?;
         let Some(snapshot) = self.0.remotes.newest(name, &source.settings) else {
@@ -78,7 +78,7 @@ impl Follower {
         }
     }
 
-    pub(super) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
+    pub(crate) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
         let action = match step {
             SyncStep::Apply { stack, inputs } => {
                 let failure = self.apply(name, stack, inputs).await.err();
@@ -141,7 +141,7 @@ impl Follower {
     }
 
     /// Ends a failed rollout with the last output of its container. If this takes too long, the scheduler ends it.
-    pub(super) async fn explain(&self, stack: &StackName, revision: u64) -> Result<(), Status> {
+    pub(crate) async fn explain(&self, stack: &StackName, revision: u64) -> Result<(), Status> {
         let output = async {
             let mut client = self.client().await.ok()?;
             let view = client.stack(&stack.0).await.ok()??;
@@ -164,7 +164,7 @@ impl Follower {
     }
 
     /// Opens a commit, and reads it on a thread that may block.
-    pub(super) async fn with_reader<T: Send + 'static>(
+    pub(crate) async fn with_reader<T: Send + 'static>(
         &self,
         name: &str,
         source: Source,
@@ -194,7 +194,7 @@ impl Follower {
         result.map_err(|error| Status::internal(format!("cannot read the commit: {error}")))
     }
 
-    pub(super) async fn source(&self, name: &str) -> Result<Source, Status> {
+    pub(crate) async fn source(&self, name: &str) -> Result<Source, Status> {
         let (object, name) = (format!("source `{name}`"), name.to_owned());
         let source = self
             .0
@@ -215,7 +215,7 @@ impl Follower {
     }
 
     /// Frees the memory and the commit of a source that was removed or renamed.
-    pub(super) fn forget(&self, name: &str) {
+    pub(crate) fn forget(&self, name: &str) {
         self.0
             .caches
             .lock()
@@ -225,7 +225,7 @@ impl Follower {
 }
 
 /// Writes messages to the engine's log.
-pub(super) struct LogReport;
+pub(crate) struct LogReport;
 
 impl Report for LogReport {
     fn note(&self, text: &str) {

@@ -11,9 +11,9 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::error::CheckError;
 use super::watch::Watch;
-use crate::git::files::{Consumer, Contents, Entry, Kind, Tree};
-use crate::git::sha256;
+use crate::files::{Consumer, Contents, Entry, Kind, Tree};
 use crate::limits::{DIRECTORY_ENTRIES, HASHED_FILE_BYTES, QUIET, QUIET_WAIT};
+use crate::sha256;
 
 /// Lists a directory once it has been unchanged for a moment, and watches it from then on.
 pub(super) async fn read(path: &Path, watch: &mut Watch) -> Result<Tree, CheckError> {
@@ -131,13 +131,13 @@ fn stamp(metadata: &Metadata) -> String {
 }
 
 /// Reads the files of a directory.
-pub(in crate::git) struct DirectoryReader {
+pub(crate) struct DirectoryReader {
     path: PathBuf,
     handle: File,
 }
 
 impl DirectoryReader {
-    pub(in crate::git) fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         // With a final slash, the path must be a directory.
         let path = path.join("");
         Ok(Self {
@@ -190,7 +190,7 @@ mod tests {
     use cluster::compose_spec::Files;
 
     use super::*;
-    use crate::git::files::CommitFiles;
+    use crate::files::CommitFiles;
 
     #[tokio::test]
     async fn a_directory_is_read_only_while_it_is_unchanged() {

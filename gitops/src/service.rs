@@ -14,8 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Follower, plan, sleep_until};
-use crate::limits;
+use crate::{Follower, limits, plan, sleep_until};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -138,9 +137,10 @@ impl Sources for Follower {
         plan::change_source(&mut state, &name, SourceAction::Follow(settings), now)
             .map_err(|refused| refusal::to_status(&refused))?;
         let (source, commit_json) = (state.sources[&name].clone(), to_json(&snapshot.commit));
+        let manager = self.0.sources.clone();
         let stacks = self
             .with_reader(&name, source, snapshot, move |reader| {
-                plan::plan(reader, state, now)
+                plan::plan(&*manager, reader, state, now)
             })
             .await?;
         let stacks = stacks.map_err(|mistake| status_of(Failure::new(mistake), "plan", &name))?;

@@ -10,36 +10,36 @@ use cluster::compose_spec::manifest::{Repository, StackEntry};
 use cluster::{Commit, Definition, RevisionNote, RevisionOrigin, RolloutPolicy, Source, StackName};
 use ring::digest::{SHA256, digest};
 
-use super::files::CommitFiles;
-use super::inputs::{Inputs, Recorder};
-use super::prepare::{Prepared, prepare};
+use crate::files::CommitFiles;
+use crate::inputs::{Inputs, Recorder};
+use crate::prepare::{Prepared, prepare};
 
 /// A stack as it was last loaded.
-pub(super) struct Known {
-    pub(super) entry: StackEntry,
+pub(crate) struct Known {
+    pub(crate) entry: StackEntry,
     inputs: Inputs,
-    pub(super) definition: Definition,
+    pub(crate) definition: Definition,
     /// Its request, until that is applied.
-    pub(super) prepared: Option<Box<Prepared>>,
+    pub(crate) prepared: Option<Box<Prepared>>,
     /// Whether a file could not be read for a reason that may pass.
-    pub(super) is_incomplete: bool,
+    pub(crate) is_incomplete: bool,
 }
 
 /// The stacks of a source as they were last loaded.
-pub(super) type KnownStacks = BTreeMap<StackName, Known>;
+pub(crate) type KnownStacks = BTreeMap<StackName, Known>;
 
 /// Reads one commit of a source.
-pub(super) struct CommitReader<'a> {
-    pub(super) name: &'a str,
-    pub(super) source: &'a Source,
-    pub(super) commit: &'a Commit,
-    pub(super) files: CommitFiles,
-    pub(super) target: Target,
+pub(crate) struct CommitReader<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) source: &'a Source,
+    pub(crate) commit: &'a Commit,
+    pub(crate) files: CommitFiles,
+    pub(crate) target: Target,
 }
 
 impl CommitReader<'_> {
     /// Updates the known stacks. Returns their definitions and the value of `prune`, or the mistake that concerns them all.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         known: &mut KnownStacks,
     ) -> Result<(BTreeMap<StackName, Definition>, bool), String> {
@@ -157,7 +157,7 @@ impl CommitReader<'_> {
     }
 
     /// Creates the request that applies a stack.
-    pub(super) fn prepare(
+    pub(crate) fn prepare(
         &self,
         files: &Recorder<'_>,
         name: Option<&StackName>,

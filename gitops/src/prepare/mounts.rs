@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 
 use super::Origin;
 use super::bundle::{Content, pack};
-use crate::git::files::{CommitFiles, Kind};
-use crate::git::sha256;
+use crate::files::{CommitFiles, Kind};
 use crate::limits::MOUNTED_BYTES;
+use crate::sha256;
 
 /// The committed files that a stack mounts.
 #[derive(Default)]

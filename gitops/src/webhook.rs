@@ -15,11 +15,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::signature::Check;
 use crate::limits::{LISTEN_RETRY, WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
+use crate::signature::Check;
 
 /// Listens on the addresses that sources name, until the manager stops or the future is dropped.
-pub(super) async fn listen(sources: &manager::Sources, dirs: &Dirs) {
+pub(crate) async fn listen(sources: &crate::Sources, dirs: &Dirs) {
     let mut known = Default::default();
     let secrets = watch::Sender::default();
     let mut listeners = BTreeMap::new();

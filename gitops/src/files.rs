@@ -9,24 +9,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster::compose_spec::Files;
 
-use super::unsupported::{Checked, unsupported};
 use crate::limits::{LINK_BYTES, MAX_LINKS};
+use crate::unsupported::{Checked, unsupported};
 
 /// The entries of a commit by their path. The root has the empty path, and the parent of each entry is a directory.
-pub(super) type Tree = BTreeMap<PathBuf, Entry>;
+pub(crate) type Tree = BTreeMap<PathBuf, Entry>;
 
 /// An entry of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) kind: Kind,
+pub(crate) struct Entry {
+    pub(crate) kind: Kind,
     /// Changes with the content of a file, or of a whole directory.
-    pub(super) id: String,
-    pub(super) size: u64,
+    pub(crate) id: String,
+    pub(crate) size: u64,
 }
 
 /// The type of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     File,
     Executable,
     Link,
@@ -36,12 +36,12 @@ pub(super) enum Kind {
 }
 
 impl Entry {
-    pub(super) fn is_file(&self) -> bool {
+    pub(crate) fn is_file(&self) -> bool {
         matches!(self.kind, Kind::File | Kind::Executable)
     }
 
     /// Returns the permission bits that a checkout gives it.
-    pub(super) fn mode(&self) -> u32 {
+    pub(crate) fn mode(&self) -> u32 {
         if self.kind == Kind::File {
             0o644
         } else {
@@ -51,24 +51,24 @@ impl Entry {
 }
 
 /// Receives the content of a file as a stream.
-pub(super) type Consumer<'a> = &'a mut dyn FnMut(&mut dyn Read) -> io::Result<()>;
+pub(crate) type Consumer<'a> = &'a mut dyn FnMut(&mut dyn Read) -> io::Result<()>;
 
 /// Reads the entries of a commit.
-pub(super) trait Contents: Send {
+pub(crate) trait Contents: Send {
     /// Passes the content of a file, or the target of a link, to `consume`.
     fn stream(&mut self, path: &Path, entry: &Entry, consume: Consumer<'_>) -> io::Result<()>;
 }
 
 /// The files of a commit. They appear below the directory `root`, which does not exist on the disk. Clones are cheap.
 #[derive(Clone)]
-pub(super) struct CommitFiles {
+pub(crate) struct CommitFiles {
     root: PathBuf,
     tree: Arc<Tree>,
     contents: Arc<Mutex<dyn Contents>>,
 }
 
 impl CommitFiles {
-    pub(super) fn new(root: PathBuf, tree: Arc<Tree>, contents: impl Contents + 'static) -> Self {
+    pub(crate) fn new(root: PathBuf, tree: Arc<Tree>, contents: impl Contents + 'static) -> Self {
         Self {
             root,
             tree,
@@ -76,12 +76,12 @@ impl CommitFiles {
         }
     }
 
-    pub(super) fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Returns a text that changes whenever the file or directory at a path does; `None` if it is missing.
-    pub(super) fn id(&self, path: &Path) -> Option<String> {
+    pub(crate) fn id(&self, path: &Path) -> Option<String> {
         match self.find(path) {
             Ok((_, entry)) => Some(format!("{:o} {}", entry.mode(), entry.id)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -90,7 +90,7 @@ impl CommitFiles {
     }
 
     /// Returns the entry at a path, and its path without symbolic links, relative to the root.
-    pub(super) fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
+    pub(crate) fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
         let outside = || {
             io::Error::new(
                 io::ErrorKind::PermissionDenied,
@@ -130,7 +130,7 @@ impl CommitFiles {
     }
 
     /// Returns the entry at a path from [`Self::find`] and all entries below it, parents first.
-    pub(super) fn below<'a>(
+    pub(crate) fn below<'a>(
         &'a self,
         top: &'a Path,
     ) -> impl Iterator<Item = (&'a PathBuf, &'a Entry)> {
@@ -139,7 +139,7 @@ impl CommitFiles {
     }
 
     /// Returns the names in a directory.
-    pub(super) fn children(&self, directory: &Path) -> Vec<String> {
+    pub(crate) fn children(&self, directory: &Path) -> Vec<String> {
         let Ok((top, _)) = self.find(directory) else {
             return Vec::new();
         };
@@ -152,7 +152,7 @@ impl CommitFiles {
     }
 
     /// Visits the entries of [`Self::below`]. Fails at submodules and at links that leave the repository.
-    pub(super) fn walk(
+    pub(crate) fn walk(
         &self,
         top: &Path,
         mut visit: impl FnMut(&Path, &Entry) -> io::Result<()>,
@@ -171,7 +171,7 @@ impl CommitFiles {
     }
 
     /// Passes the content of an entry to `consume`.
-    pub(super) fn stream(
+    pub(crate) fn stream(
         &self,
         path: &Path,
         entry: &Entry,
@@ -189,7 +189,7 @@ impl CommitFiles {
             })
     }
 
-    pub(super) fn link_target(&self, path: &Path, entry: &Entry) -> io::Result<PathBuf> {
+    pub(crate) fn link_target(&self, path: &Path, entry: &Entry) -> io::Result<PathBuf> {
         Ok(OsString::from_vec(self.content(path, entry, LINK_BYTES)?).into())
     }
 
@@ -243,7 +243,7 @@ impl Files for CommitFiles {
 #[cfg(test)]
 impl CommitFiles {
     /// Creates a commit below `/src/shop`. The content `-> PATH` is a link, and `submodule` is a submodule.
-    pub(super) fn fixture(files: &[(&str, &str)]) -> Self {
+    pub(crate) fn fixture(files: &[(&str, &str)]) -> Self {
         struct Ids;
         impl Contents for Ids {
             fn stream(&mut self, _: &Path, entry: &Entry, consume: Consumer<'_>) -> io::Result<()> {

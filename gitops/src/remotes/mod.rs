@@ -35,7 +35,7 @@ use schedule::{Found, Schedule};
 pub(super) struct Remotes(Arc<Inner>);
 
 struct Inner {
-    sources: manager::Sources,
+    sources: crate::Sources,
     fetcher: Fetcher,
     followed: Mutex<BTreeMap<String, Followed>>,
     /// Held while `followed` is compared with the state, so that older settings never replace newer ones.
@@ -62,7 +62,7 @@ struct Followed {
 }
 
 impl Remotes {
-    pub(super) fn new(sources: manager::Sources, dirs: Dirs) -> Self {
+    pub(super) fn new(sources: crate::Sources, dirs: Dirs) -> Self {
         Self(Arc::new(Inner {
             fetcher: Fetcher::new(sources.clone(), dirs),
             sources,

@@ -9,14 +9,14 @@ const SOPS: &str = "ENC[AES256_GCM,data:";
 const OVERLAP: usize = 256;
 
 /// Fails as soon as it has read the mark of such a file.
-pub(super) struct Checked<R> {
+pub(crate) struct Checked<R> {
     inner: R,
     window: Vec<u8>,
     is_at_start: bool,
 }
 
 impl<R> Checked<R> {
-    pub(super) fn new(inner: R) -> Self {
+    pub(crate) fn new(inner: R) -> Self {
         Self {
             inner,
             window: Vec::new(),
@@ -51,7 +51,7 @@ fn has_sops_checksum(bytes: &[u8]) -> bool {
 }
 
 /// Returns the error for a file that needs a feature of a later version.
-pub(super) fn unsupported(fact: &str) -> io::Error {
+pub(crate) fn unsupported(fact: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::Unsupported,
         format!("{fact}, which is not supported yet"),

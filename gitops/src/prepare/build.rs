@@ -20,10 +20,10 @@ use tokio::sync::oneshot;
 
 use super::Origin;
 use super::mounts::relative;
-use crate::git::files::{CommitFiles, Kind};
-use crate::git::sha256;
-use crate::git::snapshot::temporary_directory;
+use crate::files::{CommitFiles, Kind};
 use crate::limits::CONTEXT_BYTES;
+use crate::sha256;
+use crate::snapshot::temporary_directory;
 
 /// Separates an image's name from the hash in its tag.
 const TAG: &str = ":source-";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::compose_spec::Files;
 
-use super::files::CommitFiles;
+use crate::files::CommitFiles;
 
 /// A path, and the property that the loader has used.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,11 +20,11 @@ enum Input {
 
 /// The inputs of a stack.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Inputs(Vec<Input>);
+pub(crate) struct Inputs(Vec<Input>);
 
 impl Inputs {
     /// Returns a text that is the same for two commits if and only if the inputs are.
-    pub(super) fn describe(&self, files: &CommitFiles) -> String {
+    pub(crate) fn describe(&self, files: &CommitFiles) -> String {
         let line = |input: &Input| {
             let (Input::Content(path) | Input::Kind(path)) = input;
             let relative = |path: &Path| {
@@ -47,14 +47,14 @@ impl Inputs {
 }
 
 /// The files of a commit, which record each access.
-pub(super) struct Recorder<'a> {
+pub(crate) struct Recorder<'a> {
     commit: &'a CommitFiles,
     inputs: RefCell<BTreeSet<Input>>,
     has_failed: Cell<bool>,
 }
 
 impl<'a> Recorder<'a> {
-    pub(super) fn new(commit: &'a CommitFiles) -> Self {
+    pub(crate) fn new(commit: &'a CommitFiles) -> Self {
         Self {
             commit,
             inputs: RefCell::default(),
@@ -63,30 +63,30 @@ impl<'a> Recorder<'a> {
     }
 
     /// Returns the files without recording.
-    pub(super) fn commit(&self) -> &'a CommitFiles {
+    pub(crate) fn commit(&self) -> &'a CommitFiles {
         self.commit
     }
 
     /// Records that the stack depends on the content of a file or directory, or on its absence.
-    pub(super) fn depend_on(&self, path: &Path) {
+    pub(crate) fn depend_on(&self, path: &Path) {
         self.inputs
             .borrow_mut()
             .insert(Input::Content(path.to_owned()));
     }
 
     /// Records an error of the commit's files. Only the kind `Other` may pass by itself.
-    pub(super) fn note(&self, error: &io::Error) {
+    pub(crate) fn note(&self, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
             self.has_failed.set(true);
         }
     }
 
     /// Returns whether a file could not be read for a reason that may pass.
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.get()
     }
 
-    pub(super) fn into_inputs(self) -> Inputs {
+    pub(crate) fn into_inputs(self) -> Inputs {
         Inputs(self.inputs.into_inner().into_iter().collect())
     }
 

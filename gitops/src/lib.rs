@@ -1,12 +1,14 @@
 //! Follows sources. `remotes` fetches their commits, `load` reads the stacks in them, and `State::decide_sync` decides what
 //! happens next. This file runs one job for each step that is due.
 //!
-//! Invariant: the replicated state has everything that a sync needs. The memory of this module only saves work, so
+//! Invariant: the replicated state has everything that a sync needs. The memory of this crate only saves work, so
 //! [`Follower::run`] can be dropped at any moment, and started again on any manager.
 
 mod files;
 mod inputs;
+mod limits;
 mod load;
+mod manager;
 mod plan;
 mod prepare;
 mod remotes;
@@ -28,15 +30,16 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::Status;
 
-use crate::limits;
+use manager::Sources;
+pub use manager::{Inspection, Manager};
 use remotes::Remotes;
 
 /// Follows all sources. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Follower(Arc<Inner>);
+pub struct Follower(Arc<Inner>);
 
 struct Inner {
-    sources: manager::Sources,
+    sources: Sources,
     dirs: Dirs,
     remotes: Remotes,
     caches: Mutex<BTreeMap<String, sync::SharedCache>>,
@@ -65,7 +68,9 @@ struct Agenda {
 }
 
 impl Follower {
-    pub(crate) fn new(sources: manager::Sources, dirs: Dirs) -> Self {
+    /// Creates a follower that applies stacks through the engine of `dirs`.
+    pub fn new(manager: impl Manager, dirs: Dirs) -> Self {
+        let sources: Sources = Arc::new(manager);
         Self(Arc::new(Inner {
             remotes: Remotes::new(sources.clone(), dirs.clone()),
             sources,
@@ -77,7 +82,7 @@ impl Follower {
     }
 
     /// Keeps the stacks of all sources up to date. Returns only if the manager has stopped.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let _caches = sync::CacheGuard(&self);
         tokio::select! {
             () = self.0.remotes.run() => {}
@@ -86,7 +91,7 @@ impl Follower {
     }
 
     /// Receives webhooks, also while another manager leads. Returns only if the manager has stopped.
-    pub(crate) async fn listen(&self) {
+    pub async fn listen(&self) {
         webhook::listen(&self.0.sources, &self.0.dirs).await;
     }
 

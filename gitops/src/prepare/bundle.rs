@@ -8,7 +8,7 @@ use api::limits::MAX_BLOB_BYTES;
 use cluster::{Bundle, stable_hash};
 use tar::{EntryType, Header};
 
-use crate::git::files::{CommitFiles, Kind};
+use crate::files::{CommitFiles, Kind};
 
 /// A new part begins at one in this many names, and at each large file. So a change leaves most parts as they are, and
 /// revisions share them.

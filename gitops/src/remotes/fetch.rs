@@ -15,7 +15,7 @@ use super::error::CheckError;
 use super::refs::{self, Target};
 use super::watch::Watch;
 use super::{Repository, directory};
-use crate::git::snapshot::{Snapshot, Store, TEMPORARY};
+use crate::snapshot::{Snapshot, Store, TEMPORARY};
 
 /// The refs of a repository. Sources of one URL that are due together share them.
 pub(super) type Listing = OnceCell<Result<String, CheckError>>;
@@ -31,13 +31,13 @@ pub(super) struct Kept {
 
 /// Fetches commits.
 pub(super) struct Fetcher {
-    sources: manager::Sources,
+    sources: crate::Sources,
     dirs: Dirs,
     servers: Mutex<BTreeMap<(String, SourceCredentials), Weak<Access>>>,
 }
 
 impl Fetcher {
-    pub(super) fn new(sources: manager::Sources, dirs: Dirs) -> Self {
+    pub(super) fn new(sources: crate::Sources, dirs: Dirs) -> Self {
         remove_leftovers(&dirs.run.join(TEMPORARY));
         remove_leftovers(&dirs.data.join(TEMPORARY));
         Self {

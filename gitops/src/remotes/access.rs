@@ -16,8 +16,8 @@ use tokio::sync::Semaphore;
 
 use super::error::{CheckError, SET};
 use super::program;
-use crate::git::snapshot::temporary_directory;
 use crate::limits::{CALLS_PER_SERVER, LIST_TIMEOUT};
+use crate::snapshot::temporary_directory;
 
 /// Local copies are temporary, so they need neither maintenance nor durable writes.
 const GIT_CONFIG: &str = "\
@@ -62,7 +62,7 @@ impl Access {
         run: &Path,
         remote: Remote<'_>,
         credentials: &SourceCredentials,
-        sources: &manager::Sources,
+        sources: &crate::Sources,
     ) -> io::Result<Self> {
         let mut access = Self {
             directory: temporary_directory(run)?,
@@ -190,10 +190,7 @@ impl Drop for Access {
     }
 }
 
-async fn content(
-    sources: &manager::Sources,
-    digest: &Option<String>,
-) -> io::Result<Option<String>> {
+async fn content(sources: &crate::Sources, digest: &Option<String>) -> io::Result<Option<String>> {
     let Some(digest) = digest else {
         return Ok(None);
     };

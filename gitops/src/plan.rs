@@ -1,16 +1,17 @@
 //! Plans a sync on a copy of the state. Each stack sees the networks, volumes and ports of those before it.
 
-use api::convert::to_json;
 use api::sources::StackPlan;
 use cluster::{
     Change, ChangeKind, Refusal, SourceAction, StackName, State, StopOptions, SyncState, Timestamp,
     start_order,
 };
 
-use super::load::{CommitReader, KnownStacks};
+use crate::Manager;
+use crate::load::{CommitReader, KnownStacks};
 
 /// Returns the plan for each stack of a commit, and for those that it lacks. `state` must have the source. This blocks.
-pub(super) fn plan(
+pub(crate) fn plan(
+    manager: &dyn Manager,
     reader: &CommitReader<'_>,
     mut state: State,
     now: Timestamp,
@@ -54,12 +55,8 @@ pub(super) fn plan(
             _ => {}
         }
         if let Some(kind) = change_of(name, view.state, &mut known) {
-            match manager::simulate(&state, Change { at: now, kind }) {
-                Ok((steps, after)) => {
-                    (plan.steps, plan.steps_json) = (steps.to_string(), to_json(&steps.steps));
-                    plan.downtime = steps.downtime.into_iter().collect();
-                    state = after;
-                }
+            match manager.simulate(&state, Change { at: now, kind }, &mut plan) {
+                Ok(after) => state = after,
                 Err(refusal) => plan.mistake = refusal.to_string(),
             }
         }
@@ -88,7 +85,7 @@ fn change_of(stack: StackName, state: SyncState, known: &mut KnownStacks) -> Opt
 }
 
 /// Changes a source in a copy of the state.
-pub(super) fn change_source(
+pub(crate) fn change_source(
     state: &mut State,
     name: &str,
     action: SourceAction,

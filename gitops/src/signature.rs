@@ -15,7 +15,7 @@ const SIGNATURES: [&str; 3] = [
 ];
 
 /// The check of one request.
-pub(super) struct Check {
+pub(crate) struct Check {
     /// The hashes of the body so far, each with the signatures that the sender offers for it.
     hashes: Vec<(hmac::Context, Vec<Vec<u8>>)>,
     /// Whether a header contains the secret itself.
@@ -25,7 +25,7 @@ pub(super) struct Check {
 
 impl Check {
     /// Begins the check with the headers of a request. An empty secret is never right.
-    pub(super) fn new(secret: &str, headers: &HeaderMap, now_seconds: u64) -> Self {
+    pub(crate) fn new(secret: &str, headers: &HeaderMap, now_seconds: u64) -> Self {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let signatures = SIGNATURES
             .iter()
@@ -62,14 +62,14 @@ impl Check {
     }
 
     /// Adds a part of the body.
-    pub(super) fn update(&mut self, part: &[u8]) {
+    pub(crate) fn update(&mut self, part: &[u8]) {
         self.hashes
             .iter_mut()
             .for_each(|(hash, _)| hash.update(part));
     }
 
     /// Returns whether the sender knows the secret.
-    pub(super) fn finish(self) -> bool {
+    pub(crate) fn finish(self) -> bool {
         let is_signed = self.hashes.into_iter().any(|(hash, signatures)| {
             let expected = hash.sign();
             signatures

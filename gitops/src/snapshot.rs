@@ -9,25 +9,25 @@ use std::sync::Arc;
 use cluster::Commit;
 use tempfile::TempDir;
 
-use super::files::{CommitFiles, Tree};
-use super::remotes::{DirectoryReader, Repository};
+use crate::files::{CommitFiles, Tree};
+use crate::remotes::{DirectoryReader, Repository};
 
 /// The directory in which the files of all sources appear to be. It must not exist on the disk.
 const ROOT: &str = "/orc-source";
 /// The directory for the temporary files of sources, in both the data and the run directory.
-pub(super) const TEMPORARY: &str = "git";
+pub(crate) const TEMPORARY: &str = "git";
 
 /// A commit of a source. Clones are cheap, and keep its local copy on the disk.
 #[derive(Clone)]
-pub(super) struct Snapshot {
-    pub(super) commit: Commit,
-    pub(super) source: String,
-    pub(super) store: Store,
+pub(crate) struct Snapshot {
+    pub(crate) commit: Commit,
+    pub(crate) source: String,
+    pub(crate) store: Store,
 }
 
 /// The place that has the files of a commit.
 #[derive(Clone)]
-pub(super) enum Store {
+pub(crate) enum Store {
     Repository(Arc<Repository>),
     /// A plain directory, and its entries at the time of the check.
     Directory(PathBuf, Arc<Tree>),
@@ -35,7 +35,7 @@ pub(super) enum Store {
 
 impl Snapshot {
     /// Returns the files of the commit. This blocks.
-    pub(super) fn open(&self) -> io::Result<CommitFiles> {
+    pub(crate) fn open(&self) -> io::Result<CommitFiles> {
         let root = Path::new(ROOT).join(&self.source);
         Ok(match &self.store {
             Store::Repository(repository) => {
@@ -50,7 +50,7 @@ impl Snapshot {
 }
 
 /// Creates a private directory below the data or run directory. After a crash, the next engine removes it.
-pub(super) fn temporary_directory(base: &Path) -> io::Result<TempDir> {
+pub(crate) fn temporary_directory(base: &Path) -> io::Result<TempDir> {
     let parent = base.join(TEMPORARY);
     DirBuilder::new()
         .recursive(true)

@@ -15,15 +15,15 @@ use super::access::Access;
 use super::error::CheckError;
 use super::program::{git, printable};
 use super::refs::Target;
-use crate::git::files::{Consumer, Contents, Entry, Kind, Tree};
-use crate::git::snapshot::temporary_directory;
+use crate::files::{Consumer, Contents, Entry, Kind, Tree};
 use crate::limits::{COPY_SLACK_BYTES, FETCH_TIMEOUT, GIT_OUTPUT_BYTES};
+use crate::snapshot::temporary_directory;
 
 /// The ref of the last fetched commit. With it, the server sends only the files that have changed.
 const NEWEST: &str = "refs/newest";
 
 /// The local copy of a repository.
-pub(in crate::git) struct Repository {
+pub(crate) struct Repository {
     directory: TempDir,
     /// Its size after the first fetch.
     first_bytes: OnceLock<u64>,
@@ -146,7 +146,7 @@ impl Repository {
     }
 
     /// Lists all entries of a commit. This blocks.
-    pub(in crate::git) fn tree(&self, commit: &str) -> io::Result<Tree> {
+    pub(crate) fn tree(&self, commit: &str) -> io::Result<Tree> {
         let mut process = Process(
             git(
                 self.directory.path(),
@@ -165,7 +165,7 @@ impl Repository {
     }
 
     /// Returns a reader for the files of all fetched commits.
-    pub(in crate::git) fn reader(self: &Arc<Self>) -> impl Contents + use<> {
+    pub(crate) fn reader(self: &Arc<Self>) -> impl Contents + use<> {
         Reader {
             process: None,
             repository: self.clone(),
