@@ -18,7 +18,7 @@ use tonic::Streaming;
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FAILED_STEP_BYTES, FAILED_STEP_LINES};
-use crate::project::docker_config;
+use crate::project::docker_config_text;
 use crate::report::Report;
 
 pub use context::{absolute_context, is_remote};
@@ -233,8 +233,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             names: self.names.clone(),
             no_cache: self.no_cache,
             pull: self.pull,
-            docker_config: docker_config()
-                .map_or_else(String::new, |path| path.display().to_string()),
+            docker_config: docker_config_text(),
             secrets: self.secrets.clone().into_iter().collect(),
             created: jiff::Timestamp::now().to_string(),
             extra_hosts: self.extra_hosts.clone(),

@@ -36,3 +36,13 @@ pub const FAILED_STEP_LINES: usize = 20;
 pub(crate) const CLUSTER_CHANGE: Duration = Duration::from_secs(10);
 /// The time between two looks at that group.
 pub(crate) const CLUSTER_PAUSE: Duration = Duration::from_millis(50);
+/// Images that are built at the same time.
+pub(crate) const BUILDS: usize = 16;
+/// Longer lines in the output of a build are split.
+pub(crate) const BUILD_LINE_BYTES: usize = 64 << 10;
+/// Time that `orc up` spends to find sources that are newer than their image.
+pub(crate) const NEWER_FILES_PATIENCE: Duration = Duration::from_millis(40);
+/// Images that are pulled or pushed at the same time.
+pub(crate) const TRANSFERS: usize = 4;
+/// Milliseconds after its stop signal at which `up` explains why an old container may still run.
+pub(crate) const SLOW_STOP_MS: u64 = 2_000;

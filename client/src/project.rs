@@ -238,6 +238,11 @@ pub fn docker_config() -> Option<PathBuf> {
     directory.map(|directory| directory.join("config.json"))
 }
 
+/// Returns that path as requests name it; empty if there is none.
+pub fn docker_config_text() -> String {
+    docker_config().unwrap_or_default().display().to_string()
+}
+
 /// Returns the files in which Podman stores credentials, in the order in which it reads them.
 pub fn podman_logins() -> Vec<PathBuf> {
     let files = [

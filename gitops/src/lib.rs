@@ -20,7 +20,7 @@ mod unsupported;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::engine::dirs::Dirs;
@@ -43,6 +43,8 @@ struct Inner {
     dirs: Dirs,
     remotes: Remotes,
     caches: Mutex<BTreeMap<String, sync::SharedCache>>,
+    /// The warnings of `up`, by source and stack.
+    warnings: Mutex<BTreeMap<(String, StackName), Vec<String>>>,
     reading: Semaphore,
     applying: Semaphore,
 }
@@ -76,6 +78,7 @@ impl Follower {
             sources,
             dirs,
             caches: Mutex::default(),
+            warnings: Mutex::default(),
             reading: Semaphore::new(limits::PARALLEL_READS),
             applying: Semaphore::new(limits::PARALLEL_APPLIES),
         }))
@@ -191,6 +194,10 @@ impl Agenda {
             }));
         agenda
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns at a time that a decision depends on; never without one.

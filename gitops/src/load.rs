@@ -82,11 +82,7 @@ impl CommitReader<'_> {
                 continue;
             }
             loaded += 1;
-            let (name, mut new) = self.load(name, entry)?;
-            let followed = self.source.stacks.get(&name);
-            new.prepared.take_if(|_| {
-                followed.is_some_and(|stack| stack.has_applied(&new.definition.inputs))
-            });
+            let (name, new) = self.load(name, entry)?;
             known.insert(name, new);
         }
         let commit = cluster::short_commit(&self.commit.id);
@@ -170,7 +166,8 @@ impl CommitReader<'_> {
             settings: &self.source.settings,
             target: self.target,
         };
-        let loaded = loader.load(name.map(|name| name.0.as_str()), entry)?;
+        let (loaded, warnings) =
+            loader.load_with_warnings(name.map(|name| name.0.as_str()), entry)?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
         let mut prepared = prepare(files, &loaded, project)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
@@ -178,6 +175,7 @@ impl CommitReader<'_> {
             .request
             .check(self.target == Target::Cluster)
             .map_err(Failure::in_one_line)?;
+        prepared.warnings = warnings;
         let put = &mut prepared.request.put;
         let paths = loaded
             .files

@@ -9,13 +9,14 @@ use cluster::{
 use crate::Manager;
 use crate::load::{CommitReader, KnownStacks};
 
-/// Returns the plan for each stack of a commit, and for those that it lacks. `state` must have the source. This blocks.
+/// Returns the plan for each stack of a commit, and for those that it lacks, with the loaded stacks.
+/// `state` must have the source. This blocks.
 pub(crate) fn plan(
     manager: &dyn Manager,
     reader: &CommitReader<'_>,
     mut state: State,
     now: Timestamp,
-) -> Result<Vec<StackPlan>, String> {
+) -> Result<(Vec<StackPlan>, KnownStacks), String> {
     let mut known = KnownStacks::new();
     let read = reader
         .source
@@ -54,7 +55,7 @@ pub(crate) fn plan(
             }
             _ => {}
         }
-        if let Some(kind) = change_of(name, view.state, &mut known) {
+        if let Some(kind) = change_of(name, view.state, &known) {
             match manager.simulate(&state, Change { at: now, kind }, &mut plan) {
                 Ok(after) => state = after,
                 Err(refusal) => plan.mistake = refusal.to_string(),
@@ -62,16 +63,16 @@ pub(crate) fn plan(
         }
         plans.push(plan);
     }
-    Ok(plans)
+    Ok((plans, known))
 }
 
 /// Returns the change that a sync requests for a stack in this state.
-fn change_of(stack: StackName, state: SyncState, known: &mut KnownStacks) -> Option<ChangeKind> {
+fn change_of(stack: StackName, state: SyncState, known: &KnownStacks) -> Option<ChangeKind> {
     match state {
         SyncState::Applying => {
-            let known = known.remove(&stack)?;
-            let mut put = known.prepared?.request.put;
-            put.inputs = known.definition.inputs;
+            let known = known.get(&stack)?;
+            let mut put = known.prepared.as_ref()?.request.put.clone();
+            put.inputs.clone_from(&known.definition.inputs);
             Some(ChangeKind::ApplyStack(Box::new(put)))
         }
         SyncState::Removing | SyncState::Unconfirmed => Some(ChangeKind::RemoveStack {

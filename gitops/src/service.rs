@@ -9,12 +9,12 @@ use api::sources::{
 };
 use client::failure::Failure;
 use client::now_ms;
-use cluster::{SourceAction, SourceSettings, SourceView, State, Timestamp};
+use cluster::{SourceAction, SourceSettings, SourceView, StackName, State, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Follower, limits, plan, sleep_until};
+use crate::{Follower, limits, lock, plan, sleep_until};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -31,9 +31,14 @@ impl Follower {
                 .collect()
         };
         let mut views = self.0.sources.read(read).await?;
-        views
-            .iter_mut()
-            .for_each(|view| view.check = self.0.remotes.status(&view.name));
+        for view in &mut views {
+            view.check = self.0.remotes.status(&view.name);
+            let warnings = lock(&self.0.warnings);
+            for (name, stack) in &mut view.stacks {
+                let found = warnings.get(&(view.name.clone(), name.clone()));
+                stack.warnings = found.cloned().unwrap_or_default();
+            }
+        }
         Ok(views)
     }
 
@@ -143,7 +148,17 @@ impl Sources for Follower {
                 plan::plan(&*manager, reader, state, now)
             })
             .await?;
-        let stacks = stacks.map_err(|mistake| status_of(Failure::new(mistake), "plan", &name))?;
+        let (mut stacks, mut known) =
+            stacks.map_err(|mistake| status_of(Failure::new(mistake), "plan", &name))?;
+        for plan in &mut stacks {
+            let known = known.remove(&StackName(plan.stack.clone()));
+            if let Some(prepared) = known.and_then(|known| known.prepared) {
+                let (up, warnings) = self.check(&prepared).await;
+                plan.warnings = warnings;
+                // A port that is in use now may be free when the commit arrives.
+                plan.warnings.extend(up.err().map(Failure::in_one_line));
+            }
+        }
         Ok(Response::new(PlanReply {
             commit_json,
             stacks,

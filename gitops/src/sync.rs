@@ -1,20 +1,21 @@
 //! Performs the jobs of a sync. The state refuses the result of a job that is outdated.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::report::Report;
-use cluster::compose_spec::{Diagnostic, Loaded, Target};
+use client::ops::up::{MovedTags, Up};
+use client::report::Messages;
+use cluster::compose_spec::Target;
 use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, SyncStep};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use crate::Follower;
 use crate::inputs::Recorder;
-use crate::load::{CommitReader, KnownStacks};
+use crate::load::{CommitReader, Known, KnownStacks};
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
+use crate::{Follower, lock};
 
 /// The commit of a source that was read last, with its stacks.
 #[derive(Default)]
@@ -31,12 +32,8 @@ pub(crate) struct CacheGuard<'a>(pub(super) &'a Follower);
 
 impl Drop for CacheGuard<'_> {
     fn drop(&mut self) {
-        self.0
-            .0
-            .caches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        lock(&self.0.0.caches).clear();
+        lock(&self.0.0.warnings).clear();
     }
 }
 
@@ -58,9 +55,10 @@ impl Follower {
                 stacks,
             )
         };
-        let (action, stacks) = self
-            .with_reader(name, source, snapshot.clone(), read)
+        let (action, mut stacks) = self
+            .with_reader(name, source.clone(), snapshot.clone(), read)
             .await?;
+        self.renew_warnings(name, &source, &mut stacks).await;
         *cache = Cache {
             snapshot: Some(snapshot),
             stacks,
@@ -102,13 +100,45 @@ impl Follower {
         let prepared = self.take_request(name, stack, inputs).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
         inputs.clone_into(&mut prepared.request.put.inputs);
-        let mut client = self.client().await?;
-        prepared
-            .request
-            .check_ports(&mut client, &LogReport)
+        let (up, warnings) = self.check(&prepared).await;
+        lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
+        // The state of the stack shows the result of the other steps.
+        let (mut up, hidden) = (up?, Messages::default());
+        prepared.provide(&mut up.client).await?;
+        up.resolve_images(&mut prepared.request.put, MovedTags::Ignore, &hidden)
             .await?;
-        prepared.provide(&mut client).await?;
-        client.apply(&prepared.request.put, false).await.map(drop)
+        prepared.upload(&mut up.client).await?;
+        up.apply(&prepared.request, &hidden).await
+    }
+
+    /// Runs the checks of `orc up`. Returns all warnings about the stack, also after a failure.
+    pub(crate) async fn check(&self, prepared: &Prepared) -> (Outcome<Up>, Vec<String>) {
+        let messages = Messages::default();
+        let up =
+            async { Up::check(self.client().await?, &prepared.request, &messages).await }.await;
+        (
+            up,
+            [prepared.warnings.clone(), messages.into_texts()].concat(),
+        )
+    }
+
+    /// Stores the warnings of the stacks that were just loaded, and drops the requests that are applied already.
+    async fn renew_warnings(&self, name: &str, source: &Source, stacks: &mut KnownStacks) {
+        let is_valid = |known: &Known| known.definition.mistake.is_none();
+        lock(&self.0.warnings)
+            .retain(|(owner, stack), _| owner != name || stacks.get(stack).is_some_and(is_valid));
+        for (stack, known) in stacks {
+            let followed = source.stacks.get(stack);
+            let is_applied = followed.is_some_and(|old| old.has_applied(&known.definition.inputs));
+            let warnings = match &known.prepared {
+                None => continue,
+                // The warnings of its sync were lost with the former leader's memory.
+                Some(prepared) if is_applied => self.check(prepared).await.1,
+                Some(prepared) => prepared.warnings.clone(),
+            };
+            known.prepared.take_if(|_| is_applied);
+            lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
+        }
     }
 
     /// Returns the request that reading the commit has created, or else loads the stack again.
@@ -210,35 +240,13 @@ impl Follower {
     }
 
     fn cache_of(&self, name: &str) -> SharedCache {
-        let mut caches = self.0.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = lock(&self.0.caches);
         caches.entry(name.to_owned()).or_default().clone()
     }
 
     /// Frees the memory and the commit of a source that was removed or renamed.
     pub(crate) fn forget(&self, name: &str) {
-        self.0
-            .caches
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(name);
-    }
-}
-
-/// Writes messages to the engine's log.
-pub(crate) struct LogReport;
-
-impl Report for LogReport {
-    fn note(&self, text: &str) {
-        tracing::info!("{text}");
-    }
-
-    fn warning(&self, text: &str) {
-        tracing::warn!("{text}");
-    }
-
-    fn diagnostics(&self, diagnostics: &[Diagnostic], _: &Loaded) {
-        for diagnostic in diagnostics {
-            tracing::warn!("{}", diagnostic.message);
-        }
+        lock(&self.0.caches).remove(name);
+        lock(&self.0.warnings).retain(|(source, _), _| source != name);
     }
 }

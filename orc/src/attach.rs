@@ -9,11 +9,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
-use crate::wait::{self, WaitCondition};
 use client::Client;
 use client::convergence::{Convergence, Goal};
 use client::failure::{Context, Failure, Outcome};
 use client::logs::{Lines, Query};
+use client::ops::wait::{self, WaitCondition};
 use client::watch::StackWatch;
 
 /// The exit code after Ctrl-C.

@@ -7,13 +7,13 @@
 mod attach;
 mod cli;
 mod command;
+mod global;
 mod help;
 mod lazy;
 mod limits;
 mod output;
 mod project;
 mod terminal;
-mod wait;
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

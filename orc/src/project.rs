@@ -3,10 +3,10 @@
 use compose_spec::{LoadRequest, Target};
 
 pub(crate) use client::project::{
-    Stack, docker_config, load, load_briefly, load_runnable, project, refuse_errors, variable,
+    Stack, docker_config_text, load, load_briefly, load_runnable, project, refuse_errors,
 };
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
 

@@ -64,6 +64,8 @@ pub struct StackPlan {
     /// services that have no ready container for a while
     #[prost(string, repeated, tag = "6")]
     pub downtime: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "7")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceRequest {

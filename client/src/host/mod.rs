@@ -4,6 +4,8 @@
 mod limits;
 mod mounts;
 
+pub(crate) use mounts::mounts_below;
+
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 
-use compose_spec::{MountKind, Project};
+use compose_spec::{Loaded, MountKind, Project, Span};
 
 use super::Findings;
 use crate::limits::PATH_CHECK_TIMEOUT;
@@ -91,6 +91,17 @@ pub(super) fn check(project: &Project, findings: &mut Findings<'_>) {
             findings.warning(name, &path, message, hint);
         }
     }
+}
+
+/// Returns the locations of the mounted paths that lie in a directory.
+pub(crate) fn mounts_below(loaded: &Loaded, root: &Path) -> Vec<Option<Span>> {
+    let all = loaded.project.iter().flat_map(binds);
+    all.filter(|bind| bind.source.starts_with(root))
+        .map(|bind| {
+            let index = bind.index.to_string();
+            loaded.place_of(&["services", bind.service, "volumes", &index, "source"])
+        })
+        .collect()
 }
 
 fn binds(project: &Project) -> Vec<Bind<'_>> {

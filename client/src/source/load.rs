@@ -7,7 +7,8 @@ use compose_spec::manifest::{self, Manifest, Repository, StackEntry};
 use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Sources, Target};
 
 use super::restricted;
-use crate::project::findings;
+use crate::project::{findings, mention_attributes_without_effect};
+use crate::report::{Messages, Report};
 
 /// Reads the `orc.yaml` in a directory of a repository, if there is one.
 pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
@@ -41,6 +42,15 @@ pub struct StackLoader<'a> {
 impl StackLoader<'_> {
     /// Loads a stack. Without a name, it is named as Compose names it. No variable comes from this process.
     pub fn load(&self, name: Option<&str>, entry: &StackEntry) -> Result<Loaded, String> {
+        Ok(self.load_with_warnings(name, entry)?.0)
+    }
+
+    /// Like [`StackLoader::load`]. Also returns the warnings of `orc up` about the files, with their locations.
+    pub fn load_with_warnings(
+        &self,
+        name: Option<&str>,
+        entry: &StackEntry,
+    ) -> Result<(Loaded, Vec<String>), String> {
         let directory = self
             .root
             .join(&entry.path)
@@ -76,8 +86,16 @@ impl StackLoader<'_> {
         if let Some(error) = first_error(&all, &loaded.sources, self.root) {
             return Err(error);
         }
+        // The host need not have the paths of the repository.
+        let mounts = crate::host::mounts_below(&loaded, self.root);
+        all.retain(|found| !mounts.contains(&found.span) || loaded.diagnostics.contains(found));
+        let messages = Messages::default();
+        for finding in &all {
+            messages.warning(&located(finding, &loaded, self.root));
+        }
+        mention_attributes_without_effect(&loaded, &messages);
         match &loaded.project {
-            Some(project) if !project.services.is_empty() => Ok(loaded),
+            Some(project) if !project.services.is_empty() => Ok((loaded, messages.into_texts())),
             _ => Err("the Compose files have no enabled services".to_owned()),
         }
     }

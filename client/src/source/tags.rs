@@ -16,13 +16,10 @@ pub async fn is_moved(mut client: Client, tag: &str, id: &str) -> bool {
     if local.id != id || local.digests.is_empty() {
         return local.id != id;
     }
-    let docker_config = project::docker_config()
-        .unwrap_or_default()
-        .display()
-        .to_string();
+
     let request = ImageResolveRequest {
         reference: tag.to_owned(),
-        docker_config,
+        docker_config: project::docker_config_text(),
     };
     let Ok(Ok(name)) = tokio::time::timeout(limits::TAG_CHECK, client.resolve_image(request)).await
     else {

@@ -105,6 +105,9 @@ pub struct FollowedView {
     pub suspension: Option<Suspension>,
     /// The answer to a manual change, unless users may change it.
     pub refusal: Option<Refusal>,
+    /// The warnings of `orc up` about it, which the engine fills in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl State {
@@ -174,6 +177,7 @@ impl State {
             is_outdated: stack.is_outdated,
             suspension: source.suspension_of(stack).cloned(),
             refusal: None,
+            warnings: Vec::new(),
         }
     }
 

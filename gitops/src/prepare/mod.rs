@@ -25,6 +25,8 @@ use mounts::Mounts;
 /// A request, and the content that the engine must have before it.
 pub(super) struct Prepared {
     pub(super) request: StackRequest,
+    /// The warnings about its files.
+    pub(super) warnings: Vec<String>,
     files: CommitFiles,
     mounts: Mounts,
     builds: Vec<Build>,
@@ -67,6 +69,7 @@ pub(super) fn prepare(
     }
     Ok(Prepared {
         request,
+        warnings: Vec::new(),
         files: files.commit().clone(),
         mounts,
         builds,
@@ -98,17 +101,20 @@ fn check_secrets(origin: Origin<'_>, project: &Project) -> Result<(), String> {
 }
 
 impl Prepared {
-    /// Gives the engine the images and the files that the request refers to.
+    /// Gives the engine the images that the request refers to.
     pub(super) async fn provide(&mut self, client: &mut Client) -> Outcome {
         self.mounts.check_volumes(client).await?;
         self.mounts
             .check_missing(&self.request.put.spec.name.0, client)
             .await?;
-        // Builds come first, because they can take longer than the manager keeps unused blobs.
         for build in &self.builds {
             build.provide(&self.files, client).await?;
         }
-        self.mounts.upload(&self.files, client).await?;
-        self.request.upload_blobs(client).await
+        Ok(())
+    }
+
+    /// Gives the engine the mounted files. This comes last: builds and pulls can take longer than it keeps unused blobs.
+    pub(super) async fn upload(&mut self, client: &mut Client) -> Outcome {
+        self.mounts.upload(&self.files, client).await
     }
 }

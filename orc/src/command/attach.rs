@@ -3,7 +3,7 @@
 use clap::ArgAction::Set;
 use client::api::node::ExecStart;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use crate::terminal::{self, Terminal};

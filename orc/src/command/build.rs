@@ -1,10 +1,8 @@
 //! `orc build` and `orc image build`: build images from Dockerfiles.
 
-mod ensure;
+mod flags;
 mod log;
-mod messages;
 mod options;
-mod progress;
 mod prune;
 
 use std::fs::File;
@@ -15,17 +13,16 @@ use client::Client;
 use client::build::{BuildOptions, agents, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
 use client::files::DiskFiles;
+use client::ops::build::build_all;
 use client::report::Report;
 use compose_spec::{Loaded, Span};
 use rustix::fs::{MemfdFlags, Mode, OFlags};
 
-pub(crate) use self::ensure::{BuildFlags, NeededImages};
+pub(crate) use self::flags::BuildFlags;
 pub(crate) use self::log::print_log;
 use self::options::{contexts, given_agents, secrets, variables};
-pub(crate) use self::progress::build_all;
-use self::progress::build_with_state;
 pub(crate) use self::prune::{PruneArgs, prune};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 
@@ -199,7 +196,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     });
     let names: Vec<String> = names.collect();
     let (built, state) =
-        until_interrupted(build_with_state(&client, builds, output), output).await?;
+        until_interrupted(build_all(&client, builds, args.quiet, output), output).await?;
     if let Some((service, image)) = state.filter(|_| args.shell) {
         return super::run::shell(&service, image, global, output).await;
     }
@@ -277,7 +274,9 @@ pub(crate) async fn run_image(
     };
     let build = image_options(args, context, is_local, global)?;
     let shown = &output.quiet_if(args.quiet);
-    let built = until_interrupted(build_all(client, vec![build], shown), output).await??;
+    let built = until_interrupted(build_all(client, vec![build], args.quiet, output), output)
+        .await?
+        .0?;
     let Some(built) = built.first().filter(|built| !built.result.id.is_empty()) else {
         let warnings = built.iter().map(|built| built.warnings).sum();
         return if args.check {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::join::{self, NodeFlags};
 use super::node;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

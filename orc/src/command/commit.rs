@@ -6,7 +6,7 @@ use client::api::node::CommitRequest;
 use serde_json::{Map, Value, json};
 use tokio_stream::StreamExt;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::Client;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::config_check::{self, RunsOn};
 use super::config_pin;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::table::Table;
 use crate::project;

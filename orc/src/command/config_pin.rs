@@ -6,7 +6,7 @@ use client::api::node::ImageResolveRequest;
 use compose_spec::Loaded;
 use serde_json::{Map, Value, json};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::project;
 use client::Client;
 use client::failure::Outcome;
@@ -21,8 +21,7 @@ pub(super) async fn pin(loaded: &mut Loaded, global: &Global) -> Outcome {
     if pinned.is_empty() {
         return Ok(());
     }
-    let docker_config =
-        project::docker_config().map_or_else(String::new, |path| path.display().to_string());
+    let docker_config = project::docker_config_text();
     let mut client = Client::connect(&global.dirs()?).await?;
     for (image, pinned) in &mut pinned {
         let request = ImageResolveRequest {

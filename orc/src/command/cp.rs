@@ -10,7 +10,7 @@ use runtime::copy::{PackOptions, Tree, is_content_path};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::{Output, raw};
 use crate::project::{self, Stack};
 use client::Client;

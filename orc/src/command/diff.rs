@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::history::{StackFlags, no_history};
 use super::ps::Format;
 use super::up;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::escape::printable;
 use crate::project;

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::images::bytes;
 use super::ps::Format;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::limits;
 use crate::output::{Output, error, raw};
 use client::Client;

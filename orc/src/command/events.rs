@@ -6,7 +6,7 @@ use client::cluster::Timestamp;
 use serde_json::json;
 
 use super::logs::time;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::Client;

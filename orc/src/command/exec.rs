@@ -2,7 +2,7 @@
 
 use client::api::node::ExecStart;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use crate::terminal::{self, Terminal};

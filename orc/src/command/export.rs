@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use tokio::io::AsyncWriteExt;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::{Output, raw};
 use crate::project;
 use client::Client;

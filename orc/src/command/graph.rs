@@ -2,7 +2,7 @@
 
 use compose_spec::DependencyGraph;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::failure::Outcome;

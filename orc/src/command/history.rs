@@ -6,7 +6,7 @@ use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, age, short_c
 use serde_json::{Value, json};
 
 use super::ps;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

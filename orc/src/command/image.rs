@@ -2,31 +2,22 @@
 
 mod archive;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use client::api::node::{Image, ImagePullRequest};
+use client::api::node::Image;
 use client::cluster::Timestamp;
 use serde_json::json;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
 
 use super::images::{bytes, repository_and_tag};
 use super::ps::{self, Format};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
-use crate::output::progress::{Renderer, Status, Step, Widths};
 use crate::output::table::Table;
-use crate::{limits, project};
 use client::Client;
-use client::failure::{Context, Failure, Outcome};
+use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::now_ms;
-use client::step::Transfer;
-
-/// Steps of pulls that are buffered until they are shown.
-const QUEUE: usize = 4;
+use client::ops::transfer::{pull, short};
 
 /// The subcommands of `orc image`.
 #[derive(Debug, clap::Subcommand)]
@@ -199,154 +190,5 @@ fn list(images: &[(String, Image)], quiet: bool, format: Format, output: &Output
     if !quiet && format == Format::Table {
         // Without `--node`, the images have no node.
         output.data(&table.without_empty_columns().render());
-    }
-}
-
-/// Returns the first digits of a digest, as Docker shows it.
-pub(crate) fn short(id: &str) -> String {
-    id.strip_prefix("sha256:")
-        .unwrap_or(id)
-        .chars()
-        .take(12)
-        .collect()
-}
-
-/// Pulls images side by side. Returns the first failure.
-pub(super) async fn pull(
-    nodes: &Nodes,
-    references: &[String],
-    always: bool,
-    output: &Output,
-) -> Outcome {
-    let images = references
-        .iter()
-        .map(|reference| (reference.clone(), always));
-    match pull_all(nodes, images.collect(), output).await?.pop_first() {
-        Some((_, failure)) => Err(failure),
-        None => Ok(()),
-    }
-}
-
-/// Pulls images side by side on all nodes; each comes with whether to pull it even if it is present. Returns the failures
-/// by image.
-pub(super) async fn pull_all(
-    nodes: &Nodes,
-    images: BTreeMap<String, bool>,
-    output: &Output,
-) -> Outcome<BTreeMap<String, Failure>> {
-    let docker_config =
-        project::docker_config().map_or_else(String::new, |path| path.display().to_string());
-    let mut renderer = output.progress();
-    renderer.reserve(Widths::of(
-        images.keys().map(String::as_str),
-        std::iter::empty(),
-    ));
-    let (steps, mut changes) = mpsc::channel(QUEUE);
-    let turns = Arc::new(Semaphore::new(limits::PULLS));
-    let mut pulls = JoinSet::new();
-    let clients: Vec<_> = nodes.clients().collect();
-    let each = images
-        .into_iter()
-        .flat_map(|image| clients.iter().map(move |client| (image.clone(), client)));
-    for ((reference, always), (node, client)) in each {
-        let request = ImagePullRequest {
-            reference: reference.clone(),
-            always,
-            docker_config: docker_config.clone(),
-        };
-        let (client, node) = (client.clone(), (*node).to_owned());
-        let (steps, turns) = (steps.clone(), turns.clone());
-        pulls.spawn(async move {
-            // The semaphore is never closed.
-            let _turn = turns.acquire_owned().await.ok();
-            (reference, pull_one(client, node, request, steps).await)
-        });
-    }
-    drop(steps);
-    while let Some(step) = next_step(&mut changes, renderer.as_mut()).await {
-        renderer.update(&format!("{} {}", step.label, step.nodes), step);
-    }
-    renderer.finish();
-    let mut failures = BTreeMap::new();
-    while let Some(pull) = pulls.join_next().await {
-        let (reference, result) = pull.doing(|| "cannot pull the images".to_owned())?;
-        if let Err(failure) = result {
-            failures.insert(reference, failure);
-        }
-    }
-    Ok(failures)
-}
-
-async fn next_step(
-    changes: &mut mpsc::Receiver<Step>,
-    renderer: &mut dyn Renderer,
-) -> Option<Step> {
-    loop {
-        let Some(interval) = renderer.interval() else {
-            return changes.recv().await;
-        };
-        tokio::select! {
-            step = changes.recv() => return step,
-            () = tokio::time::sleep(interval) => renderer.tick(),
-        }
-    }
-}
-
-/// Pulls an image, and sends its progress.
-async fn pull_one(
-    mut client: Client,
-    node: String,
-    request: ImagePullRequest,
-    steps: mpsc::Sender<Step>,
-) -> Outcome {
-    let reference = request.reference.clone();
-    let send = async |text: &str, note: String, transfer, status| {
-        let step = Step {
-            transfer,
-            nodes: node.clone(),
-            ..step(&reference, text, note, status)
-        };
-        // The receiver waits for all pulls.
-        let _ = steps.send(step).await;
-    };
-    let pull = async {
-        let doing = format!("cannot pull `{reference}`");
-        send("pulling", String::new(), None, Status::Working).await;
-        let mut stream = client.pull(request).await?;
-        while let Some(progress) = stream
-            .message()
-            .await
-            .map_err(|status| client::refusal(&doing, &status))?
-        {
-            let transfer = Transfer {
-                done_bytes: progress.done_bytes,
-                total_bytes: progress.total_bytes,
-            };
-            let transfer = Some(transfer).filter(|transfer| transfer.total_bytes > 0);
-            match &progress.image {
-                Some(image) => send("pulled", short(&image.id), None, Status::Done).await,
-                None => send(&progress.message, String::new(), transfer, Status::Working).await,
-            }
-        }
-        Ok(())
-    };
-    let result = pull.await;
-    if result.is_err() {
-        send("failed", String::new(), None, Status::Failed).await;
-    }
-    match node.as_str() {
-        "" => result,
-        node => result.map_err(|failure| failure.while_doing(node)),
-    }
-}
-
-fn step(label: &str, text: &str, note: String, status: Status) -> Step {
-    Step {
-        label: label.to_owned(),
-        text: text.to_owned(),
-        note,
-        transfer: None,
-        nodes: String::new(),
-        status,
     }
 }

@@ -9,7 +9,7 @@ use client::cluster::view::TaskView;
 use serde_json::{Value, json};
 
 use super::ps;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
@@ -86,7 +86,7 @@ fn table(uses: &[Use<'_>]) -> Table {
     let mut table = Table::new(&["CONTAINER", "REPOSITORY", "TAG", "IMAGE ID", "SIZE"]);
     for used in uses {
         let (repository, tag) = repository_and_tag(used.name);
-        let (id, size) = (super::image::short(used.id), bytes(used.size()));
+        let (id, size) = (client::ops::transfer::short(used.id), bytes(used.size()));
         table.row([
             used.container.to_owned(),
             repository.to_owned(),

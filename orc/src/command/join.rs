@@ -6,7 +6,7 @@ use std::time::Instant;
 use client::api::membership::{JoinRequest, MembershipReply, NodeOptions};
 
 use super::resource::pairs;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use client::Client;
 use client::failure::{Context, Failure, Outcome};

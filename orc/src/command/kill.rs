@@ -4,12 +4,13 @@
 use client::cluster::view::{ServiceView, TaskView};
 use client::cluster::{RunAction, StopOptions};
 
-use super::lifecycle::{OneOffs, Target};
-use crate::cli::Global;
+use super::lifecycle;
+use crate::global::Global;
 use crate::output::Output;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
+use client::ops::lifecycle::OneOffs;
 
 /// Flags of `orc kill`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +35,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         Failure::new(format!("`{}` is not a signal", args.signal))
             .hint("signals have names like SIGHUP or HUP, or numbers from 1 to 64")
     })?;
-    let mut target = Target::find(&args.services, OneOffs::Included, global, output).await?;
+    let mut target = lifecycle::find(&args.services, OneOffs::Included, global, output).await?;
     if global.dry_run {
         return target.plan("kill", |task| task.task.is_alive(), output);
     }
@@ -42,12 +43,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut to_signal = Vec::new();
     let mut to_stop = Vec::new();
     let mut stopping = Vec::new();
-    for name in &target.services {
-        let service = target.watch.view().and_then(|view| view.services.get(name));
-        let Some(service) = service.filter(|service| running_containers(service).next().is_some())
-        else {
+    for (name, service) in target.views() {
+        if running_containers(service).next().is_none() {
             continue;
-        };
+        }
         if stops(service, signal) {
             to_stop.push(name.clone());
             stopping.extend(running_containers(service).cloned());

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::join::{elapsed, show_done};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use client::Client;
 use client::failure::Outcome;

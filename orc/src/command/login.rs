@@ -7,7 +7,7 @@ use client::api::node::LoginRequest;
 use client::failure::{Context, Failure, Outcome};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::{Output, raw};
 use crate::project;
 
@@ -89,12 +89,11 @@ pub(crate) async fn log_out(args: &LogoutArgs, global: &Global, output: &Output)
 }
 
 fn request(registry: Option<&String>, user: String, password: String) -> LoginRequest {
-    let docker_config = project::docker_config();
     LoginRequest {
         registry: registry.cloned().unwrap_or_default(),
         user,
         password,
-        docker_config: docker_config.map_or_else(String::new, |path| path.display().to_string()),
+        docker_config: project::docker_config_text(),
     }
 }
 

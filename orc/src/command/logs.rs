@@ -2,7 +2,7 @@
 
 use client::cluster::view::StackView;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::project;

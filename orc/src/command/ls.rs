@@ -8,7 +8,7 @@ use client::cluster::view::StackView;
 use serde_json::{Value, json};
 
 use super::ps::name_filter;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

@@ -49,7 +49,8 @@ pub(crate) mod volumes;
 pub(crate) mod wait;
 pub(crate) mod why;
 
-use crate::cli::{Cli, Command, Global};
+use crate::cli::{Cli, Command};
+use crate::global::Global;
 use crate::output::Output;
 use client::failure::{Context, Failure, Outcome};
 

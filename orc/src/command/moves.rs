@@ -11,7 +11,7 @@ use client::watch::StackWatch;
 use client::{Client, now_ms};
 
 use super::join::show_done;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Moves the tasks of a node away.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::lifecycle::confirmed;
 use super::ps::time;
 use super::resource::{self, Filter, Resource};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::limits::NETWORK_WAIT;
 use crate::output::Output;
 use crate::output::form::Form;

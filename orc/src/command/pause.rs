@@ -3,11 +3,12 @@
 use client::cluster::ContainerState;
 use client::cluster::view::TaskView;
 
-use super::lifecycle::{OneOffs, Target};
-use crate::cli::Global;
+use super::lifecycle;
+use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
 use client::nodes::Nodes;
+use client::ops::lifecycle::{OneOffs, Target};
 
 /// Flags of `orc pause` and `orc unpause`.
 #[derive(Debug, clap::Args)]
@@ -18,7 +19,7 @@ pub(crate) struct Args {
 
 /// Pauses services (`paused`), or resumes them.
 pub(crate) async fn run(args: &Args, paused: bool, global: &Global, output: &Output) -> Outcome {
-    let mut target = Target::find(&args.services, OneOffs::Excluded, global, output).await?;
+    let mut target = lifecycle::find(&args.services, OneOffs::Excluded, global, output).await?;
     let (from, to) = match paused {
         true => (ContainerState::Running, ContainerState::Paused),
         false => (ContainerState::Paused, ContainerState::Running),
@@ -68,14 +69,7 @@ pub(crate) async fn run(args: &Args, paused: bool, global: &Global, output: &Out
 }
 
 fn tasks(target: &Target, state: ContainerState) -> impl Iterator<Item = &TaskView> {
-    let services = target
-        .watch
-        .view()
-        .into_iter()
-        .flat_map(|view| &view.services);
-    let selected = services.filter(|(name, _)| target.services.contains(name));
-    let tasks = selected.flat_map(|(_, service)| service.tasks.values());
-    tasks.filter(move |task| is_in_state(task, state))
+    target.tasks().filter(move |task| is_in_state(task, state))
 }
 
 fn is_in_state(task: &TaskView, state: ContainerState) -> bool {

@@ -2,7 +2,7 @@
 
 use client::cluster::view::{PublishedPort, ServiceView};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::Client;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::image;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::{Output, ProgressMode};
 use crate::project;
 use client::Client;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
+use client::ops::transfer;
 
 /// Flags of `orc pull`.
 #[derive(Debug, clap::Args)]
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
     let mut failed = Vec::new();
-    for (reference, failure) in image::pull_all(&nodes, images, output).await? {
+    for (reference, failure) in transfer::pull_all(&nodes, images, output).await {
         if !args.ignore_pull_failures && count == 1 {
             return Err(failure);
         }

@@ -1,20 +1,12 @@
 //! `orc push` and `orc image push`: upload images to their registries.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use client::Client;
-use client::api::node::ImagePushRequest;
-use client::failure::{Context, Failure, Outcome};
-use client::step::Transfer;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
+use client::failure::Outcome;
+use client::ops::transfer;
 
-use super::image::short;
-use crate::cli::Global;
-use crate::output::progress::{Status, Step, Widths};
+use crate::global::Global;
 use crate::output::{Output, ProgressMode};
-use crate::{limits, project};
+use crate::project;
 
 /// Flags of `orc push`.
 #[derive(Debug, clap::Args)]
@@ -64,39 +56,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 /// Pushes images at the same time, and prints their digests. Returns the first failure, unless failures are ignored.
 pub(super) async fn push_all(
     client: &Client,
-    mut images: Vec<String>,
+    images: Vec<String>,
     ignore_failures: bool,
     output: &Output,
 ) -> Outcome {
-    images.sort();
-    images.dedup();
-    let mut renderer = output.progress();
-    let names = images.iter().map(String::as_str);
-    renderer.reserve(Widths::of(names, std::iter::empty()));
-    let (steps, mut changes) = mpsc::unbounded_channel();
-    let (turns, mut pushes) = (Arc::new(Semaphore::new(limits::PULLS)), JoinSet::new());
-    for image in images {
-        let (client, steps, turns) = (client.clone(), steps.clone(), turns.clone());
-        pushes.spawn(async move {
-            // The semaphore is never closed.
-            let _turn = turns.acquire_owned().await.ok();
-            let digest = push_one(client, &image, &steps).await;
-            (image, digest)
-        });
-    }
-    drop(steps);
-    while let Some(step) = changes.recv().await {
-        let step: Step = step;
-        renderer.update(&step.label.clone(), step);
-    }
-    renderer.finish();
-    let mut results = BTreeMap::new();
-    while let Some(push) = pushes.join_next().await {
-        let (image, result) = push.doing(|| "cannot push the images".to_owned())?;
-        results.insert(image, result);
-    }
     let mut failures = Vec::new();
-    for (image, result) in results {
+    for (image, result) in transfer::push_all(client, images, output).await {
         match result {
             Ok(digest) => output.line(&format!("{image}: {digest}")),
             Err(failure) => failures.push(failure),
@@ -105,50 +70,4 @@ pub(super) async fn push_all(
     let first = (!ignore_failures && !failures.is_empty()).then(|| failures.remove(0));
     failures.iter().for_each(|failure| output.failure(failure));
     first.map_or(Ok(()), Err)
-}
-
-/// Pushes an image, and returns its digest.
-async fn push_one(
-    mut client: Client,
-    image: &str,
-    steps: &mpsc::UnboundedSender<Step>,
-) -> Outcome<String> {
-    let send = |text: &str, note: String, transfer, status| {
-        let step = Step {
-            transfer,
-            status,
-            ..Step::done(image, text, note)
-        };
-        // The receiver waits for all pushes.
-        let _ = steps.send(step);
-    };
-    let docker_config = project::docker_config();
-    let request = ImagePushRequest {
-        reference: image.to_owned(),
-        docker_config: docker_config.map_or_else(String::new, |path| path.display().to_string()),
-    };
-    let push = async {
-        let doing = format!("cannot push `{image}`");
-        let failed = |status: tonic::Status| client::refusal(&doing, &status);
-        send("pushing", String::new(), None, Status::Working);
-        let mut stream = client.push(request).await?;
-        while let Some(progress) = stream.message().await.map_err(failed)? {
-            if !progress.digest.is_empty() {
-                send("pushed", short(&progress.digest), None, Status::Done);
-                return Ok(progress.digest);
-            }
-            let transfer = Some(Transfer {
-                done_bytes: progress.done_bytes,
-                total_bytes: progress.total_bytes,
-            });
-            let transfer = transfer.filter(|transfer| transfer.total_bytes > 0);
-            send(&progress.message, String::new(), transfer, Status::Working);
-        }
-        Err(Failure::new(doing.clone()))
-    };
-    let result = push.await;
-    if result.is_err() {
-        send("failed", String::new(), None, Status::Failed);
-    }
-    result
 }

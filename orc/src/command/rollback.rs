@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::{ApplyStack, History, Revision, RevisionOrigin, StopOptions};
+use client::cluster::{ApplyStack, History, Revision, RevisionOrigin};
 use serde_json::json;
 
 use super::history::{StackFlags, no_history};
 use super::ps::Format;
 use super::up;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use crate::wait::{self, WaitCondition};
 use client::Client;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::history::{self, ServiceChange};
+use client::ops::wait::{self, WaitCondition};
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 
@@ -52,10 +52,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut watch = StackWatch::open(&mut client, &stack).await?;
     let note = history::note(RevisionOrigin::Rollback, args.message.as_deref());
     let mut put = history::restore(&found, target, watch.view(), &stack, note);
-    put.stop_options = StopOptions {
-        signal: None,
-        grace_ms: args.timeout.map(|seconds| seconds.saturating_mul(1000)),
-    };
+    put.stop_options = client::ops::grace(args.timeout);
     let changes = history::compare(
         &history::running_services(Some(&found)),
         &history::services_of(&found, target),

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::network::rfc3339;
 use super::resource;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

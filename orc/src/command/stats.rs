@@ -7,7 +7,7 @@ use client::api::node::Usage;
 use client::cluster::view::TaskView;
 use serde_json::{Value, json};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

@@ -2,7 +2,7 @@
 
 use client::api::node::Process;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::table::Table;
 use crate::project;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
 

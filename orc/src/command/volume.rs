@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::lifecycle::confirmed;
 use super::network::rfc3339;
 use super::resource::{self, Filter, Resource};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::volume;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::project;

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use client::cluster::view::{ServiceView, TaskView};
 use client::cluster::{Exit, StopOptions, TaskId, Timestamp};
 
-use super::lifecycle::{OneOffs, Target};
-use crate::cli::Global;
+use super::lifecycle;
+use crate::global::Global;
 use crate::output::Output;
 use client::failure::{Failure, Outcome};
+use client::ops::lifecycle::{OneOffs, Target};
 use client::{activity, exec_session};
 
 /// Flags of `orc wait`.
@@ -24,14 +25,15 @@ pub(crate) struct Args {
 
 /// Waits, then prints and returns the exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let mut target = Target::find(&args.services, OneOffs::Excluded, global, output).await?;
+    let mut target = lifecycle::find(&args.services, OneOffs::Excluded, global, output).await?;
     // Containers with a restart policy exit, too. Their earlier exits do not count.
-    let before: BTreeMap<TaskId, Timestamp> = tasks(&target)
+    let before: BTreeMap<TaskId, Timestamp> = target
+        .tasks()
         .filter_map(|task| Some((task.task.id, last_exit(task)?.at)))
         .collect();
     let mut reported = None;
     let code = loop {
-        let exited = tasks(&target).filter_map(|task| {
+        let exited = target.tasks().filter_map(|task| {
             let exit = last_exit(task)?;
             let is_new = before.get(&task.task.id) != Some(&exit.at);
             (is_new || task.task.final_exit().is_some()).then_some((exit, task))
@@ -62,26 +64,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     exec_session::exit_with(code)
 }
 
-fn services(target: &Target) -> impl Iterator<Item = (&String, &ServiceView)> {
-    let services = target
-        .watch
-        .view()
-        .into_iter()
-        .flat_map(|view| &view.services);
-    services.filter(|(name, _)| target.services.contains(name))
-}
-
-fn tasks(target: &Target) -> impl Iterator<Item = &TaskView> {
-    services(target).flat_map(|(_, service)| service.tasks.values())
-}
-
 fn last_exit(task: &TaskView) -> Option<&Exit> {
     task.task.container()?.exit.as_ref()
 }
 
 /// Returns why none of the services runs, if so. Fails if none will start without another command.
 fn obstacle(target: &Target, names: &[String]) -> Outcome<Option<String>> {
-    let active: Vec<_> = services(target)
+    let active: Vec<_> = target
+        .views()
         .filter(|(_, service)| activity::is_active(service))
         .collect();
     if active.is_empty() {

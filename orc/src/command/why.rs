@@ -6,7 +6,7 @@ use client::cluster::{TaskId, Timestamp};
 use serde_json::json;
 
 use super::ps::Format;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::{limits, project};
 use client::Client;

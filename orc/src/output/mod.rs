@@ -207,6 +207,14 @@ impl Output {
 }
 
 impl Report for Output {
+    fn line(&self, text: &str) {
+        Output::line(self, text);
+    }
+
+    fn progress(&self) -> Box<dyn Renderer> {
+        Output::progress(self)
+    }
+
     fn note(&self, text: &str) {
         Output::note(self, text);
     }

@@ -6,75 +6,16 @@ mod live;
 use std::time::{Duration, Instant};
 
 use anstyle::AnsiColor;
-pub(crate) use client::step::{Status, Step};
+pub(crate) use client::progress::{Quiet, Renderer, Status, Step, Widths};
 
 use super::escape::printable;
 use super::paint;
 
-pub(crate) use lines::{Json, Plain, Quiet};
+pub(crate) use lines::{Json, Plain};
 pub(crate) use live::Live;
 
 /// The minimum widths of the first two columns.
 const WIDTHS: Widths = Widths { label: 8, text: 14 };
-
-/// Shows progress.
-pub(crate) trait Renderer: Send {
-    /// Shows the progress of one object. Its key identifies the object, and orders it among the others.
-    fn update(&mut self, key: &str, step: Step);
-
-    /// Shows lines of output as notes of a step. Logs get every line, even a repeated one.
-    fn output(&mut self, _key: &str, _step: Step, _lines: Vec<String>) {}
-
-    /// Requests the elapsed time also beside notes.
-    fn show_times(&mut self) {}
-
-    /// Announces how wide the first two columns will be, so that early lines are aligned with later ones.
-    fn reserve(&mut self, _: Widths) {}
-
-    /// Returns whether every text is shown in full.
-    fn shows_full_texts(&self) -> bool {
-        false
-    }
-
-    /// Returns how often [`Renderer::tick`] must be called; `None` means never.
-    fn interval(&self) -> Option<Duration> {
-        None
-    }
-
-    /// Redraws what changes with time.
-    fn tick(&mut self) {}
-
-    /// Ends the output. Its final state stays on the screen.
-    fn finish(&mut self) {}
-}
-
-/// The widths of the first two columns, in characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Widths {
-    pub(crate) label: usize,
-    pub(crate) text: usize,
-}
-
-impl Widths {
-    fn max(self, other: Widths) -> Widths {
-        Widths {
-            label: self.label.max(other.label),
-            text: self.text.max(other.text),
-        }
-    }
-
-    /// Returns widths for these labels and texts.
-    pub(crate) fn of<'a>(
-        labels: impl Iterator<Item = &'a str>,
-        texts: impl Iterator<Item = &'a str>,
-    ) -> Widths {
-        let widest = |width: usize, text: &str| width.max(text.chars().count());
-        Widths {
-            label: labels.fold(0, widest),
-            text: texts.fold(0, widest),
-        }
-    }
-}
 
 /// The last step of an object, and the time that it took.
 struct Entry {

@@ -5,6 +5,7 @@ mod files;
 mod leaders;
 mod sources;
 mod stacks;
+mod up;
 mod updates;
 
 use crate::support::{GitServer, Machine, Outcome};

@@ -4,7 +4,7 @@ use client::Client;
 use client::build::image_name;
 use client::failure::{Failure, Outcome};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::{Output, raw};
 use crate::project;
 

@@ -7,9 +7,9 @@ use client::cluster::Timestamp;
 use client::failure::{Failure, Outcome};
 use client::membership::short_address;
 
-use crate::cli::Global;
 use crate::command::join::{NodeFlags, secret_from, show_done};
 use crate::command::{images, lifecycle};
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc cluster restore`.

@@ -7,8 +7,8 @@ use client::source::Sources;
 
 use super::credentials::hand_over_key;
 use super::options::Options;
-use super::{plan, sync};
-use crate::cli::Global;
+use super::{find, ls, plan, sync};
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc git add`.
@@ -60,6 +60,9 @@ pub(super) async fn run(
                 return Err(failure);
             }
         };
+    }
+    if let Ok(view) = find(sources, &name).await {
+        ls::warn_of_ports(&view, &mut client, output).await?;
     }
     if !engine::install::is_installed(&global.dirs()?) {
         output.warning("the engine will not start after a reboot; run `orc engine install`");

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Client;
-use client::cluster::{FollowedView, Suspension, SyncState, Timestamp, short_commit};
+use client::cluster::{FollowedView, StackName, Suspension, SyncState, Timestamp, short_commit};
 use client::failure::Outcome;
 use client::source::{SourceView, Sources, is_moved};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{find, suspend};
-use crate::cli::Global;
 use crate::command::ps::time;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
@@ -36,10 +36,17 @@ pub(super) async fn run(
 ) -> Outcome {
     let now = Timestamp(client::now_ms());
     let (table, objects) = match &args.source {
-        None => list_sources(&sources.list().await?, now),
+        None => {
+            let views = sources.list().await?;
+            warn(views.iter().flat_map(|view| &view.stacks), output);
+            list_sources(&views, now)
+        }
         Some(name) => {
             let mut view = find(sources, name).await?;
-            mention_moved_tags(&mut view, &Client::connect(&global.dirs()?).await?).await;
+            let mut client = Client::connect(&global.dirs()?).await?;
+            mention_moved_tags(&mut view, &client).await;
+            warn(view.stacks.iter(), output);
+            warn_of_ports(&view, &mut client, output).await?;
             for problem in problems(&view, now) {
                 output.warning(&format!("source `{name}`: {problem}"));
             }
@@ -52,6 +59,29 @@ pub(super) async fn run(
         Form::Table => output.data(&table.render_within(output.width())),
     }
     Ok(())
+}
+
+/// Prints the warnings of `orc up` about stacks.
+pub(super) fn warn<'a>(
+    stacks: impl Iterator<Item = (&'a StackName, &'a FollowedView)>,
+    output: &Output,
+) {
+    for (name, stack) in stacks {
+        for text in &stack.warnings {
+            output.warning(&format!("stack `{name}`: {text}"));
+        }
+    }
+}
+
+/// Warns about the ports of a source's stacks that a node cannot publish now.
+pub(super) async fn warn_of_ports(
+    view: &SourceView,
+    client: &mut Client,
+    output: &Output,
+) -> Outcome {
+    let mut stacks = client.list(None).await?;
+    stacks.retain(|stack| view.stacks.contains_key(&stack.name));
+    client::ops::up::warn_of_ports(client, &stacks, output).await
 }
 
 fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
@@ -106,6 +136,7 @@ fn list_stacks(view: &SourceView, now: Timestamp) -> (Table, Vec<Value>) {
             "AppliedAt": since.map(time),
             "State": stack.state.to_string(),
             "Detail": detail(stack),
+            "Warnings": stack.warnings,
             "Deadline": stack.deadline.map(time),
             "Suspension": stack.suspension.as_ref().map(suspension_object),
         }));

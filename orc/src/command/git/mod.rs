@@ -21,7 +21,7 @@ use client::source::{SourceView, Sources};
 
 pub(super) use suspend::{describe as describe_suspension, with_override};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::lazy::Lazy;
 use crate::output::Output;
 

@@ -112,10 +112,16 @@ fn lines(stack: &StackPlan) -> Vec<String> {
         .downtime
         .iter()
         .map(|service| format!("downtime: `{service}` stops before its new version is ready"));
-    mistake.chain(rest).chain(downtime).collect()
+    let warnings = stack.warnings.iter().flat_map(|text| text.lines());
+    let warnings = warnings.map(|line| format!("warning: {line}"));
+    mistake
+        .chain(rest)
+        .chain(downtime)
+        .chain(warnings)
+        .collect()
 }
 
 fn object(stack: &StackPlan) -> Value {
     let steps: Vec<Value> = serde_json::from_slice(&stack.steps_json).unwrap_or_default();
-    json!({"stack": stack.stack, "steps": steps, "downtime": stack.downtime, "mistake": stack.mistake, "note": stack.note})
+    json!({"stack": stack.stack, "steps": steps, "downtime": stack.downtime, "mistake": stack.mistake, "note": stack.note, "warnings": stack.warnings})
 }

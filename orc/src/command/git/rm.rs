@@ -5,8 +5,8 @@ use client::failure::Outcome;
 use client::source::Sources;
 
 use super::find;
-use crate::cli::Global;
 use crate::command::down;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc git rm`.

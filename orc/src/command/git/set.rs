@@ -8,7 +8,7 @@ use client::source::Sources;
 use super::credentials::hand_over_key;
 use super::options::Options;
 use super::{find, sync};
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc git set`.

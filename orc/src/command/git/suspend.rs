@@ -7,9 +7,9 @@ use client::{Client, now_ms};
 
 use super::options::parse_interval;
 use super::{Selection, sync};
-use crate::cli::Global;
 use crate::command::ps::time;
 use crate::command::runtime;
+use crate::global::Global;
 use crate::output::{Output, ProgressMode};
 use crate::project;
 use client::cluster::age;

@@ -10,10 +10,10 @@ use client::nodes::Nodes;
 use client::source::{SourceView, Sources, SyncWatch};
 
 use super::{Selection, find, ls};
-use crate::cli::Global;
-use crate::command::image;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::progress::{Status, Step, Widths};
+use client::ops::transfer;
 
 /// Flags of `orc git sync`.
 #[derive(Debug, clap::Args)]
@@ -102,7 +102,7 @@ async fn pull(
                 .then(|| tag.clone()),
         );
     }
-    image::pull(&Nodes::local(&client), &tags, true, output).await?;
+    transfer::pull(&Nodes::local(&client), &tags, true, output).await?;
     let mut moved: BTreeMap<StackName, BTreeMap<_, _>> = BTreeMap::new();
     for (name, stack) in selected(view, only) {
         for (service, (tag, id)) in &stack.images {
@@ -171,6 +171,7 @@ pub(super) async fn wait(
         }
     }
     renderer.finish();
+    ls::warn(selected(&view, only), output);
     verdict(&view, only, renderer.shows_full_texts())
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::cluster::Timestamp;
 use client::cluster::view::{PublishedPort, ServiceView, StackView, TaskView, Wait};
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;

@@ -13,20 +13,21 @@ use clap::builder::FalseyValueParser;
 use compose_spec::{Condition, Dependency, Loaded};
 
 use self::one_off::OneOff;
-use super::build::{BuildFlags, NeededImages};
+use super::build::BuildFlags;
 use super::exec::environment;
-use super::up;
-use crate::cli::Global;
+use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use crate::terminal;
-use crate::wait::{self, WaitCondition};
 use client::Client;
 use client::cluster::ServiceSpec;
 use client::convergence::Goal;
 use client::exec_session;
 use client::failure::{Context, Failure, Outcome};
 use client::one_off::{FilesWithOverrides, RunOverrides, build_request, of_running, variables};
+use client::ops::images::NeededImages;
+use client::ops::up;
+use client::ops::wait::{self, WaitCondition};
 use client::provider::{ProviderVariables, Providers};
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
@@ -257,8 +258,7 @@ async fn build_images(
     let images = NeededImages {
         loaded,
         services: services.cloned().collect(),
-        flags: &args.build,
-        pull: args.pull.as_deref(),
+        options: &args.build.options(args.pull.clone()),
         dry_run: false,
     };
     images.ensure(client, output).await

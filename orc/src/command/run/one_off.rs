@@ -6,7 +6,7 @@ use client::cluster::view::TaskView;
 use client::cluster::{Phase, RunAction, StopOptions, TaskId};
 use tonic::Streaming;
 
-use crate::cli::Global;
+use crate::global::Global;
 use crate::terminal::{self, Terminal};
 use client::Client;
 use client::exec_session::{Kind, Session};

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use clap::builder::FalseyValueParser;
 
 use client::failure::{Failure, Outcome};
+use client::ops::grace;
+use client::ops::up::Options;
 
 /// Flags of `orc up`.
 #[derive(Debug, Default, clap::Args)]
@@ -215,17 +217,26 @@ impl Args {
         Ok(())
     }
 
-    /// Returns which of the selected services are recreated even if nothing changed.
-    pub(super) fn forced(&self, selected: &BTreeSet<String>) -> BTreeSet<String> {
-        let named = |name: &String| self.services.is_empty() || self.services.contains(name);
-        let forced = |name: &&String| {
-            if named(name) {
-                self.force_recreate
-            } else {
-                self.always_recreate_deps
-            }
-        };
-        selected.iter().filter(forced).cloned().collect()
+    /// Returns the flags that affect the request.
+    pub(super) fn options(&self, dry_run: bool) -> Options {
+        Options {
+            services: self.services.clone(),
+            scale: self.scale.iter().cloned().collect(),
+            force_recreate: self.force_recreate,
+            always_recreate_deps: self.always_recreate_deps,
+            no_recreate: self.no_recreate,
+            renew_anon_volumes: self.renew_anon_volumes,
+            no_deps: self.no_deps,
+            no_start: self.no_start,
+            remove_orphans: self.remove_orphans,
+            wait: self.wait,
+            wait_timeout: self.wait_timeout,
+            rollback: self.rollback,
+            stop: grace(self.timeout),
+            message: self.message.clone(),
+            images: self.later.build.options(self.pull.clone()),
+            dry_run,
+        }
     }
 
     /// Returns which of the selected services have their logs shown.
@@ -279,7 +290,11 @@ mod tests {
     #[test]
     fn flags_select_the_services_to_recreate() {
         let check = |line: &str, expect: &str| {
-            assert_eq!(args(line).forced(&set("db web")), set(expect), "{line}")
+            assert_eq!(
+                args(line).options(false).forced(&set("db web")),
+                set(expect),
+                "{line}"
+            )
         };
         check("", "");
         check("--force-recreate", "db web");

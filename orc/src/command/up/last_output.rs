@@ -7,7 +7,7 @@ use client::watch::StackWatch;
 
 use crate::output::Output;
 use crate::output::escape::printable;
-use crate::wait::WaitCondition;
+use client::ops::wait::WaitCondition;
 
 /// Lines of each service.
 const LINES: u64 = 5;
@@ -22,7 +22,7 @@ pub(super) async fn print(
     output: &Output,
 ) {
     let Some(view) = watch.view() else { return };
-    for name in condition.failed(view).into_iter().take(SERVICES) {
+    for (name, _) in condition.unfinished(Some(view)).into_iter().take(SERVICES) {
         let tasks = view.services.get(name).map(|service| &service.tasks);
         let exited = |task: &&TaskView| task.task.container().is_some_and(|c| c.exit.is_some());
         let task = tasks.and_then(|tasks| tasks.values().find(exited).or(tasks.values().next()));

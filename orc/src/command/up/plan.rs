@@ -4,12 +4,13 @@ use clap::builder::FalseyValueParser;
 use client::api::control::ApplyStackReply;
 use serde_json::json;
 
-use super::{Args, build, parse_scale};
-use crate::cli::Global;
+use super::{Args, load, parse_scale};
 use crate::command::ps::Format;
+use crate::global::Global;
 use crate::output::Output;
-use client::Client;
 use client::failure::{Context, Failure, Outcome};
+use client::ops::images::BuildPolicy;
+use client::ops::up::Up;
 
 /// The exit code if anything would change.
 const CHANGES: u8 = 2;
@@ -44,38 +45,22 @@ pub(crate) struct PlanArgs {
 
 /// Prints the plan. The exit code is 2 if anything would change.
 pub(crate) async fn plan(args: PlanArgs, global: &Global, output: &Output) -> Outcome {
-    let PlanArgs {
-        format,
-        scale,
-        force_recreate,
-        no_recreate,
-        no_deps,
-        no_start,
-        remove_orphans,
-        services,
-    } = args;
-    let flags = Args::default();
+    let format = args.format;
     let args = Args {
-        scale,
-        force_recreate,
-        no_recreate,
-        no_deps,
-        no_start,
-        remove_orphans,
-        services,
-        ..flags
+        scale: args.scale,
+        force_recreate: args.force_recreate,
+        no_recreate: args.no_recreate,
+        no_deps: args.no_deps,
+        no_start: args.no_start,
+        remove_orphans: args.remove_orphans,
+        services: args.services,
+        ..Args::default()
     };
-    let dry = Global {
-        dry_run: true,
-        ..global.clone()
-    };
-    let (mut request, _) = build(&args, &dry, output).await?;
-    let mut client = Client::connect(&global.dirs()?).await?;
-    client.restart_if_outdated(output).await?;
-    request.check_ports(&mut client, output).await?;
-    let before = client.stack(&request.put.spec.name.0).await?;
-    super::mark_newer_images(&mut client, before.as_ref(), &mut request.put).await?;
-    let reply = client.apply(&request.put, true).await?;
+    let mut options = args.options(true);
+    options.images.build = BuildPolicy::Never;
+    let (mut request, loaded) = load(&args, &options, global, output).await?;
+    let mut up = Up::prepare(&global.dirs()?, &mut request, &loaded, &options, output).await?;
+    let reply = up.client.apply(&request.put, true).await?;
     match format {
         Format::Table => output.data(text(&reply)),
         Format::Json => {

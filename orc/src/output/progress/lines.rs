@@ -132,13 +132,6 @@ impl Renderer for Json {
     }
 }
 
-/// Prints nothing.
-pub(crate) struct Quiet;
-
-impl Renderer for Quiet {
-    fn update(&mut self, _: &str, _: Step) {}
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::tests::{pulling, step};

@@ -3,48 +3,52 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use client::Client;
-use client::api::node::{ImageFromDockerRequest, ImagePullRequest, NewerFilesRequest};
-use client::build::{BuildOptions, image_name, in_build_order};
-use client::failure::{Context, Outcome};
-use client::files::DiskFiles;
+use api::node::{ImageFromDockerRequest, NewerFilesRequest};
 use compose_spec::{Build, Loaded, Service};
 
-use super::build_all;
+use super::build::build_all;
+use super::transfer;
+use crate::Client;
+use crate::build::{BuildOptions, image_name, in_build_order};
+use crate::failure::Outcome;
+use crate::files::DiskFiles;
 use crate::limits::NEWER_FILES_PATIENCE;
-use crate::output::Output;
-use crate::output::progress::{Status, Step, Widths};
-use crate::project;
+use crate::nodes::Nodes;
+use crate::progress::{Board, Status};
+use crate::report::{Messages, Report};
 
-/// Flags of the commands that build images before they create containers.
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct BuildFlags {
-    /// Build images, even if they exist
-    #[arg(long, conflicts_with = "no_build")]
-    build: bool,
-    /// Do not build images, even if they are missing
-    #[arg(long)]
-    no_build: bool,
-    /// Do not show the progress of builds
-    #[arg(long)]
-    quiet_build: bool,
+/// When to build the image of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BuildPolicy {
+    #[default]
+    Missing,
+    Always,
+    Never,
+}
+
+/// How to get the images of services.
+#[derive(Clone, Debug, Default)]
+pub struct ImageOptions {
+    pub build: BuildPolicy,
+    /// Hides the progress of builds.
+    pub quiet_build: bool,
+    /// Replaces the `pull_policy` of all services.
+    pub pull: Option<String>,
 }
 
 /// The images that a command needs.
-pub(crate) struct NeededImages<'a> {
-    pub(crate) loaded: &'a Loaded,
-    pub(crate) services: Vec<String>,
-    pub(crate) flags: &'a BuildFlags,
-    /// Replaces the `pull_policy` of all services.
-    pub(crate) pull: Option<&'a str>,
+pub struct NeededImages<'a> {
+    pub loaded: &'a Loaded,
+    pub services: Vec<String>,
+    pub options: &'a ImageOptions,
     /// Only show the steps that would run.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
 }
 
 impl NeededImages<'_> {
     /// Takes each missing image from the first place that has it: Docker, the registry, the build. The engine itself pulls
     /// the images that cannot be built.
-    pub(crate) async fn ensure(&self, client: &mut Client, output: &Output) -> Outcome {
+    pub async fn ensure(&self, client: &mut Client, output: &dyn Report) -> Outcome {
         let Some(project) = self.loaded.project_for_builds() else {
             return Ok(());
         };
@@ -59,7 +63,7 @@ impl NeededImages<'_> {
         )
         .await;
         let (mut builds, mut kept) = (Vec::new(), Vec::new());
-        for (name, service) in services.filter(|_| !self.flags.no_build) {
+        for (name, service) in services.filter(|_| self.options.build != BuildPolicy::Never) {
             let Some(build) = &service.build else {
                 continue;
             };
@@ -82,16 +86,18 @@ impl NeededImages<'_> {
             builds
                 .iter_mut()
                 .for_each(|build| build.dry_run = self.dry_run);
-            build_all(client, builds, &output.quiet_if(self.flags.quiet_build)).await?;
+            build_all(client, builds, self.options.quiet_build, output)
+                .await
+                .0?;
         }
         self.mention_newer_files(client, kept, output).await
     }
 
     fn policy<'a>(&'a self, service: &'a Service) -> Option<&'a str> {
-        let is_forced = self.flags.build && service.build.is_some();
+        let is_forced = self.options.build == BuildPolicy::Always && service.build.is_some();
         is_forced
             .then_some("build")
-            .or(self.pull)
+            .or(self.options.pull.as_deref())
             .or(service.pull_policy.as_deref())
     }
 
@@ -99,9 +105,9 @@ impl NeededImages<'_> {
         &self,
         client: &mut Client,
         services: impl Iterator<Item = &Service>,
-        output: &Output,
+        output: &dyn Report,
     ) {
-        let Some(socket) = client::project::docker_socket().filter(|_| !self.dry_run) else {
+        let Some(socket) = crate::project::docker_socket().filter(|_| !self.dry_run) else {
             return;
         };
         let services =
@@ -109,18 +115,9 @@ impl NeededImages<'_> {
         let images: BTreeSet<&str> = services
             .filter_map(|service| service.image.as_deref())
             .collect();
-        let mut renderer = output.progress();
-        renderer.reserve(Widths::of(images.iter().copied(), std::iter::empty()));
+        let board = Board::new(output.progress(), images.iter().copied());
         for image in images {
-            let mut show = |text: &str, note: String, status| {
-                renderer.update(
-                    image,
-                    Step {
-                        status,
-                        ..Step::done(image, text, note)
-                    },
-                )
-            };
+            let show = |text, note, status| board.show(image, text, note, status);
             let request = ImageFromDockerRequest {
                 reference: image.to_owned(),
                 socket: socket.clone(),
@@ -133,7 +130,7 @@ impl NeededImages<'_> {
                 Err(failure) => show("not copied", failure.in_one_line(), Status::Failed),
             }
         }
-        renderer.finish();
+        board.renderer().finish();
     }
 
     async fn needs_build(
@@ -141,7 +138,7 @@ impl NeededImages<'_> {
         client: &mut Client,
         service: &Service,
         image: &str,
-        output: &Output,
+        output: &dyn Report,
     ) -> Outcome<bool> {
         let policy = self.policy(service);
         if policy == Some("build") {
@@ -156,7 +153,10 @@ impl NeededImages<'_> {
         output.note(&format!(
             "pulling `{image}`; it is built if the registry does not have it"
         ));
-        Ok(pull_silently(client, image).await.is_err())
+        let (node, hidden) = (Nodes::local(client), Messages::default());
+        Ok(transfer::pull(&node, &[image.to_owned()], false, &hidden)
+            .await
+            .is_err())
     }
 
     /// Names the services whose sources are newer than their image, because existing images are not built again.
@@ -164,7 +164,7 @@ impl NeededImages<'_> {
         &self,
         client: &mut Client,
         services: Vec<(&String, String, &Build)>,
-        output: &Output,
+        output: &dyn Report,
     ) -> Outcome {
         let until = Instant::now() + NEWER_FILES_PATIENCE;
         for (left, (service, name, build)) in (1..=services.len() as u128).rev().zip(services) {
@@ -194,21 +194,4 @@ impl NeededImages<'_> {
         }
         Ok(())
     }
-}
-
-async fn pull_silently(client: &mut Client, image: &str) -> Outcome {
-    let config = project::docker_config();
-    let request = ImagePullRequest {
-        reference: image.to_owned(),
-        always: false,
-        docker_config: config.map_or_else(String::new, |path| path.display().to_string()),
-    };
-    let mut progress = client.pull(request).await?;
-    while progress
-        .message()
-        .await
-        .doing(|| format!("cannot pull `{image}`"))?
-        .is_some()
-    {}
-    Ok(())
 }

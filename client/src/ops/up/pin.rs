@@ -4,22 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::Client;
-use client::api::node::Image;
-use client::cluster::{ApplyStack, ServiceSpec};
-use client::failure::Outcome;
-use client::nodes::Nodes;
+use api::node::Image;
+use cluster::view::StackView;
+use cluster::{ApplyStack, ServiceSpec};
 use compose_spec::PullPolicy;
 
-use crate::command::image;
-use crate::output::Output;
+use super::MovedTags;
+use crate::Client;
+use crate::failure::Outcome;
+use crate::nodes::Nodes;
+use crate::ops::transfer;
+use crate::report::Report;
 
 /// Brings the images to this node as their pull policies say, and requests exactly those. Other nodes copy them.
 pub(super) async fn pin(
     client: &mut Client,
+    before: Option<&StackView>,
     put: &mut ApplyStack,
-    dry_run: bool,
-    output: &Output,
+    tags: MovedTags,
+    output: &dyn Report,
 ) -> Outcome {
     let nodes = client.cluster().await?.nodes;
     let processors: BTreeSet<_> = nodes
@@ -28,24 +31,35 @@ pub(super) async fn pin(
         .collect();
     let is_mixed = processors.len() > 1;
     let selected = super::selected_services(put);
-    let specs = put
-        .spec
-        .services
-        .iter_mut()
-        .filter(|(name, _)| selected.contains(*name));
-    let specs: Vec<_> = specs
-        .filter_map(|(_, spec)| Some((tag_of(spec)?, spec)))
-        .collect();
+    let mut specs = Vec::new();
+    for (name, spec) in &mut put.spec.services {
+        let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
+            continue;
+        };
+        if tags == MovedTags::Ignore && let Some(id) = current_image(before, name, spec, is_mixed)
+// No registry can provide an id, so a lost image must be resolved again.
+&& (id.contains('@') || find_anywhere(client, id).await?.is_some())
+        {
+            Arc::make_mut(spec).image_id = Some(id.to_owned());
+        } else {
+            specs.push((tag, spec));
+        }
+    }
     let mut pulls = BTreeMap::<String, bool>::new();
-    for (tag, spec) in specs.iter().filter(|_| !dry_run) {
-        if let Some(always) = must_pull(spec, find(client, tag).await?.as_ref()) {
+    for (tag, spec) in &specs {
+        if tags != MovedTags::Preview
+            && let Some(always) = must_pull(spec, find(client, tag).await?.as_ref())
+        {
             *pulls.entry(tag.clone()).or_default() |= always;
         }
     }
     if !pulls.is_empty() {
-        let mut failures = image::pull_all(&Nodes::local(client), pulls, output).await?;
+        let mut failures = transfer::pull_all(&Nodes::local(client), pulls, output).await;
         // An image may exist only for the processors of other nodes.
-        if let Some((_, failure)) = failures.pop_first().filter(|_| !is_mixed) {
+        if let Some((_, failure)) = failures
+            .pop_first()
+            .filter(|_| !is_mixed && tags != MovedTags::Ignore)
+        {
             return Err(failure);
         }
     }
@@ -54,6 +68,27 @@ pub(super) async fn pin(
         Arc::make_mut(spec).image_id = image.map(|image| exact_name(&tag, image, is_mixed));
     }
     Ok(())
+}
+
+/// Returns the image that a service runs, unless its new spec names another one.
+fn current_image<'a>(
+    before: Option<&'a StackView>,
+    name: &str,
+    new: &ServiceSpec,
+    is_mixed: bool,
+) -> Option<&'a str> {
+    let service = before?.services.get(name)?;
+    let old = &service.spec;
+    // A spec from a single machine or an earlier release has no id.
+    let tasks = service.tasks.values().map(|view| &view.task);
+    let current = tasks.filter(|task| task.spec.hash == old.hash);
+    let mut used =
+        BTreeSet::from_iter(current.filter_map(|task| Some(task.container()?.image.as_str())));
+    used.remove("");
+    let only = used.pop_first().filter(|_| used.is_empty() && !is_mixed);
+    let is_same =
+        old.compose.image == new.compose.image && old.compose.platform == new.compose.platform;
+    old.image_id.as_deref().or(only).filter(|_| is_same)
 }
 
 /// Returns the name of a service's image, unless each node creates that image itself.
@@ -85,7 +120,7 @@ fn must_pull(spec: &ServiceSpec, present: Option<&Image>) -> Option<bool> {
         (PullPolicy::Never, _) | (PullPolicy::Missing, Some(_)) => None,
         (PullPolicy::Missing, None) => Some(false),
         (PullPolicy::OlderThan(age), Some(image)) => {
-            let age_ms = client::now_ms().saturating_sub(image.named_at_ms);
+            let age_ms = crate::now_ms().saturating_sub(image.named_at_ms);
             (u128::from(age_ms) > age.to_std().as_millis()).then_some(true)
         }
         _ => Some(true),

@@ -1,50 +1,27 @@
 //! Builds images at the same time, and shows their progress.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::OnceLock;
 
-use client::Client;
-use client::api::node::{BuildResult, BuildStep};
-use client::build::{BuildEvent, BuildOptions, Finished, plain_line};
-use client::failure::{Context, Outcome};
-use client::files::DiskFiles;
-use client::step::Transfer;
-use tokio::task::{JoinSet, LocalSet};
+use api::node::{BuildResult, BuildStep};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use super::messages::Messages;
+use crate::Client;
+use crate::build::{BuildEvent, BuildOptions, Finished, plain_line};
+use crate::failure::Outcome;
+use crate::files::DiskFiles;
 use crate::limits::{BUILD_LINE_BYTES, BUILDS};
-use crate::output::Output;
-use crate::output::progress::{Renderer, Status, Step, Widths};
+use crate::progress::{Board, Quiet, Status, Step, step};
+use crate::report::{Messages, Report};
+use crate::step::Transfer;
 
-/// The output that all builds share. They write to it directly, so a slow reader slows them down and no queue grows.
+/// The output that all builds share.
 struct Screen {
-    renderer: Mutex<Box<dyn Renderer>>,
+    board: Board,
+    /// Messages wait until the progress is complete, because a redraw would erase them.
     messages: Messages,
     /// The service whose command failed, and the image with its state.
-    failed: std::sync::OnceLock<(String, String)>,
-}
-
-impl Screen {
-    fn renderer(&self) -> MutexGuard<'_, Box<dyn Renderer>> {
-        self.renderer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn show(&self, label: &str, text: &str, note: String, status: Status) {
-        self.renderer()
-            .update(label, step(label, text, note, status));
-    }
-
-    /// Redraws the screen regularly. Never returns.
-    async fn animate<T>(&self) -> T {
-        let Some(interval) = self.renderer().interval() else {
-            return std::future::pending().await;
-        };
-        loop {
-            tokio::time::sleep(interval).await;
-            self.renderer().tick();
-        }
-    }
+    failed: OnceLock<(String, String)>,
 }
 
 /// The running step of a stage.
@@ -70,6 +47,7 @@ impl RunningStep {
             .map(plain_line)
             .filter(|line| !line.is_empty());
         screen
+            .board
             .renderer()
             .output(&self.step.label, self.step.clone(), lines.collect());
         self.rest.drain(..end);
@@ -77,38 +55,27 @@ impl RunningStep {
 }
 
 /// Builds images. A build waits for those whose images it uses. After a failure, no other build begins.
-pub(crate) async fn build_all(
+///
+/// Also returns the service whose command failed, and the image with the state before it. `quiet` hides progress and notes.
+pub async fn build_all(
     client: &Client,
     builds: Vec<BuildOptions>,
-    output: &Output,
-) -> Outcome<Vec<Finished>> {
-    build_with_state(client, builds, output).await.0
-}
-
-/// Like [`build_all`]. Also returns the service whose command failed, and the image with the state before it.
-pub(super) async fn build_with_state(
-    client: &Client,
-    builds: Vec<BuildOptions>,
-    output: &Output,
+    quiet: bool,
+    output: &dyn Report,
 ) -> (Outcome<Vec<Finished>>, Option<(String, String)>) {
-    let mut renderer = output
-        .quiet_if(builds.iter().any(|build| build.dry_run))
-        .progress();
-    let names = builds.iter().map(|build| build.name.as_str());
-    renderer.reserve(Widths::of(names, std::iter::empty()));
-    renderer.show_times();
-    let screen = Rc::new(Screen {
-        renderer: Mutex::new(renderer),
-        messages: Messages::default(),
-        failed: std::sync::OnceLock::new(),
-    });
-    let local = LocalSet::new();
-    let result = tokio::select! {
-        result = local.run_until(build_in_order(client, merge(builds), &screen)) => result,
-        never = screen.animate() => never,
+    let mut renderer = match quiet || builds.iter().any(|build| build.dry_run) {
+        false => output.progress(),
+        true => Box::new(Quiet),
     };
-    screen.renderer().finish();
-    screen.messages.print(output);
+    renderer.show_times();
+    let screen = Screen {
+        board: Board::new(renderer, builds.iter().map(|build| build.name.as_str())),
+        messages: Messages::default(),
+        failed: OnceLock::new(),
+    };
+    let jobs = build_in_order(client, merge(builds), &screen);
+    let result = screen.board.during(jobs).await;
+    screen.messages.replay(output, !quiet);
     (result, screen.failed.get().cloned())
 }
 
@@ -132,9 +99,9 @@ fn merge(builds: Vec<BuildOptions>) -> Vec<(BuildOptions, Vec<String>)> {
 async fn build_in_order(
     client: &Client,
     mut waiting: Vec<(BuildOptions, Vec<String>)>,
-    screen: &Rc<Screen>,
+    screen: &Screen,
 ) -> Outcome<Vec<Finished>> {
-    let (mut running, mut busy) = (JoinSet::new(), BTreeMap::new());
+    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeMap::new());
     let mut finished = Vec::new();
     loop {
         while running.len() < BUILDS
@@ -146,20 +113,21 @@ async fn build_in_order(
         {
             let (build, also) = waiting.remove(next);
             busy.insert(build.name.clone(), build.names.clone());
-            let (client, screen) = (client.clone(), screen.clone());
-            running.spawn_local(async move {
-                let built = build_one(client, &build, &also, &screen).await;
+            running.push(async move {
+                let built = build_one(client.clone(), &build, &also, screen).await;
                 (build.name, built)
             });
         }
-        let Some(done) = running.join_next().await else {
+        let Some((name, built)) = running.next().await else {
             return Ok(finished);
         };
-        let (name, built) = done.doing(|| "cannot build the images".to_owned())?;
+
         busy.remove(&name);
         // Returning stops the other builds.
         for other in busy.keys().filter(|_| built.is_err()) {
-            screen.show(other, "cancelled", String::new(), Status::Failed);
+            screen
+                .board
+                .show(other, "cancelled", String::new(), Status::Failed);
         }
         finished.push(built?);
     }
@@ -177,11 +145,11 @@ async fn build_one(
     also: &[String],
     screen: &Screen,
 ) -> Outcome<Finished> {
-    let name = &build.name;
+    let (name, board) = (&build.name, &screen.board);
     let mut stages: BTreeMap<u32, RunningStep> = BTreeMap::new();
-    screen.show(name, "building", String::new(), Status::Working);
+    board.show(name, "building", String::new(), Status::Working);
     let mut observe = |event: BuildEvent<'_>| match event {
-        BuildEvent::Step(_, next) if build.dry_run => screen.messages.line(planned(name, next)),
+        BuildEvent::Step(_, next) if build.dry_run => screen.messages.line(&planned(name, next)),
         BuildEvent::Step(stage, next) => {
             let line = next.text.lines().next().unwrap_or_default().to_owned();
             let step = step(
@@ -197,7 +165,7 @@ async fn build_one(
             if let Some(mut previous) = stages.insert(stage, running) {
                 previous.print(b"\n", screen);
             }
-            screen.renderer().update(name, step);
+            board.renderer().update(name, step);
         }
         BuildEvent::Output(stage, bytes) => {
             if let Some(running) = stages.get_mut(&stage) {
@@ -215,7 +183,7 @@ async fn build_one(
                 done_bytes: pull.done_bytes,
                 total_bytes: pull.total_bytes,
             });
-            screen.renderer().update(name, step);
+            board.renderer().update(name, step);
         }
         BuildEvent::Pull(_) => {}
         BuildEvent::Failed(image) => _ = screen.failed.set((name.clone(), image.to_owned())),
@@ -229,9 +197,9 @@ async fn build_one(
         .for_each(|running| running.print(b"\n", screen));
     for name in [name].into_iter().chain(also) {
         match &built {
-            Ok(_) if build.check => screen.show(name, "checked", String::new(), Status::Done),
-            Ok(built) => screen.show(name, "built", summary(&built.result), Status::Done),
-            Err(_) => screen.show(name, "failed", String::new(), Status::Failed),
+            Ok(_) if build.check => board.show(name, "checked", String::new(), Status::Done),
+            Ok(built) => board.show(name, "built", summary(&built.result), Status::Done),
+            Err(_) => board.show(name, "failed", String::new(), Status::Failed),
         }
     }
     built
@@ -263,13 +231,6 @@ fn summary(result: &BuildResult) -> String {
         (steps, 0) => format!("{steps} steps"),
         (steps, cached) if steps == cached => format!("{steps} steps, all unchanged"),
         (steps, cached) => format!("{steps} steps, {cached} unchanged"),
-    }
-}
-
-fn step(label: &str, text: &str, note: String, status: Status) -> Step {
-    Step {
-        status,
-        ..Step::done(label, text, note)
     }
 }
 

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::view::{ServiceView, StackView};
-use client::cluster::{ApplyStack, StackSpec, Timestamp};
+use cluster::view::{ServiceView, StackView};
+use cluster::{ApplyStack, StackSpec, Timestamp};
 use compose_spec::Loaded;
 
-use crate::output::Output;
+use crate::Client;
+use crate::convergence::Goal;
+use crate::failure::Outcome;
+use crate::now_ms;
+use crate::ops::wait::{self, WaitCondition};
 use crate::project;
-use crate::wait::{self, WaitCondition};
-use client::Client;
-use client::convergence::Goal;
-use client::failure::Outcome;
-use client::now_ms;
-use client::task_text;
-use client::watch::StackWatch;
+use crate::report::Report;
+use crate::task_text;
+use crate::watch::StackWatch;
 
 /// Warns about orphans, unless `COMPOSE_IGNORE_ORPHANS` is set.
-pub(super) fn warn(view: Option<&StackView>, output: &Output) {
+pub(super) fn warn(view: Option<&StackView>, output: &dyn Report) {
     let ignored = project::variable("COMPOSE_IGNORE_ORPHANS");
     if ignored
         .is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes"))
@@ -40,11 +40,11 @@ pub(super) fn being_removed(view: Option<&StackView>) -> BTreeSet<String> {
 }
 
 /// Removes the orphans of a stack, and changes nothing else.
-pub(crate) async fn remove(
+pub async fn remove(
     loaded: &Loaded,
     client: &mut Client,
     watch: &mut StackWatch,
-    output: &Output,
+    output: &dyn Report,
 ) -> Outcome {
     let orphan = |name: &str, service: &ServiceView| {
         service.spec.one_off.is_none() && !service.removing && !loaded.named.contains(name)
@@ -113,10 +113,10 @@ fn states(service: &ServiceView, now: Timestamp) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::cluster::{ContainerState, StackName, Version};
+    use cluster::{ContainerState, StackName, Version};
 
     use super::*;
-    use client::task_text::tests::{service, task};
+    use crate::task_text::tests::{service, task};
 
     #[test]
     fn the_warning_names_orphans_and_their_states() {

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::cluster::ApplyStack;
-use client::cluster::view::StackView;
+use cluster::ApplyStack;
+use cluster::view::StackView;
 
-use crate::command::image;
-use crate::output::Output;
-use client::Client;
-use client::failure::Outcome;
-use client::nodes::Nodes;
+use crate::Client;
+use crate::failure::Outcome;
+use crate::nodes::Nodes;
+use crate::ops::transfer;
+use crate::report::Report;
 
 /// Pulls the images of services that have containers and `pull_policy: always` (or `--pull always`). For containers
 /// that are created or recreated in any case, the engine pulls the image.
@@ -17,7 +17,7 @@ pub(super) async fn refresh(
     client: &mut Client,
     before: Option<&StackView>,
     put: &ApplyStack,
-    output: &Output,
+    output: &dyn Report,
 ) -> Outcome {
     let mut images = BTreeSet::new();
     for name in super::selected_services(put) {
@@ -33,7 +33,7 @@ pub(super) async fn refresh(
     if images.is_empty() {
         Ok(())
     } else {
-        image::pull(&Nodes::local(client), &images, true, output).await
+        transfer::pull(&Nodes::local(client), &images, true, output).await
     }
 }
 

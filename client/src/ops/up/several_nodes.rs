@@ -1,12 +1,12 @@
 //! Messages of `orc up` that only matter on a cluster.
 
-use client::Client;
-use client::cluster::ApplyStack;
-use client::cluster::view::{PublishedPort, StackView};
-use client::failure::Outcome;
-use client::membership::port_problems;
+use cluster::ApplyStack;
+use cluster::view::{PublishedPort, StackView};
 
-use crate::output::Output;
+use crate::Client;
+use crate::failure::Outcome;
+use crate::membership::port_problems;
+use crate::report::Report;
 
 /// Mentions services that stay on this node from now on, because it has the files that they mount. `before` is the stack
 /// before this `orc up`.
@@ -14,7 +14,7 @@ pub(super) async fn mention_files(
     client: &mut Client,
     before: Option<&StackView>,
     put: &ApplyStack,
-    output: &Output,
+    output: &dyn Report,
 ) -> Outcome {
     let mut names = super::selected_services(put);
     names.retain(|name| {
@@ -52,15 +52,15 @@ fn files_text<'a>(names: impl Iterator<Item = &'a str>, node: &str) -> Option<St
     ))
 }
 
-/// Warns about nodes that cannot publish a port of the stack, because another program uses it.
-pub(super) async fn warn_of_ports(
+/// Warns about nodes that cannot publish a port of these stacks, because another program uses it.
+pub async fn warn_of_ports<'a>(
     client: &mut Client,
-    view: Option<&StackView>,
-    output: &Output,
+    views: impl IntoIterator<Item = &'a StackView>,
+    output: &dyn Report,
 ) -> Outcome {
-    let services = view.into_iter().flat_map(|view| view.services.values());
+    let services = views.into_iter().flat_map(|view| view.services.values());
     let ports: Vec<PublishedPort> = services.flat_map(|service| service.ports.clone()).collect();
-    if !ports.is_empty() {
+    if !ports.is_empty() && client.dirs.is_node() {
         let problems = port_problems(&client.cluster().await?, &ports);
         problems.iter().for_each(|problem| output.warning(problem));
     }

@@ -3,35 +3,35 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::cluster::view::{ServiceView, StackView, TaskView};
-use client::cluster::{ContainerStatus, TaskId, Timestamp};
-use client::pulls::Pulls;
+use cluster::view::{ServiceView, StackView, TaskView};
+use cluster::{ContainerStatus, TaskId, Timestamp};
 
-use crate::output::Output;
-use crate::output::progress::{Renderer, Status, Step, Widths};
-use client::convergence::{self, Convergence, Goal};
-use client::failure::{Failure, Outcome};
-use client::nodes::node_name;
-use client::watch::StackWatch;
+use crate::convergence::{self, Convergence, Goal};
+use crate::failure::{Failure, Outcome};
+use crate::nodes::node_name;
+use crate::progress::{Renderer, Status, Step, Widths, ticking};
+use crate::pulls::Pulls;
+use crate::report::Report;
+use crate::watch::StackWatch;
 
 /// The state of a stack that a command waits for.
 #[derive(Clone, Debug)]
-pub(crate) struct WaitCondition {
+pub struct WaitCondition {
     /// The services to wait for.
-    pub(crate) names: BTreeSet<String>,
+    pub names: BTreeSet<String>,
     /// The state that they must reach.
-    pub(crate) goal: Goal,
+    pub goal: Goal,
     /// The longest time to wait.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// The stack before the request, which shows what has not changed.
-    pub(crate) before: Option<StackView>,
+    pub before: Option<StackView>,
     /// Services that are being removed because the file no longer has them.
-    pub(crate) removed_orphans: BTreeSet<String>,
+    pub removed_orphans: BTreeSet<String>,
 }
 
 impl WaitCondition {
     /// Waits for services to reach a goal, without a time limit.
-    pub(crate) fn new(names: impl IntoIterator<Item = String>, goal: Goal) -> Self {
+    pub fn new(names: impl IntoIterator<Item = String>, goal: Goal) -> Self {
         let names = names.into_iter().collect();
         Self {
             names,
@@ -43,7 +43,7 @@ impl WaitCondition {
     }
 
     /// Returns whether to keep waiting.
-    pub(crate) fn convergence(&self, view: Option<&StackView>) -> Convergence {
+    pub fn convergence(&self, view: Option<&StackView>) -> Convergence {
         self.convergence_at(view, now())
     }
 
@@ -71,12 +71,12 @@ impl WaitCondition {
     }
 
     /// Updates the line of each service. Returns whether to keep waiting, as of the same moment.
-    pub(crate) fn show(&self, watch: &StackWatch, renderer: &mut dyn Renderer) -> Convergence {
+    pub fn show(&self, watch: &StackWatch, renderer: &mut dyn Renderer) -> Convergence {
         self.show_until_done(watch, renderer, &mut BTreeSet::new())
     }
 
     /// Updates the lines of services that are not in `done` yet, and adds those that are done now.
-    pub(crate) fn show_until_done(
+    pub fn show_until_done(
         &self,
         watch: &StackWatch,
         renderer: &mut dyn Renderer,
@@ -142,14 +142,22 @@ impl WaitCondition {
         Widths::of(services, networks.chain(volumes))
     }
 
+    /// Returns the services that have not reached the goal, with their progress unless they were removed.
+    pub fn unfinished(&self, view: Option<&StackView>) -> Vec<(&String, Option<Step>)> {
+        let steps = self.names.iter().map(|name| {
+            let service = view.and_then(|view| view.services.get(name));
+            let progress = service.map(|service| convergence::progress(service, self.goal, now()));
+            (name, progress.map(|progress| progress.step(name)))
+        });
+        steps
+            .filter(|(_, step)| step.as_ref().is_none_or(|step| step.status != Status::Done))
+            .collect()
+    }
+
     /// Marks the services that are still waiting as failed.
     fn give_up(&self, view: Option<&StackView>, renderer: &mut dyn Renderer) {
-        for name in &self.names {
-            let Some(service) = view.and_then(|view| view.services.get(name)) else {
-                continue;
-            };
-            let mut step = convergence::progress(service, self.goal, now()).step(name);
-            if step.status == Status::Working {
+        for (name, step) in self.unfinished(view) {
+            if let Some(mut step) = step.filter(|step| step.status == Status::Working) {
                 step.status = Status::Failed;
                 renderer.update(&format!("2 {name}"), step);
             }
@@ -166,31 +174,15 @@ impl WaitCondition {
         })
     }
 
-    /// Returns the services that have not reached the goal.
-    pub(crate) fn failed(&self, view: &StackView) -> Vec<&String> {
-        let has_failed = |name: &&String| {
-            let service = view.services.get(*name);
-            let step = service.map(|service| {
-                let progress = convergence::progress(service, self.goal, now());
-                progress.step(name)
-            });
-            step.is_none_or(|step| step.status != Status::Done)
-        };
-        self.names.iter().filter(has_failed).collect()
-    }
-
     /// Describes each service that has not reached the goal. The reason is left out if it is on the screen (`brief`).
-    pub(crate) fn missing(&self, view: Option<&StackView>, brief: bool) -> Vec<String> {
+    pub fn missing(&self, view: Option<&StackView>, brief: bool) -> Vec<String> {
         let mut missing = Vec::new();
-        for name in &self.names {
-            let Some(service) = view.and_then(|view| view.services.get(name)) else {
+        for (name, step) in self.unfinished(view) {
+            let Some(step) = step else {
                 missing.push(format!("service `{name}`: removed by another command"));
                 continue;
             };
-            let step = convergence::progress(service, self.goal, now()).step(name);
-            if step.status == Status::Done {
-                continue;
-            }
+
             let note = if brief { String::new() } else { step.note };
             let why = [step.text, note]
                 .into_iter()
@@ -205,7 +197,7 @@ impl WaitCondition {
 }
 
 fn now() -> Timestamp {
-    Timestamp(client::now_ms())
+    Timestamp(crate::now_ms())
 }
 
 /// Suggests `init: true` while an old container does not exit. PID 1 ignores signals for which it has no handler.
@@ -237,7 +229,7 @@ fn is_alive(view: &TaskView) -> bool {
 }
 
 /// Returns the progress of a service that is being removed.
-pub(crate) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {
+pub(super) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {
     let Some(service) = service else {
         return Step::done(name, "removed", String::new());
     };
@@ -284,27 +276,19 @@ fn show_networks_and_volumes(view: &StackView, renderer: &mut dyn Renderer) {
 
 /// Waits until the stack has reached the goal. Fails with a reason for each service that cannot reach it, or not in time.
 /// `doing` is the message of that failure.
-pub(crate) async fn until_converged(
+pub async fn until_converged(
     watch: &mut StackWatch,
     condition: &WaitCondition,
-    output: &Output,
+    output: &dyn Report,
     doing: &str,
 ) -> Outcome {
     let mut renderer = output.progress();
     if condition.goal != Goal::Stopped {
         watch.follow_pulls().await?;
     }
-    let reached = match condition.timeout {
-        None => until_verdict(watch, condition, renderer.as_mut())
-            .await
-            .map(Some),
-        Some(timeout) => {
-            let followed =
-                tokio::time::timeout(timeout, until_verdict(watch, condition, renderer.as_mut()))
-                    .await;
-            followed.map_or(Ok(None), |result| result.map(Some))
-        }
-    };
+    let verdict = until_verdict(watch, condition, renderer.as_mut());
+    let limit = condition.timeout.unwrap_or(Duration::MAX);
+    let reached = tokio::time::timeout(limit, verdict).await.ok().transpose();
     watch.ignore_pulls();
     if matches!(reached, Ok(Some(false))) {
         condition.give_up(watch.view(), renderer.as_mut());
@@ -341,29 +325,19 @@ async fn until_verdict(
             Convergence::Failed => return Ok(false),
             Convergence::Pending { look_again } => look_again,
         };
-        match look_again.map(|at| Duration::from_millis(at.ms_since(now()))) {
-            None => changed(watch, renderer).await?,
-            Some(pause) => {
-                // After this time, the result may have changed although nothing else has.
-                if let Ok(result) = tokio::time::timeout(pause, changed(watch, renderer)).await {
-                    result?;
-                }
-            }
+        // After this time, the result may have changed although nothing else has.
+        let pause = look_again.map_or(Duration::MAX, |at| {
+            Duration::from_millis(at.ms_since(now()))
+        });
+        if let Ok(result) = tokio::time::timeout(pause, changed(watch, renderer)).await {
+            result?;
         }
     }
 }
 
 /// Waits for the next change, and keeps the renderer's spinners turning.
-pub(crate) async fn changed(watch: &mut StackWatch, renderer: &mut dyn Renderer) -> Outcome {
-    loop {
-        let Some(interval) = renderer.interval() else {
-            return watch.changed().await;
-        };
-        tokio::select! {
-            changed = watch.changed() => return changed,
-            () = tokio::time::sleep(interval) => renderer.tick(),
-        }
-    }
+pub async fn changed(watch: &mut StackWatch, renderer: &mut dyn Renderer) -> Outcome {
+    ticking(watch.changed(), renderer.interval(), || renderer.tick()).await
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Tests of waiting until a stack has reached a goal.
 
-use client::cluster::ContainerState;
-use client::cluster::view::Wait;
+use cluster::ContainerState;
+use cluster::limits::STEADY_MS;
+use cluster::view::Wait;
 
 use super::*;
-use client::cluster::limits::STEADY_MS;
-use client::pulls::tests::{pull, task_of};
-use client::task_text::tests::{service, stack, task};
+use crate::pulls::tests::{pull, task_of};
+use crate::task_text::tests::{service, stack, task};
 
 /// Keeps the last step.
 #[derive(Default)]

@@ -1,0 +1,239 @@
+//! Removes a stack.
+
+use std::collections::BTreeSet;
+
+use cluster::view::{StackView, VolumeView};
+use cluster::{ServiceKey, StopOptions, VolumeName};
+
+use super::lifecycle::{OneOffs, Target};
+use crate::Client;
+use crate::build::image_name;
+use crate::engine::dirs::Dirs;
+use crate::failure::{Failure, Outcome};
+use crate::ops::wait;
+use crate::pick;
+use crate::progress::{Renderer, Status, Step, Widths, step};
+use crate::project::Stack;
+use crate::report::Report;
+use crate::watch::StackWatch;
+
+/// The parts of a stack to remove.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Removes only the containers of these services; empty means the whole stack.
+    pub services: Vec<String>,
+    /// Also removes the stack's named volumes with their data, and its history.
+    pub volumes: bool,
+    pub images: Option<Images>,
+    pub stop: StopOptions,
+    /// Only reports what would be removed.
+    pub dry_run: bool,
+}
+
+/// The images to remove with the stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Images {
+    /// All images that services use.
+    All,
+    /// Images that were built for services without `image`.
+    Local,
+}
+
+/// Removes the stack, or the containers of some of its services. Then calls the providers.
+pub async fn down(dirs: &Dirs, found: Stack, options: &Options, output: &dyn Report) -> Outcome {
+    let (names, dry_run) = (&options.services, options.dry_run);
+    if !names.is_empty() {
+        let mut target =
+            Target::find(dirs, found.clone(), names, OneOffs::Included, dry_run).await?;
+        target.remove(options.stop.clone(), output).await?;
+    } else if dry_run {
+        plan(options, &found, &mut Client::connect(dirs).await?, output).await?;
+    } else {
+        remove(options, &found, dirs, output).await?;
+    }
+    if dry_run {
+        return Ok(());
+    }
+    found.providers.only(&options.services).down(output).await
+}
+
+async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Report) -> Outcome {
+    let mut client = Client::connect(dirs).await?;
+    let Stack { name: stack, .. } = found;
+    let mut watch = StackWatch::open(&mut client, stack).await?;
+    let before = watch.view().cloned();
+    let volumes_to_remove = volumes_to_remove(options, found, &mut client, output).await?;
+    let stop = options.stop.clone();
+    let Some(version) = client
+        .remove_stack(stack, &volumes_to_remove, options.volumes, stop)
+        .await?
+    else {
+        output.note(&format!(
+            "nothing to remove: stack `{stack}` does not exist"
+        ));
+        return Ok(());
+    };
+    watch.wait_for_version(version).await?;
+
+    let mut renderer = output.progress();
+
+    loop {
+        show(
+            before.as_ref(),
+            &volumes_to_remove,
+            watch.view(),
+            renderer.as_mut(),
+        );
+        match watch.view() {
+            None => break,
+            Some(view) if !view.removing => {
+                renderer.finish();
+                return Err(Failure::new(format!(
+                    "stack `{stack}` was started again by another command"
+                )));
+            }
+            Some(_) => {}
+        }
+        wait::changed(&mut watch, renderer.as_mut()).await?;
+    }
+    renderer.finish();
+    remove_images(&mut client, images(before.as_ref(), options.images), output).await;
+    Ok(())
+}
+
+/// Returns the volumes to remove with the stack: those that the file declares as its own; without a file, those that the
+/// stack created. As in Docker Compose, a volume that another stack uses is kept with a warning.
+async fn volumes_to_remove(
+    options: &Options,
+    stack: &Stack,
+    client: &mut Client,
+    output: &dyn Report,
+) -> Outcome<Vec<VolumeName>> {
+    if !options.volumes {
+        return Ok(Vec::new());
+    }
+    let mut to_remove = Vec::new();
+    for VolumeView { volume, users } in client.resources().await?.volumes {
+        let name = volume.spec.name;
+        let own = match &stack.volumes {
+            Some(declared) => declared.contains(&name) && !volume.stack.is_standalone(),
+            None => volume.stack.0 == stack.name,
+        };
+        match users.iter().find(|user| user.stack.0 != stack.name) {
+            _ if !own => {}
+            Some(ServiceKey { stack, service }) => {
+                output.warning(&format!(
+                    "volume `{name}` is kept: service `{service}` of stack `{stack}` uses it"
+                ));
+            }
+            None => to_remove.push(name),
+        }
+    }
+    Ok(to_remove)
+}
+
+/// Reports what would be removed with the whole stack.
+async fn plan(
+    options: &Options,
+    stack: &Stack,
+    client: &mut Client,
+    output: &dyn Report,
+) -> Outcome {
+    let view = client.stack(&stack.name).await?;
+    let mut to_remove = Vec::new();
+    for (name, service) in view.iter().flat_map(|view| &view.services) {
+        to_remove.extend(
+            service
+                .tasks
+                .values()
+                .map(|task| pick::replica_name(name, task.task.slot)),
+        );
+    }
+    let networks = view.iter().flat_map(|view| view.networks.keys());
+    to_remove.extend(networks.map(|name| format!("network {}", name.0)));
+    let volumes = volumes_to_remove(options, stack, client, output).await?;
+    to_remove.extend(volumes.iter().map(|name| format!("volume {}", name.0)));
+    let images = images(view.as_ref(), options.images).into_iter();
+    to_remove.extend(images.map(|name| format!("image {name}, unless it is in use")));
+    if to_remove.is_empty() {
+        output.line("nothing to do");
+    }
+    to_remove
+        .iter()
+        .for_each(|object| output.line(&format!("remove  {object}")));
+    Ok(())
+}
+
+/// Removes images, except those that are still in use.
+async fn remove_images(client: &mut Client, names: BTreeSet<String>, output: &dyn Report) {
+    for name in names {
+        match client.remove_images(vec![name.clone()], false).await {
+            Ok(_) => output.note(&format!("image `{name}` removed")),
+            Err(Failure::Problem(problem)) => {
+                let why = problem.causes.first().unwrap_or(&problem.message);
+                output.warning(&format!("image `{name}` was kept: {why}"));
+            }
+            Err(Failure::Exit(_)) => {}
+        }
+    }
+}
+
+/// Returns the names of the images to remove with a stack.
+fn images(view: Option<&StackView>, which: Option<Images>) -> BTreeSet<String> {
+    let (Some(view), Some(which)) = (view, which) else {
+        return BTreeSet::new();
+    };
+    let mut images = BTreeSet::new();
+    for (name, service) in &view.services {
+        let spec = &service.spec;
+        // A container of `orc run` uses the image of its service.
+        let name = spec
+            .one_off
+            .as_ref()
+            .map_or(name, |one_off| &one_off.service);
+        let is_selected = |image: &&String| match which {
+            Images::All => true,
+            Images::Local => {
+                spec.compose.build.is_some() && **image == image_name(&view.name.0, name)
+            }
+        };
+        images.extend(spec.compose.image.iter().filter(is_selected).cloned());
+    }
+    images
+}
+
+/// Shows which parts of a stack are left in `view`.
+fn show(
+    before: Option<&StackView>,
+    volumes: &[VolumeName],
+    view: Option<&StackView>,
+    renderer: &mut dyn Renderer,
+) {
+    let resource = |label, name: &str, exists| match exists {
+        true => step(
+            label,
+            &format!("{name} removing"),
+            String::new(),
+            Status::Working,
+        ),
+        false => Step::done(label, &format!("{name} removed"), String::new()),
+    };
+    let mut steps = Vec::new();
+    for name in volumes {
+        let exists = view.is_some_and(|view| view.volumes.contains_key(name));
+        steps.push((format!("1 {name}"), resource("volume", &name.0, exists)));
+    }
+    for name in before.iter().flat_map(|view| view.services.keys()) {
+        let service = view.and_then(|view| view.services.get(name));
+        steps.push((format!("0 {name}"), wait::removal_step(name, service)));
+    }
+    for name in before.iter().flat_map(|view| view.networks.keys()) {
+        let exists = view.is_some_and(|view| view.networks.contains_key(name));
+        steps.push((format!("2 {name}"), resource("network", &name.0, exists)));
+    }
+    let labels = steps.iter().map(|(_, step)| step.label.as_str());
+    renderer.reserve(Widths::of(labels, std::iter::empty()));
+    for (key, step) in steps {
+        renderer.update(&key, step);
+    }
+}

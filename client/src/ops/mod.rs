@@ -1,0 +1,20 @@
+//! The operations that all front ends share. Each takes plain options, and sends its messages and progress to a
+//! [`Report`](crate::report::Report).
+
+pub mod build;
+pub mod down;
+pub mod images;
+pub mod lifecycle;
+pub mod transfer;
+pub mod up;
+pub mod wait;
+
+use cluster::StopOptions;
+
+/// Returns the options for a stop that kills a container after this time, or else after its own grace period.
+pub fn grace(seconds: Option<u64>) -> StopOptions {
+    StopOptions {
+        signal: None,
+        grace_ms: seconds.map(|seconds| seconds.saturating_mul(1000)),
+    }
+}

@@ -1,0 +1,194 @@
+//! Applies a stack. The steps are [`load`], [`Up::prepare`], [`Up::apply`] and [`Up::wait`].
+//!
+//! A front end whose files are not on the disk creates the request itself. In place of `prepare`, it calls [`Up::check`],
+//! builds its images, and calls [`Up::resolve_images`].
+
+mod guarded;
+mod newer_images;
+mod orphans;
+mod pin;
+mod request;
+mod several_nodes;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::ApplyStack;
+use cluster::view::StackView;
+use compose_spec::Loaded;
+
+use super::images::NeededImages;
+use super::wait::{self, WaitCondition};
+use crate::Client;
+use crate::convergence::Goal;
+use crate::engine::dirs::Dirs;
+use crate::failure::Outcome;
+use crate::report::Report;
+use crate::stack_request::StackRequest;
+use crate::watch::StackWatch;
+
+pub use orphans::remove as remove_orphans;
+pub use request::{Options, load};
+pub use several_nodes::warn_of_ports;
+
+/// The treatment of a tag that points to another image than the one that a service runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MovedTags {
+    /// Pulls images as their policies say, and replaces the containers.
+    Apply,
+    /// Like `Apply`, but pulls nothing. This is for dry runs.
+    Preview,
+    /// Keeps the containers. After a failed pull, the nodes keep trying.
+    Ignore,
+}
+
+/// A stack whose request has passed the checks.
+pub struct Up {
+    pub client: Client,
+    pub watch: StackWatch,
+    /// The stack before the request.
+    before: Option<StackView>,
+    /// The revision before a request whose rollout the engine supervises.
+    revision: Option<u64>,
+}
+
+impl Up {
+    /// Connects to the engine, checks the request, and gets its images. A failure leaves the stack as it is.
+    pub async fn prepare(
+        dirs: &Dirs,
+        request: &mut StackRequest,
+        loaded: &Loaded,
+        options: &Options,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let mut client = Client::connect(dirs).await?;
+        client.restart_if_outdated(output).await?;
+        let mut up = Self::check(client, request, output).await?;
+        crate::project::mention_attributes_without_effect(loaded, output);
+        let images = NeededImages {
+            loaded,
+            services: Vec::from_iter(selected_services(&request.put)),
+            options: &options.images,
+            dry_run: options.dry_run,
+        };
+        images.ensure(&mut up.client, output).await?;
+        let tags = match options.dry_run {
+            true => MovedTags::Preview,
+            false => MovedTags::Apply,
+        };
+        up.resolve_images(&mut request.put, tags, output).await?;
+        Ok(up)
+    }
+
+    /// Checks a request against the host and the other stacks, and reports warnings. This changes nothing.
+    pub async fn check(
+        mut client: Client,
+        request: &StackRequest,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let stack = &request.put.spec.name.0;
+        let doing = format!("cannot apply stack {stack}");
+        let watch = match StackWatch::open(&mut client, stack).await {
+            Ok(watch) => watch,
+            Err(failure) => return Err(client.explain_refusal(&doing, failure).await),
+        };
+        client.check_quorum(&doing).await?;
+        request.check_ports(&mut client, output).await?;
+        request.warn_of_shared(&mut client, output).await?;
+        let before = watch.view().cloned();
+        if client.dirs.is_node() {
+            several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)
+                .await?;
+        }
+        Ok(Self {
+            client,
+            watch,
+            before,
+            revision: None,
+        })
+    }
+
+    /// Decides which image each service runs. In a cluster, all nodes get the same image for a tag.
+    pub async fn resolve_images(
+        &mut self,
+        put: &mut ApplyStack,
+        tags: MovedTags,
+        output: &dyn Report,
+    ) -> Outcome {
+        let (client, before) = (&mut self.client, self.before.as_ref());
+        if client.dirs.is_node() {
+            pin::pin(client, before, put, tags, output).await?;
+        } else if tags == MovedTags::Apply {
+            newer_images::refresh(client, before, put, output).await?;
+        }
+        if tags != MovedTags::Ignore && !put.no_recreate {
+            let moved = newer_images::outdated_services(client, before, put).await?;
+            put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
+            put.force_recreate.extend(moved);
+        }
+        Ok(())
+    }
+
+    /// Sends the request with its secrets and configs, and waits until the watch shows it.
+    pub async fn apply(&mut self, request: &StackRequest, output: &dyn Report) -> Outcome {
+        let (client, put) = (&mut self.client, &request.put);
+        request.upload_blobs(client).await?;
+        if put.rollout.is_some() {
+            let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
+            self.revision = Some(history.newest().map_or(0, |newest| newest.number));
+        }
+        let reply = client.apply(put, false).await?;
+        self.watch.wait_for_version(reply.version).await?;
+        orphans::warn(self.watch.view(), output);
+        Ok(())
+    }
+
+    /// Returns the state to wait for after [`Up::apply`].
+    pub fn condition(&self, put: &ApplyStack, options: &Options) -> WaitCondition {
+        let seconds = options.wait_timeout.filter(|_| options.wait);
+        WaitCondition {
+            names: selected_services(put),
+            goal: match (options.no_start, options.wait) {
+                (true, _) => Goal::Created,
+                (false, true) => Goal::Healthy,
+                (false, false) => Goal::Started,
+            },
+            timeout: seconds.map(Duration::from_secs),
+            before: self.before.clone(),
+            removed_orphans: orphans::being_removed(self.watch.view()),
+        }
+    }
+
+    /// Waits for the condition. Reports ports that a node cannot publish, and jobs that have failed.
+    pub async fn wait(&mut self, condition: &WaitCondition, output: &dyn Report) -> Outcome {
+        let watch = &mut self.watch;
+        let result =
+            wait::until_converged(watch, condition, output, "cannot start all services").await;
+        warn_of_ports(&mut self.client, watch.view(), output).await?;
+        result?;
+        for name in &condition.names {
+            let service = watch.view().and_then(|view| view.services.get(name));
+            let tasks = service
+                .into_iter()
+                .flat_map(|service| service.tasks.values());
+            let mut exits = tasks.filter_map(|task| task.task.final_exit());
+            if let Some(exit) = exits.find(|exit| exit.code != 0) {
+                let code = exit.code;
+                output.note(&format!(
+                    "`{name}` exited with code {code}; see `orc logs {name}`"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the services that a request is about.
+fn selected_services(put: &ApplyStack) -> BTreeSet<String> {
+    let all = put.spec.services.keys().cloned();
+    if put.services.is_empty() {
+        all.collect()
+    } else {
+        put.services.iter().cloned().collect()
+    }
+}

@@ -1,0 +1,97 @@
+//! The options that all commands share.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::FalseyValueParser;
+use client::engine::dirs::Dirs;
+use client::failure::Outcome;
+
+use crate::output::{Ansi, ProgressMode};
+
+/// Options of every command.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct Global {
+    /// Compose file; repeat to merge several
+    #[arg(short, long = "file", value_name = "FILE")]
+    pub(crate) files: Vec<PathBuf>,
+    /// Stack name [default: `name:` or the directory]
+    #[arg(short, long, value_name = "NAME", allow_hyphen_values = true)]
+    pub(crate) project_name: Option<String>,
+    /// Directory that relative paths start from [default: that of the first Compose file]
+    #[arg(long, value_name = "DIR", global = true, hide_short_help = true)]
+    pub(crate) project_directory: Option<PathBuf>,
+    /// Enable a profile; `*` enables all
+    #[arg(long = "profile", value_name = "NAME", global = true)]
+    pub(crate) profiles: Vec<String>,
+    /// Read variables from FILE instead of `.env`
+    #[arg(long = "env-file", value_name = "FILE", global = true)]
+    pub(crate) env_files: Vec<PathBuf>,
+    /// How to show progress
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        env = "COMPOSE_PROGRESS",
+        hide_env = true,
+        hide_short_help = true,
+        global = true
+    )]
+    pub(crate) progress: ProgressMode,
+    /// When to use colours and redraw lines
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        env = "COMPOSE_ANSI",
+        hide_env = true,
+        hide_short_help = true,
+        global = true
+    )]
+    pub(crate) ansi: Ansi,
+    /// Data directory; each one has its own engine
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "ORC_DATA_DIR",
+        hide_env_values = true,
+        hide_short_help = true,
+        global = true
+    )]
+    pub(crate) data_dir: Option<PathBuf>,
+    // `cli::command` shows the flag for the commands that have a plan to print.
+    #[arg(long, global = true, hide = true)]
+    pub(crate) dry_run: bool,
+    // `cli::command` shows the flag for the commands that a followed stack refuses.
+    #[arg(long = "override", global = true, hide = true)]
+    pub(crate) overrides: bool,
+    /// Accepted for compatibility; has no effect
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        global = true,
+        hide = true,
+        allow_negative_numbers = true
+    )]
+    pub(crate) parallel: Option<i64>,
+    /// Accepted for compatibility; has no effect
+    #[arg(long, global = true, hide = true, env = "COMPOSE_COMPATIBILITY", hide_env = true, value_parser = FalseyValueParser::new())]
+    pub(crate) compatibility: bool,
+    /// Accepted for compatibility; has no effect
+    #[arg(long, global = true, hide = true)]
+    pub(crate) verbose: bool,
+    /// Include networks and volumes that no service uses
+    #[arg(long, global = true, hide_short_help = true)]
+    pub(crate) all_resources: bool,
+    /// Called as `docker-compose` or `orc compose`: tables look as in docker compose.
+    #[arg(skip)]
+    pub(crate) as_compose: bool,
+}
+
+impl Global {
+    /// Returns the directories of the engine that the command talks to.
+    pub(crate) fn dirs(&self) -> Outcome<Dirs> {
+        Dirs::new(self.data_dir.as_deref())
+    }
+}
