@@ -86,3 +86,28 @@ fn warnings_are_shown_until_a_commit_removes_their_cause() {
     orc(&machine, "git sync").exits(0).never_says("warning:");
     remove_all(&machine, &["infra"]);
 }
+
+/// A single machine pins no images, and neither did the syncs of earlier releases.
+#[test]
+fn a_stack_without_pinned_images_keeps_its_containers_and_their_image() {
+    let cluster = Cluster::machines("git-unpinned", 1);
+    let n1 = cluster.on(1);
+    let server = GitServer::new(n1, "127.0.0.1:3000");
+    tag(n1, "one");
+    write_stack(n1, ".", "image: 'app:1'");
+    server.commit("Start");
+    n1.orc(&["git", "add", &server.url]).ok();
+    cluster.create(&[]);
+    let container = orc(n1, "-p infra ps -q").ok().to_owned();
+    tag(n1, "two");
+    write_stack(n1, ".", "image: 'app:1', deploy: {replicas: 2}");
+    server.commit("Scale");
+    orc(n1, "git sync").ok();
+    orc(n1, "-p infra ps -q").says(&container);
+    assert_eq!(
+        orc(n1, "-p infra exec -T --index 2 web demo cat /build").ok(),
+        "one"
+    );
+    orc(n1, "git rm --down infra").ok();
+    cluster.dissolves();
+}
