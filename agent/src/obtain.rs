@@ -161,6 +161,7 @@ mod tests {
                 reference,
                 registry,
                 reason,
+                is_missing: false,
             })
         }
 

@@ -82,9 +82,12 @@ pub(crate) fn findings(loaded: &Loaded, request: &LoadRequest) -> Vec<Diagnostic
         // For a misspelled value, there is a warning with the likely spelling, and an error. Keep one of them.
         let is_same = |refusal: &Diagnostic| {
             finding.code == Code::Suspicious
-                && finding.message.contains("is not a valid")
                 && refusal.code == Code::Unsupported
                 && refusal.span == finding.span
+                && loaded
+                    .requirements
+                    .iter()
+                    .any(|found| Some(found.span) == finding.span && found.has_fixed_values())
         };
         if refusals.iter().any(is_same) {
             refusals.retain(|refusal| !is_same(refusal));

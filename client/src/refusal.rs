@@ -8,8 +8,7 @@ use crate::failure::Failure;
 /// Converts an error from the engine, with its hint. `doing` is the failed operation, like `cannot list stacks`.
 pub fn refusal(doing: &str, status: &Status) -> Failure {
     // Only errors of the connection have a source; errors that the engine reports do not.
-    let broke =
-        std::error::Error::source(status).is_some() || status.message().contains("transport");
+    let broke = std::error::Error::source(status).is_some();
     let failure = match status.code() {
         _ if broke => {
             return Failure::new(doing)
@@ -52,4 +51,17 @@ pub(crate) fn refusal_in_one_line(doing: &str, status: &Status) -> Failure {
         .hint
         .into_iter()
         .fold(failure, Failure::hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_of_the_engine_is_never_taken_for_a_lost_connection() {
+        let text = |status| refusal("cannot list", &status).in_one_line();
+        let message = "there is no stack `transport`";
+        assert_eq!(text(Status::not_found(message)), message);
+        assert!(text(Status::from_error("reset".into())).contains("lost the connection"));
+    }
 }

@@ -33,6 +33,8 @@ pub enum Error {
         reference: String,
         registry: String,
         reason: String,
+        /// Whether the registry has answered that the image does not exist.
+        is_missing: bool,
     },
     #[error("cannot push `{reference}`: {reason}")]
     Push { reference: String, reason: String },
@@ -104,18 +106,13 @@ pub struct RejectedEntry {
     pub reason: String,
 }
 
-/// The start of the reason if a registry has answered that a tag or an image does not exist.
-pub(crate) const NOT_IN_REGISTRY: &str = "the registry does not have this";
-
 impl Error {
     /// Returns whether an image is known not to exist, unlike one whose registry does not answer.
     #[must_use]
     pub fn is_missing_image(&self) -> bool {
         match self {
             Self::NotPresent { .. } | Self::NotFound { .. } => true,
-            Self::Registry { reason, .. } => {
-                reason.contains(NOT_IN_REGISTRY) || reason.contains("HTTP status 404")
-            }
+            Self::Registry { is_missing, .. } => *is_missing,
             _ => false,
         }
     }

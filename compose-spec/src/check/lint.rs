@@ -37,6 +37,15 @@ pub(crate) const RESTART_CONDITIONS: &[&str] = &[
     "unless-stopped",
 ];
 
+impl crate::Requirement {
+    /// Returns whether the attribute takes one of a few words. The loader warns about other words, and suggests a spelling.
+    #[must_use]
+    pub fn has_fixed_values(&self) -> bool {
+        let path: Vec<&str> = self.attribute.split('.').collect();
+        path.ends_with(&["restart"]) || WORDS.iter().any(|(end, _)| path.ends_with(end))
+    }
+}
+
 /// Checks a merged tree whose values are still in the syntax of the file.
 pub(crate) fn check(tree: &Node, report: &mut Report) {
     let services = AttributePath::TOP.key("services");

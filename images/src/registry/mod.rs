@@ -80,17 +80,11 @@ impl<'a> Registry<'a> {
         }
         Registry::connect_and_resolve(last, architecture, credentials, progress)
             .await
-            .map_err(|error| match error {
-                Error::Registry {
-                    reference,
-                    registry,
-                    reason,
-                } => Error::Registry {
-                    reference,
-                    registry,
-                    reason: reason + &mirror_errors,
-                },
-                other => other,
+            .map_err(|mut error| {
+                if let Error::Registry { reason, .. } = &mut error {
+                    reason.push_str(&mirror_errors);
+                }
+                error
             })
     }
 
@@ -166,7 +160,8 @@ impl<'a> Registry<'a> {
                     blob.size,
                     blob.digest
                 );
-                failed(self.reference, &format!("{} (after {position})", f.reason))
+                let reason = format!("{} (after {position})", f.reason);
+                error_of(self.reference, Failure { reason, ..f })
             })?;
         }
         Ok(())
@@ -302,7 +297,7 @@ impl<'a> Registry<'a> {
             attempts
                 .wait(failure, self.progress)
                 .await
-                .map_err(|f| failed(self.reference, &f.reason))?;
+                .map_err(|f| error_of(self.reference, f))?;
         }
     }
 }
@@ -317,9 +312,14 @@ async fn with_timeout<T>(request: impl Future<Output = Result<T, Failure>>) -> R
 }
 
 fn failed(reference: &Reference, reason: &str) -> Error {
+    error_of(reference, Failure::permanent(reason))
+}
+
+fn error_of(reference: &Reference, failure: Failure) -> Error {
     Error::Registry {
         reference: reference.familiar(),
         registry: reference.registry().to_owned(),
-        reason: reason.to_owned(),
+        reason: failure.reason,
+        is_missing: failure.is_missing,
     }
 }

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use crate::error::NOT_IN_REGISTRY;
 use crate::{PullProgress, limits};
 
 /// The failure of a request.
@@ -15,14 +14,15 @@ pub(crate) struct Failure {
     pub(crate) is_transient: bool,
     /// Whether the registry requires a login, or a new token.
     pub(crate) is_unauthorized: bool,
+    /// Whether the registry does not have the requested object.
+    pub(crate) is_missing: bool,
 }
 
 impl Failure {
     pub(crate) fn transient(reason: impl Into<String>) -> Failure {
         Failure {
-            reason: reason.into(),
             is_transient: true,
-            is_unauthorized: false,
+            ..Failure::permanent(reason)
         }
     }
 
@@ -31,6 +31,7 @@ impl Failure {
             reason: reason.into(),
             is_transient: false,
             is_unauthorized: false,
+            is_missing: false,
         }
     }
 }
@@ -57,6 +58,9 @@ impl Failure {
         let errors = serde_json::from_slice::<Errors>(text)
             .map(|body| body.errors)
             .unwrap_or_default();
+        let is_unknown =
+            |error: &RegistryError| matches!(&*error.code, "MANIFEST_UNKNOWN" | "NAME_UNKNOWN");
+        let is_missing = errors.iter().any(is_unknown) || status == 404 && errors.is_empty();
         if status == 401 || status == 403 && !errors.is_empty() {
             let answer: String = errors
                 .iter()
@@ -65,6 +69,7 @@ impl Failure {
                 .collect();
             return Failure {
                 is_unauthorized: status == 401,
+                is_missing,
                 ..Failure::permanent(format!("access denied{answer}{LOGIN_ADVICE}"))
             };
         }
@@ -78,10 +83,10 @@ impl Failure {
             ),
         };
         let is_transient = status == 429 || status >= 500 || is_busy;
-        if is_transient {
-            Failure::transient(reason)
-        } else {
-            Failure::permanent(reason)
+        Failure {
+            is_transient,
+            is_missing,
+            ..Failure::permanent(reason)
         }
     }
 }
@@ -102,8 +107,8 @@ impl From<reqwest::Error> for Failure {
 
 fn describe(error: &RegistryError) -> String {
     match error.code.as_str() {
-        "MANIFEST_UNKNOWN" => return format!("{NOT_IN_REGISTRY} tag"),
-        "NAME_UNKNOWN" => return format!("{NOT_IN_REGISTRY} image"),
+        "MANIFEST_UNKNOWN" => return "the registry does not have this tag".to_owned(),
+        "NAME_UNKNOWN" => return "the registry does not have this image".to_owned(),
         _ => {}
     }
     let code = error.code.replace('_', " ").to_lowercase();
@@ -229,6 +234,15 @@ fn delay(failed: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_status_and_the_code_say_that_an_image_is_missing() {
+        let is_missing =
+            |status, text: &str| Failure::of_status(status, text.as_bytes()).is_missing;
+        assert!(is_missing(404, ""));
+        assert!(is_missing(404, r#"{"errors": [{"code": "NAME_UNKNOWN"}]}"#));
+        assert!(!is_missing(502, "upstream: HTTP status 404"));
+    }
 
     #[test]
     fn delays_double_up_to_a_limit() {
