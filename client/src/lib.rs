@@ -11,6 +11,7 @@ mod client;
 pub mod container_events;
 #[cfg(test)]
 mod convergence_tests;
+pub mod docker;
 pub mod engine;
 pub mod exec_session;
 pub mod failure;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use client::cluster::Timestamp;
-use serde_json::json;
 
 use super::logs::time;
 use crate::global::Global;
@@ -11,6 +10,7 @@ use crate::output::Output;
 use crate::project;
 use client::Client;
 use client::container_events::{ContainerEvent, EventTracker};
+use client::docker::event::line;
 use client::failure::Outcome;
 use client::now_ms;
 use client::watch::StackWatch;
@@ -70,33 +70,4 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .filter(|event| wanted(event))
             .for_each(|event| output.line(&line(event, args.json)));
     }
-}
-
-fn line(event: &ContainerEvent, as_json: bool) -> String {
-    let at = i64::try_from(event.at.0)
-        .ok()
-        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    let at = at
-        .unwrap_or(jiff::Timestamp::UNIX_EPOCH)
-        .to_zoned(jiff::tz::TimeZone::system());
-    if as_json {
-        let object = json!({
-            "time": at.strftime("%Y-%m-%dT%H:%M:%S%.f%:z").to_string(), "type": "container",
-            "service": event.service, "id": event.task.to_string(), "action": event.action,
-            "attributes": event.attributes,
-        });
-        return object.to_string();
-    }
-    let attributes: Vec<String> = event
-        .attributes
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    let time = at.strftime("%Y-%m-%d %H:%M:%S%.6f");
-    format!(
-        "{time} container {} {} ({})",
-        event.action,
-        event.task,
-        attributes.join(", ")
-    )
 }

@@ -2,11 +2,9 @@
 
 use client::cluster::compose_spec;
 use client::cluster::view::NetworkView;
-use client::cluster::{NetworkName, NetworkSpec, PoolFlags, ResourceAction, Timestamp};
-use serde_json::{Map, Value, json};
+use client::cluster::{NetworkName, NetworkSpec, PoolFlags, ResourceAction};
 
 use super::lifecycle::confirmed;
-use super::ps::time;
 use super::resource::{self, Filter, Resource};
 use crate::global::Global;
 use crate::limits::NETWORK_WAIT;
@@ -14,8 +12,11 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use client::Client;
+use client::docker::network::{details, driver, row};
 use client::failure::{Failure, Outcome};
 use client::watch::StackWatch;
+
+pub(super) use client::docker::rfc3339;
 
 /// Commands for networks.
 #[derive(Debug, clap::Subcommand)]
@@ -237,15 +238,6 @@ fn as_resource(view: &NetworkView) -> Resource<'_> {
     }
 }
 
-fn driver(view: &NetworkView) -> &str {
-    view.network
-        .spec
-        .compose
-        .driver
-        .as_deref()
-        .unwrap_or("bridge")
-}
-
 fn list(networks: &[NetworkView], quiet: bool, format: &Form, output: &Output) -> Outcome {
     if quiet {
         networks
@@ -268,80 +260,4 @@ fn list(networks: &[NetworkView], quiet: bool, format: &Form, output: &Output) -
         &table,
         output,
     )
-}
-
-/// Returns a network with the fields of `docker network ls`. Its name is also its id.
-fn row(view: &NetworkView) -> Value {
-    let spec = &view.network.spec;
-    json!({
-        "CreatedAt": time(view.network.created_at), "Driver": driver(view), "ID": spec.name.0,
-        "IPv4": spec.has_ipv4().to_string(), "IPv6": spec.has_ipv6().to_string(),
-        "Internal": spec.compose.internal.to_string(),
-        "Labels": resource::joined(&resource::labels(&spec.compose.labels, &view.network.stack)),
-        "Name": spec.name.0, "Scope": "local",
-        // Docker has no such fields.
-        "Stack": view.network.stack.0, "Subnet": view.network.subnets_text(),
-    })
-}
-
-/// Returns a network with the fields of `docker network inspect`.
-fn details(view: &NetworkView) -> Value {
-    let (network, spec) = (&view.network, &view.network.spec);
-    let compose = &spec.compose;
-    let ranges = compose
-        .ipam
-        .iter()
-        .flat_map(|ipam| &ipam.config)
-        .collect::<Vec<_>>();
-    let mut pools = Vec::new();
-    let of_further = network
-        .gateway4
-        .map(std::net::IpAddr::V4)
-        .into_iter()
-        .cycle();
-    for (subnet, gateway) in network.subnets().zip(network.gateways().chain(of_further)) {
-        let mut pool = json!({"Subnet": subnet.to_string(), "Gateway": gateway.to_string()});
-        let asked = ranges
-            .iter()
-            .find(|pool| pool.subnet.as_ref() == Some(&subnet.to_string()));
-        if let Some(range) = asked.and_then(|pool| pool.ip_range.as_ref()) {
-            pool["IPRange"] = json!(range);
-        }
-        pools.push(pool);
-    }
-    let containers: Map<String, Value> = view
-        .containers
-        .iter()
-        .map(|member| member_details(view, member))
-        .collect();
-    json!({
-        "Name": spec.name.0, "Id": spec.name.0, "Created": rfc3339(network.created_at), "Scope": "local",
-        "Driver": driver(view), "EnableIPv4": spec.has_ipv4(), "EnableIPv6": spec.has_ipv6(),
-        "IPAM": {"Driver": "default", "Options": {}, "Config": pools},
-        "Internal": compose.internal, "Attachable": compose.attachable, "Ingress": false,
-        "ConfigFrom": {"Network": ""}, "ConfigOnly": false, "Containers": containers,
-        "Options": compose.driver_opts, "Labels": resource::labels(&compose.labels, &network.stack),
-    })
-}
-
-fn member_details(view: &NetworkView, member: &client::cluster::view::Member) -> (String, Value) {
-    let with_prefix = |ip: std::net::IpAddr| {
-        let subnet = view.network.subnets().find(|subnet| subnet.contains(&ip))?;
-        Some(format!("{ip}/{}", subnet.prefix_len()))
-    };
-    let v4 = member.addresses.v4.and_then(|ip| with_prefix(ip.into()));
-    let v6 = member.addresses.v6.and_then(|ip| with_prefix(ip.into()));
-    let value = json!({
-        "Name": member.name, "EndpointID": member.task.to_string(), "MacAddress": "",
-        "IPv4Address": v4.unwrap_or_default(), "IPv6Address": v6.unwrap_or_default(),
-    });
-    (member.task.to_string(), value)
-}
-
-/// Formats a time as in Docker's API.
-pub(super) fn rfc3339(at: Timestamp) -> String {
-    let time = i64::try_from(at.0)
-        .ok()
-        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or(jiff::Timestamp::UNIX_EPOCH).to_string()
 }

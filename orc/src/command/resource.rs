@@ -9,8 +9,7 @@ use client::Client;
 use client::failure::{Failure, Outcome};
 use client::watch::StackWatch;
 
-/// Docker Compose's label for the project that created an object.
-const PROJECT_LABEL: &str = "com.docker.compose.project";
+pub(super) use client::docker::{joined, labels};
 
 /// The properties of a network or volume that filters use.
 pub(super) struct Resource<'a> {
@@ -115,27 +114,6 @@ pub(super) fn passes(filters: &[Filter], resource: &Resource<'_>) -> bool {
                 .any(|other| other.matches(resource)),
         }
     })
-}
-
-/// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.
-pub(super) fn labels(
-    own: &BTreeMap<String, String>,
-    stack: &StackName,
-) -> BTreeMap<String, String> {
-    let mut labels = own.clone();
-    if !stack.is_standalone() {
-        labels.insert(PROJECT_LABEL.to_owned(), stack.0.clone());
-    }
-    labels
-}
-
-/// Formats labels: `a=1,b=2`.
-pub(super) fn joined(labels: &BTreeMap<String, String>) -> String {
-    labels
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect::<Vec<_>>()
-        .join(",")
 }
 
 /// Parses `NAME=VALUE` arguments. A name alone has an empty value.

@@ -9,12 +9,12 @@ use client::cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
 use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
 
-use super::network::rfc3339;
 use super::resource;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
+use client::docker::rfc3339;
 
 /// The flags of all subcommands.
 #[derive(Debug, clap::Args)]

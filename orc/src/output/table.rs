@@ -1,5 +1,7 @@
 //! Tables with aligned columns.
 
+pub(crate) use client::docker::cut;
+
 use super::escape::printable;
 
 /// Indentation of a cell that is moved to its own lines.
@@ -83,17 +85,6 @@ impl Table {
         }
         text
     }
-}
-
-/// Shortens a text to `width` characters. The last one is `…` if the text was longer.
-pub(crate) fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    text.chars()
-        .take(width.saturating_sub(1))
-        .chain(['…'])
-        .collect()
 }
 
 /// Splits a text into lines of at most `width` characters. Longer words are not split.

@@ -1,12 +1,10 @@
 //! `orc ps`: lists containers and their state.
 
-mod docker;
-mod times;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::cluster::Timestamp;
-use client::cluster::view::{PublishedPort, ServiceView, StackView, TaskView, Wait};
+use client::cluster::view::{StackView, Wait};
+use serde_json::Value;
 
 use crate::global::Global;
 use crate::output::Output;
@@ -14,13 +12,14 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project::{self, Stack};
 use client::Client;
+use client::docker::container::{About, Row, labels_of_images, row_ports};
 use client::failure::{Failure, Outcome};
 use client::now_ms;
 use client::pick::{self, Selection};
 use client::pulls::Pulls;
-use client::task_text::{self, TaskText, describe};
+use client::task_text::{self, describe};
 
-pub(crate) use times::{ago, time};
+pub(crate) use client::docker::{ago, time};
 
 /// Flags of `orc ps`.
 #[derive(Debug, clap::Args)]
@@ -86,16 +85,6 @@ pub(crate) enum Format {
     Json,
 }
 
-/// One container of a listing.
-struct Row<'a> {
-    service: &'a str,
-    /// The same as `service`, except for one-off containers, which have their own names.
-    name: &'a str,
-    view: &'a ServiceView,
-    task: &'a TaskView,
-    words: TaskText,
-}
-
 /// A replica that waits for a container: service, number and reason.
 type Pending<'a> = (&'a String, u32, &'a Wait);
 
@@ -122,7 +111,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         Form::Table => BTreeMap::new(),
         _ => labels_of_images(&mut client, &rows).await?,
     };
-    let about = docker::About {
+    let about = About {
         stack: view.as_ref(),
         now,
         image_labels: &image_labels,
@@ -134,7 +123,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .iter()
             .for_each(|object| output.line(&object.to_string())),
         Form::Template(template) => output.data(&template.render(&objects())?),
-        Form::Table if global.as_compose => output.data(&about.table(&rows).render()),
+        Form::Table if global.as_compose => output.data(&compose_table(&objects()).render()),
         Form::Table => {
             let width = output.width().filter(|_| !args.no_trunc);
             let table = table(&rows, &pending, now).without_empty_columns();
@@ -205,28 +194,24 @@ fn select<'a>(
     Ok((rows, pending))
 }
 
-/// Returns the labels of the containers' images, by image id.
-async fn labels_of_images(
-    client: &mut Client,
-    rows: &[Row<'_>],
-) -> Outcome<BTreeMap<String, Vec<String>>> {
-    let mut labels = BTreeMap::new();
-    let containers = rows.iter().filter_map(|row| row.task.task.container());
-    for id in containers
-        .map(|container| &container.image)
-        .filter(|id| !id.is_empty())
-    {
-        if !labels.contains_key(id) {
-            // An image that was removed by force has no labels.
-            let image = client
-                .images(Some(id.clone()))
-                .await?
-                .pop()
-                .unwrap_or_default();
-            labels.insert(id.clone(), image.labels);
-        }
+/// Returns the table of docker compose.
+fn compose_table(objects: &[Value]) -> Table {
+    let mut table = Table::new(&[
+        "NAME", "IMAGE", "COMMAND", "SERVICE", "CREATED", "STATUS", "PORTS",
+    ]);
+    let fields = [
+        "Name",
+        "Image",
+        "Command",
+        "Service",
+        "RunningFor",
+        "Status",
+        "Ports",
+    ];
+    for object in objects {
+        table.row(fields.map(|field| object[field].as_str().unwrap_or_default().to_owned()));
     }
-    Ok(labels)
+    table
 }
 
 /// Returns the table: containers, and replicas that wait for one.
@@ -261,12 +246,6 @@ fn is_listed(args: &Args, state: &str) -> bool {
     } else {
         args.status.iter().chain(&args.filter).any(|s| s == state)
     }
-}
-
-/// Returns the host ports of a running task.
-fn row_ports<'a>(row: &'a Row<'_>) -> impl Iterator<Item = &'a PublishedPort> {
-    let ports = row.view.ports.iter().filter(|_| row.task.task.is_running());
-    ports.filter(|port| port.slot.is_none_or(|slot| slot == row.task.task.slot))
 }
 
 fn ports(row: &Row<'_>) -> String {

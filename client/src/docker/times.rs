@@ -1,9 +1,9 @@
 //! Times and durations as Docker prints them.
 
-use client::cluster::Timestamp;
+use cluster::Timestamp;
 
 /// Returns the time since `then`: `Less than a second`, `About a minute`, `3 weeks`.
-pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
+pub fn ago(now: Timestamp, then: Timestamp) -> String {
     let seconds = now.ms_since(then) / 1000;
     let minutes = seconds / 60;
     // Docker rounds hours, and cuts all other units.
@@ -24,16 +24,20 @@ pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
 }
 
 /// Formats a time in the local time zone: `2026-11-21 02:35:02 +0000 UTC`.
-pub(crate) fn time(at: Timestamp) -> String {
-    let point = i64::try_from(at.0)
-        .ok()
-        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    point.map_or_else(String::new, |point| {
-        point
-            .to_zoned(jiff::tz::TimeZone::system())
-            .strftime("%Y-%m-%d %H:%M:%S %z %Z")
-            .to_string()
-    })
+pub fn time(at: Timestamp) -> String {
+    local(at).strftime("%Y-%m-%d %H:%M:%S %z %Z").to_string()
+}
+
+/// Formats a time as in Docker's API.
+pub fn rfc3339(at: Timestamp) -> String {
+    local(at).timestamp().to_string()
+}
+
+pub(super) fn local(at: Timestamp) -> jiff::Zoned {
+    let point = jiff::Timestamp::from_millisecond(at.0.try_into().unwrap_or_default());
+    point
+        .unwrap_or_default()
+        .to_zoned(jiff::tz::TimeZone::system())
 }
 
 #[cfg(test)]

@@ -1,33 +1,75 @@
-//! The fields and columns of `docker compose ps`. Pure: the time is an argument.
+//! The fields of `docker compose ps`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use client::cluster::view::{PublishedPort, StackView};
-use client::cluster::{ContainerState, Health, Timestamp};
+use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
+use cluster::{ContainerState, Health, Timestamp};
 use serde_json::{Value, json};
 
+use super::cut;
 use super::times::{ago, time};
-use super::{Row, row_ports};
-use crate::output::table::{Table, cut};
+use crate::Client;
+use crate::failure::Outcome;
+use crate::task_text::TaskText;
 
 /// Maximum length of a command and of the name of a mount, without `--no-trunc`.
 const COMMAND_WIDTH: usize = 20;
 const MOUNT_WIDTH: usize = 15;
 
+/// One container of a listing.
+pub struct Row<'a> {
+    pub service: &'a str,
+    /// The same as `service`, except for one-off containers, which have their own names.
+    pub name: &'a str,
+    pub view: &'a ServiceView,
+    pub task: &'a TaskView,
+    pub words: TaskText,
+}
+
+/// Returns the host ports of a running task.
+pub fn row_ports<'a>(row: &'a Row<'_>) -> impl Iterator<Item = &'a PublishedPort> {
+    let ports = row.view.ports.iter().filter(|_| row.task.task.is_running());
+    ports.filter(|port| port.slot.is_none_or(|slot| slot == row.task.task.slot))
+}
+
+/// Returns the labels of the containers' images, by image id.
+pub async fn labels_of_images(
+    client: &mut Client,
+    rows: &[Row<'_>],
+) -> Outcome<BTreeMap<String, Vec<String>>> {
+    let mut labels = BTreeMap::new();
+    let containers = rows.iter().filter_map(|row| row.task.task.container());
+    for id in containers
+        .map(|container| &container.image)
+        .filter(|id| !id.is_empty())
+    {
+        if !labels.contains_key(id) {
+            // An image that was removed by force has no labels.
+            let image = client
+                .images(Some(id.clone()))
+                .await?
+                .pop()
+                .unwrap_or_default();
+            labels.insert(id.clone(), image.labels);
+        }
+    }
+    Ok(labels)
+}
+
 /// The data that all rows share.
-pub(super) struct About<'a> {
-    pub(super) stack: Option<&'a StackView>,
-    pub(super) now: Timestamp,
+pub struct About<'a> {
+    pub stack: Option<&'a StackView>,
+    pub now: Timestamp,
     /// The labels of images as `NAME=VALUE`, by image id.
-    pub(super) image_labels: &'a BTreeMap<String, Vec<String>>,
+    pub image_labels: &'a BTreeMap<String, Vec<String>>,
     /// Whether to keep long texts (`--no-trunc`).
-    pub(super) whole: bool,
+    pub whole: bool,
 }
 
 impl About<'_> {
     /// Returns a container as a JSON object.
-    pub(super) fn object(&self, row: &Row<'_>) -> Value {
+    pub fn object(&self, row: &Row<'_>) -> Value {
         let task = &row.task.task;
         let container = task.container();
         let ended = container.filter(|container| !container.is_alive());
@@ -83,25 +125,6 @@ impl About<'_> {
         })
     }
 
-    /// Returns a table with the columns of docker compose.
-    pub(super) fn table(&self, rows: &[Row<'_>]) -> Table {
-        let mut table = Table::new(&[
-            "NAME", "IMAGE", "COMMAND", "SERVICE", "CREATED", "STATUS", "PORTS",
-        ]);
-        for row in rows {
-            table.row([
-                row.task.container_name.clone(),
-                row.task.task.spec.compose.image.clone().unwrap_or_default(),
-                self.command(row),
-                row.service.to_owned(),
-                format!("{} ago", ago(self.now, row.task.task.created_at)),
-                status(row, self.now),
-                ports(row),
-            ]);
-        }
-        table
-    }
-
     /// Returns the command in quotes; empty if the file does not set it, because the image is not read here.
     fn command(&self, row: &Row<'_>) -> String {
         let compose = &row.task.task.spec.compose;
@@ -140,7 +163,7 @@ impl About<'_> {
     fn labels(&self, row: &Row<'_>) -> String {
         let task = &row.task.task;
         let compose = &task.spec.compose;
-        let own = |name: &str, value: String| (format!("com.docker.compose.{name}"), value);
+        let own = |name: &str, value: String| format!("com.docker.compose.{name}={value}");
         let from_image = task
             .container()
             .and_then(|container| self.image_labels.get(&container.image));
@@ -155,10 +178,8 @@ impl About<'_> {
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.as_str())),
         );
-        let mut labels: Vec<(String, String)> = merged
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
+        let mut labels =
+            Vec::from_iter(merged.iter().map(|(name, value)| format!("{name}={value}")));
         let depends: Vec<&str> = compose.depends_on.keys().map(String::as_str).collect();
         let one_off = if task.spec.one_off.is_some() {
             "True"
@@ -181,11 +202,7 @@ impl About<'_> {
         if let Some(stack) = self.stack.filter(|stack| !stack.config_files.is_empty()) {
             labels.push(own("project.config_files", stack.config_files.join(",")));
         }
-        labels
-            .into_iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect::<Vec<_>>()
-            .join(",")
+        labels.join(",")
     }
 
     /// Returns the labels of the service (`deploy.labels`) in its current spec.
@@ -296,5 +313,5 @@ fn ports(row: &Row<'_>) -> String {
 }
 
 #[cfg(test)]
-#[path = "docker_tests.rs"]
+#[path = "container_tests.rs"]
 mod tests;

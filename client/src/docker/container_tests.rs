@@ -1,10 +1,10 @@
 //! Tests of the fields and columns of `docker compose ps`.
 
-use client::cluster::Exit;
+use cluster::Exit;
 
 use super::*;
-use client::task_text::describe;
-use client::task_text::tests::{service, task};
+use crate::task_text::describe;
+use crate::task_text::tests::{service, task};
 
 #[test]
 fn the_status_is_that_of_docker() {
@@ -15,22 +15,21 @@ fn the_status_is_that_of_docker() {
         image_labels: &BTreeMap::new(),
         whole: false,
     };
-    let check = |change: fn(&mut client::cluster::ContainerStatus),
-                 state: Option<ContainerState>,
-                 expect: &str| {
-        let mut view = task(1, state);
-        view.task.status.container.iter_mut().for_each(change);
-        let service = service(1, Vec::new());
-        let row = Row {
-            service: "web",
-            name: "web",
-            view: &service,
-            task: &view,
-            words: describe(&view, now),
+    let check =
+        |change: fn(&mut cluster::ContainerStatus), state: Option<ContainerState>, expect: &str| {
+            let mut view = task(1, state);
+            view.task.status.container.iter_mut().for_each(change);
+            let service = service(1, Vec::new());
+            let row = Row {
+                service: "web",
+                name: "web",
+                view: &service,
+                task: &view,
+                words: describe(&view, now),
+            };
+            assert_eq!(about.object(&row)["Status"], expect);
         };
-        assert_eq!(about.object(&row)["Status"], expect);
-    };
-    let exit = |container: &mut client::cluster::ContainerStatus| {
+    let exit = |container: &mut cluster::ContainerStatus| {
         container.exit = Some(Exit {
             code: 3,
             oom: false,
@@ -71,7 +70,7 @@ fn the_status_is_that_of_docker() {
 #[test]
 fn a_container_has_the_fields_of_docker_compose() {
     let mut view = task(1, Some(ContainerState::Running));
-    let spec: client::cluster::ServiceSpec = serde_json::from_value(json!({
+    let spec: cluster::ServiceSpec = serde_json::from_value(json!({
         "compose": {
             "image": "db:1", "command": ["postgres", "-c", "max_connections=1000"], "expose": ["5432"],
             "labels": {"a": "b"},

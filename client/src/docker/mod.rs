@@ -1,0 +1,44 @@
+//! Containers, networks and events in the forms that Docker prints, with the labels of Docker Compose.
+
+pub mod container;
+pub mod event;
+pub mod network;
+mod times;
+
+use std::collections::BTreeMap;
+
+use cluster::StackName;
+
+pub use times::{ago, rfc3339, time};
+
+/// Docker Compose's label for the project that created an object.
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+
+/// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.
+pub fn labels(own: &BTreeMap<String, String>, stack: &StackName) -> BTreeMap<String, String> {
+    let mut labels = own.clone();
+    if !stack.is_standalone() {
+        labels.insert(PROJECT_LABEL.to_owned(), stack.0.clone());
+    }
+    labels
+}
+
+/// Formats labels: `a=1,b=2`.
+pub fn joined(labels: &BTreeMap<String, String>) -> String {
+    labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect::<Vec<_>>()
+        .join(",")
+}
+
+/// Shortens a text to `width` characters. The last one is `…` if the text was longer.
+pub fn cut(text: &str, width: usize) -> String {
+    if text.chars().count() <= width {
+        return text.to_owned();
+    }
+    text.chars()
+        .take(width.saturating_sub(1))
+        .chain(['…'])
+        .collect()
+}
