@@ -100,7 +100,7 @@ fn a_stack_without_pinned_images_keeps_its_containers_and_their_image() {
     cluster.create(&[]);
     let container = orc(n1, "-p infra ps -q").ok().to_owned();
     tag(n1, "two");
-    write_stack(n1, ".", "image: 'app:1', deploy: {replicas: 2}");
+    write_stack(n1, ".", "image: 'app:1', scale: 2");
     server.commit("Scale");
     orc(n1, "git sync").ok();
     orc(n1, "-p infra ps -q").says(&container);

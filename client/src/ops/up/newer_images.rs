@@ -87,7 +87,7 @@ pub(super) async fn outdated_services(
 }
 
 /// Returns the ids of the images that a service's containers were created from.
-fn used<'a>(before: Option<&'a StackView>, service: &str) -> BTreeSet<&'a str> {
+pub(super) fn used<'a>(before: Option<&'a StackView>, service: &str) -> BTreeSet<&'a str> {
     let service = before.and_then(|view| view.services.get(service));
     let tasks = service
         .into_iter()

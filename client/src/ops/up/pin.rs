@@ -10,6 +10,7 @@ use cluster::{ApplyStack, ServiceSpec};
 use compose_spec::PullPolicy;
 
 use super::MovedTags;
+use super::newer_images::used;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::nodes::Nodes;
@@ -36,9 +37,13 @@ pub(super) async fn pin(
         let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
             continue;
         };
-        if tags == MovedTags::Ignore && let Some(id) = current_image(before, name, spec, is_mixed)
-// No registry can provide an id, so a lost image must be resolved again.
-&& (id.contains('@') || find_anywhere(client, id).await?.is_some())
+        // No registry can provide an id, so a lost image is resolved again. Containers count as proof that an image exists,
+        // because listings hide a built image that has lost its name.
+        if tags == MovedTags::Ignore
+            && let Some(id) = current_image(before, name, spec, is_mixed)
+            && (id.contains('@')
+                || used(before, name).contains(id)
+                || find_anywhere(client, id).await?.is_some())
         {
             Arc::make_mut(spec).image_id = Some(id.to_owned());
         } else {
