@@ -3,7 +3,7 @@
 use api::refusal::Details;
 use tonic::Status;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 
 /// Converts an error from the engine, with its hint. `doing` is the failed operation, like `cannot list stacks`.
 pub fn refusal(doing: &str, status: &Status) -> Failure {
@@ -12,6 +12,7 @@ pub fn refusal(doing: &str, status: &Status) -> Failure {
     let failure = match status.code() {
         _ if broke => {
             return Failure::new(doing)
+                .kind(Kind::Unavailable)
                 .because(&std::io::Error::other("lost the connection to the engine"))
                 .hint("what it had accepted will continue; try again, or see `orc engine logs`");
         }
@@ -23,6 +24,7 @@ pub fn refusal(doing: &str, status: &Status) -> Failure {
         }
         _ => Failure::new(doing).because(&std::io::Error::other(status.message().to_owned())),
     };
+    let failure = failure.kind(status.code().into());
     match Details::of(status).hint {
         Some(hint) => failure.hint(hint),
         None => failure,
@@ -50,12 +52,26 @@ pub(crate) fn refusal_in_one_line(doing: &str, status: &Status) -> Failure {
     Details::of(status)
         .hint
         .into_iter()
-        .fold(failure, Failure::hint)
+        .fold(failure.kind(status.code().into()), Failure::hint)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_keeps_its_kind() {
+        for (status, kind) in [
+            (Status::not_found(""), Kind::NotFound),
+            (Status::failed_precondition(""), Kind::Conflict),
+            (Status::invalid_argument(""), Kind::Invalid),
+            (Status::from_error("reset".into()), Kind::Unavailable),
+        ] {
+            for failure in [refusal("", &status), refusal_in_one_line("", &status)] {
+                assert!(matches!(failure, Failure::Problem(problem) if problem.kind == kind));
+            }
+        }
+    }
 
     #[test]
     fn a_message_of_the_engine_is_never_taken_for_a_lost_connection() {
