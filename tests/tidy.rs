@@ -9,7 +9,13 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates that perform no input or output.
-const PURE: [&str; 4] = ["compose-spec", "dockerfile", "cluster", "scheduler"];
+const PURE: [&str; 5] = [
+    "units",
+    "compose-spec",
+    "dockerfile",
+    "cluster",
+    "scheduler",
+];
 /// Packages that pure crates must not depend on, not even indirectly.
 const IMPURE: [&str; 12] = [
     "async-std",

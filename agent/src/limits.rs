@@ -106,6 +106,8 @@ pub const BUILD_CACHE_STEPS: usize = 1_000;
 pub const BUILD_CACHE_BYTES: u64 = 20 << 30;
 /// The build cache uses at most the size of the disk divided by this number.
 pub const BUILD_CACHE_DISK_PART: u64 = 10;
+/// How long one call of `git` in a build may take.
+pub(crate) const BUILD_GIT_MS: u64 = 3_600_000;
 /// How much output of a build is stored, in bytes.
 pub const BUILD_LOG_BYTES: u64 = 256 << 20;
 

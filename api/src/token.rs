@@ -7,12 +7,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use cluster::Role;
+use data_encoding::BASE32_NOPAD;
 use sha2::{Digest, Sha256};
 
 use crate::{hex, tls};
 
-/// Lower-case base32 as in RFC 4648: without digits that look like letters.
-const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 const HASH_BYTES: usize = 16;
 const SECRET_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
@@ -138,32 +137,15 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Returns bytes as base32. The last character is filled with zeros.
+/// Returns bytes as lower-case base32 (RFC 4648), which has no digits that look like letters.
 fn encode(bytes: &[u8]) -> String {
-    let bit = |at: usize| {
-        let byte = bytes.get(at / 8).copied().unwrap_or_default();
-        usize::from(byte >> (7 - at % 8) & 1)
-    };
-    let characters = (0..bytes.len() * 8).step_by(5);
-    characters
-        .map(|start| (start..start + 5).fold(0, |value, at| value << 1 | bit(at)))
-        .map(|value| char::from(ALPHABET[value]))
-        .collect()
+    BASE32_NOPAD.encode(bytes).to_ascii_lowercase()
 }
 
 /// Returns the bytes of a base32 text, or `None` if [`encode`] would not create this text.
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let values: Option<Vec<usize>> = text
-        .bytes()
-        .map(|character| ALPHABET.iter().position(|known| *known == character))
-        .collect();
-    let values = values?;
-    let bit = |at: usize| values[at / 5] >> (4 - at % 5) & 1;
-    let bytes = (0..values.len() * 5 / 8)
-        .map(|byte| (byte * 8..byte * 8 + 8).fold(0, |value, at| value << 1 | bit(at)))
-        .map(|value| u8::try_from(value).ok());
-    let bytes: Option<Vec<u8>> = bytes.collect();
-    bytes.filter(|bytes| encode(bytes) == text)
+    let bytes = BASE32_NOPAD.decode(text.to_ascii_uppercase().as_bytes());
+    bytes.ok().filter(|bytes| encode(bytes) == text)
 }
 
 #[cfg(test)]

@@ -18,15 +18,10 @@ impl Platform {
         let text = text.to_ascii_lowercase();
         let (os, rest) = text.split_once('/').unwrap_or(("linux", &text));
         let (architecture, variant) = rest.split_once('/').unwrap_or((rest, ""));
-        let architecture = match architecture {
-            "x86_64" | "x86-64" => "amd64",
-            "aarch64" => "arm64",
-            "i386" => "386",
-            other => other,
-        };
+
         Self {
             os: os.to_owned(),
-            architecture: architecture.to_owned(),
+            architecture: units::architecture(architecture).to_owned(),
             variant: variant.to_owned(),
         }
     }

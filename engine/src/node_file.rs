@@ -122,7 +122,7 @@ impl NodeFile {
     /// Writes the file atomically and durably. From then on, the engine is a node.
     pub(crate) fn write(&self, data: &Path) -> Outcome {
         let path = path(data);
-        let write = || manager::write_durably(&path, &serde_json::to_vec_pretty(self)?);
+        let write = || host_ops::file::replace(&path, &serde_json::to_vec_pretty(self)?);
         write().doing(|| format!("cannot write `{}`", path.display()))
     }
 

@@ -44,7 +44,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     privileges::lower_oom_score();
     let id = identity::engine_id(&dirs.data)?;
     let _name = IdLock::take(&id, &dirs.data)?;
-    manager::remove_unfinished(&dirs.data);
+    host_ops::file::remove_unfinished(&dirs.data);
     migrate::run(dirs, &id)?;
     let _unit = ShutdownUnit::start(dirs);
     let mut engine = Engine {

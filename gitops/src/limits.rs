@@ -15,10 +15,6 @@ pub(crate) const SYNC_VIEW_PAUSE: Duration = Duration::from_millis(25);
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(45);
 /// The longest time for fetching a commit.
 pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
-/// Bytes that one call of `git` may print.
-pub(crate) const GIT_OUTPUT_BYTES: u64 = 64 << 20;
-/// Bytes of the messages of `git` that are read.
-pub(crate) const GIT_MESSAGES_BYTES: u64 = 64 << 10;
 /// Characters that are kept of an error of `git`, and of a commit's author and subject.
 pub(crate) const GIT_TEXT_CHARS: usize = 300;
 /// Concurrent calls of one server. OpenSSH allows ten sessions on a connection.

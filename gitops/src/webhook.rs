@@ -2,18 +2,21 @@
 //! else.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 
+use axum::Router;
+use axum::extract::{Path, Request};
+use axum::routing::post;
 use client::engine::dirs::Dirs;
-use http::{Method, Request, Response, StatusCode};
+use http::StatusCode;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tower::Service;
 
 use crate::limits::{LISTEN_RETRY, WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
 use crate::signature::Check;
@@ -69,9 +72,13 @@ impl Receiver {
         }
     }
 
+    /// Serves one request. `axum::serve` would limit neither the number of connections nor their time.
     async fn serve(self, stream: TcpStream) {
-        let service =
-            service_fn(async |request| Ok::<_, Infallible>(response(self.receive(request).await)));
+        let receive = |Path(name): Path<String>, request| async move {
+            response(self.receive(&name, request).await)
+        };
+        let router: Router = Router::new().route("/git/{name}", post(receive));
+        let service = service_fn(|request| router.clone().call(request));
         let mut server = hyper::server::conn::http1::Builder::new();
         server.timer(TokioTimer::new()).keep_alive(false);
         // An error only means that the sender was slow, or has closed the connection.
@@ -82,16 +89,8 @@ impl Receiver {
         .await;
     }
 
-    async fn receive(&self, request: Request<Incoming>) -> Result<(), StatusCode> {
+    async fn receive(&self, name: &str, request: Request) -> Result<(), StatusCode> {
         let (head, mut body) = request.into_parts();
-        let name = head
-            .uri
-            .path()
-            .strip_prefix("/git/")
-            .ok_or(StatusCode::NOT_FOUND)?;
-        if head.method != Method::POST {
-            return Err(StatusCode::METHOD_NOT_ALLOWED);
-        }
         // An unknown source is checked like a wrong secret, so that attackers cannot find out which sources exist.
         let secret = self.secrets.borrow().get(name).cloned().unwrap_or_default();
         let mut check = Check::new(&secret, &head.headers, client::now_ms() / 1000);
@@ -138,13 +137,14 @@ async fn bind(address: SocketAddr) -> TcpListener {
     }
 }
 
-fn response(result: Result<(), StatusCode>) -> Response<String> {
+fn response(result: Result<(), StatusCode>) -> (StatusCode, String) {
     let text = match result {
         Ok(()) => "the source will be checked",
         Err(StatusCode::UNAUTHORIZED) => "the secret or the name of the source is wrong",
         Err(status) => status.canonical_reason().unwrap_or_default(),
     };
-    let mut response = Response::new(format!("{text}\n"));
-    *response.status_mut() = result.err().unwrap_or(StatusCode::ACCEPTED);
-    response
+    (
+        result.err().unwrap_or(StatusCode::ACCEPTED),
+        format!("{text}\n"),
+    )
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value, json};
 
 use crate::registry::{Registry, servers};
@@ -118,7 +119,7 @@ impl ConfigFile {
                 json!({})
             }
             None => {
-                json!({"auth": base64(format!("{}:{}", login.user, login.password).as_bytes())})
+                json!({"auth": BASE64_STANDARD.encode(format!("{}:{}", login.user, login.password))})
             }
         };
         let server = self.server.clone();
@@ -203,11 +204,7 @@ impl ConfigFile {
                 fs::create_dir_all(directory)?;
                 fs::set_permissions(directory, Permissions::from_mode(0o700))?;
             }
-            // A temporary file has mode 0600.
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(&serde_json::to_vec_pretty(&self.fields)?)?;
-            file.as_file().sync_all()?;
-            file.persist(&self.path).map(drop).map_err(|e| e.error)
+            host_ops::file::replace(&self.path, &serde_json::to_vec_pretty(&self.fields)?)
         };
         write().map_err(|error| {
             let reason = format!("cannot write `{}`: {error}", self.path.display());
@@ -216,40 +213,9 @@ impl ConfigFile {
     }
 }
 
-/// Encodes bytes as in RFC 4648, section 4.
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(group.get(index).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for position in 0..4 {
-            let digit = bits >> (18 - 6 * position) & 63;
-            text.push(match position <= group.len() {
-                true => char::from(DIGITS[digit as usize]),
-                false => '=',
-            });
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn text_is_encoded_with_padding() {
-        for (text, expected) in [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("user:pass", "dXNlcjpwYXNz"),
-        ] {
-            assert_eq!(base64(text.as_bytes()), expected, "{text}");
-        }
-    }
 
     #[test]
     fn registries_have_no_path() {

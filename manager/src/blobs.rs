@@ -14,7 +14,7 @@ use cluster::State;
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
-use crate::cipher::{Cipher, write_durably};
+use crate::cipher::Cipher;
 use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
 
 /// A directory of blobs.
@@ -134,7 +134,7 @@ impl Blobs {
             let what = format!("{MAX_BLOBS} contents of secrets and configs are stored already");
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, what));
         }
-        write_durably(&path, &self.cipher.encrypt(&digest, content.to_vec()))?;
+        host_ops::file::replace(&path, &self.cipher.encrypt(&digest, content.to_vec()))?;
         Ok(digest)
     }
 

@@ -1,8 +1,7 @@
 //! Encrypts everything that a manager writes to a disk. The authentication tag also serves as a checksum.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -26,7 +25,7 @@ impl Cipher {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("key");
         if !path.try_exists()? {
-            write_durably(&path, &random::<KEY_BYTES>())?;
+            host_ops::file::replace(&path, &random::<KEY_BYTES>())?;
         }
         let damaged = || io::Error::new(ErrorKind::InvalidData, "the key is damaged");
         Self::new(&fs::read(path)?).ok_or_else(damaged)
@@ -66,39 +65,6 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.expect("getrandom(2) does not fail on the kernels that orc supports");
     bytes
-}
-
-const UNFINISHED: &str = ".unfinished";
-
-/// Removes what [`write_durably`] has left in a directory when its process was killed. These files can contain keys.
-pub fn remove_unfinished(directory: &Path) {
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
-            // The next start tries again.
-            let _ = fs::remove_file(entry.path());
-        }
-    }
-}
-
-/// Writes a file with mode 0600 atomically and durably. The temporary file is called `NAME.RANDOM.unfinished`.
-///
-/// # Errors
-/// The file or its directory cannot be written.
-pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension(api::hex::encode(&random::<4>()) + UNFINISHED);
-    let write = || {
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 #[cfg(test)]

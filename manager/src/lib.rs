@@ -29,7 +29,6 @@ mod whole_state;
 
 pub use admission::AdmissionService;
 pub use backup::{Backup, BackupError};
-pub use cipher::{remove_unfinished, write_durably};
 pub use control::ControlService;
 pub use disk::DiskError;
 pub use dispatch::DispatchService;

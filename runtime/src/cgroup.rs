@@ -15,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use host_ops::mounts::{self, MountInfo};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::limits;
@@ -36,9 +37,8 @@ pub(crate) struct Cgroup {
 impl Cgroup {
     /// Returns the cgroup at `path`, which begins with a slash and is relative to each hierarchy's mount point.
     pub(crate) fn at(path: &str) -> io::Result<Cgroup> {
-        let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
         Ok(Cgroup {
-            hierarchies: parse_mountinfo(&mountinfo, path),
+            hierarchies: hierarchies(mounts::list()?, path),
         })
     }
 
@@ -248,25 +248,22 @@ fn write_if_exists(path: &Path, text: &str) -> io::Result<()> {
     }
 }
 
-/// Finds the cgroup hierarchies in the text of proc_pid_mountinfo(5).
-fn parse_mountinfo(mountinfo: &str, path: &str) -> Vec<Hierarchy> {
+/// Finds the cgroup hierarchies among mounts.
+fn hierarchies(mounts: impl Iterator<Item = MountInfo>, path: &str) -> Vec<Hierarchy> {
+    let option = |(name, value)| match value {
+        Some(value) => format!("{name}={value}"),
+        None => name,
+    };
     let mut found: Vec<Hierarchy> = Vec::new();
-    for line in mountinfo.lines() {
-        let Some((left, right)) = line.split_once(" - ") else {
-            continue;
-        };
-        let (Some(point), mut right) = (left.split(' ').nth(4), right.split(' ')) else {
-            continue;
-        };
-        let kind = right.next().unwrap_or_default();
-        let options = right.nth(1).unwrap_or_default();
-        let controllers: Vec<String> = match kind {
+    for mount in mounts {
+        let mut controllers: Vec<String> = match mount.fs_type.as_str() {
             "cgroup2" => Vec::new(),
             // The options also contain mount flags, which do not match any controller.
-            "cgroup" => options.split(',').map(str::to_owned).collect(),
+            "cgroup" => mount.super_options.into_iter().map(option).collect(),
             _ => continue,
         };
-        let directory = PathBuf::from(format!("{point}{path}"));
+        controllers.sort();
+        let directory = PathBuf::from(format!("{}{path}", mount.mount_point.display()));
         if found.iter().all(|h| h.controllers != controllers) {
             found.push(Hierarchy {
                 controllers,
@@ -333,7 +330,7 @@ mod tests {
     #[test]
     fn hierarchies_are_found_on_v1_v2_and_hybrid_hosts() {
         let check = |mountinfo: &str, expect: &[(&[&str], &str)]| {
-            let got = parse_mountinfo(mountinfo, "/orc/e/c");
+            let got = hierarchies(mountinfo.lines().filter_map(mounts::parse), "/orc/e/c");
             let got: Vec<_> = got
                 .iter()
                 .map(|h| (h.controllers.clone(), h.directory.to_str().unwrap()))
@@ -355,9 +352,9 @@ mod tests {
              34 25 0:28 / /elsewhere rw - cgroup2 cgroup2 rw\n\
              40 25 0:40 / /tmp rw - tmpfs tmpfs rw",
             &[
-                (&["rw", "cpu", "cpuacct"], "/sys/fs/cgroup/cpu/orc/e/c"),
+                (&["cpu", "cpuacct", "rw"], "/sys/fs/cgroup/cpu/orc/e/c"),
                 (
-                    &["rw", "xattr", "name=systemd"],
+                    &["name=systemd", "rw", "xattr"],
                     "/sys/fs/cgroup/systemd/orc/e/c",
                 ),
                 (&[], "/sys/fs/cgroup/unified/orc/e/c"),

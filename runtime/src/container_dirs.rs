@@ -1,7 +1,7 @@
 //! The files and directories of a container, and helpers that replace small files atomically.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -156,24 +156,8 @@ pub(crate) fn cgroup_parent_of(engine_id: &str, requested: Option<&str>) -> Stri
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T, durable: bool) -> Result<()> {
     let bytes = serde_json::to_vec(value)
         .map_err(Error::system(format!("cannot encode {}", path.display())))?;
-    write_file(path, &bytes, durable)
-}
-
-pub(crate) fn write_file(path: &Path, bytes: &[u8], durable: bool) -> Result<()> {
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        file.write_all(bytes)?;
-        if durable {
-            file.sync_data()?;
-        }
-        fs::rename(&temporary, path)?;
-        match path.parent() {
-            Some(parent) if durable => File::open(parent)?.sync_all(),
-            _ => Ok(()),
-        }
-    };
-    write().map_err(Error::file("cannot write", path))
+    host_ops::file::replace_with(path, &bytes, 0o600, durable)
+        .map_err(Error::file("cannot write", path))
 }
 
 /// Reads a JSON file. Returns `None` if it does not exist.

@@ -3,15 +3,9 @@
 use dockerfile::{Diagnostic, Location, Platform};
 use images::ARCHITECTURE;
 
-/// Processors by their names in images and in QEMU.
-const EMULATED: [(&str, &str); 7] = [
-    ("amd64", "x86_64"),
-    ("386", "i386"),
-    ("arm64", "aarch64"),
-    ("arm", "arm"),
-    ("ppc64le", "ppc64le"),
-    ("riscv64", "riscv64"),
-    ("s390x", "s390x"),
+/// Processors by their names in QEMU.
+const EMULATED: [&str; 7] = [
+    "x86_64", "i386", "aarch64", "arm", "ppc64le", "riscv64", "s390x",
 ];
 
 /// Returns the platform of a build.
@@ -44,7 +38,8 @@ pub(super) fn runnable(text: &str, location: Location) -> Result<Platform, Diagn
 }
 
 fn available() -> impl Iterator<Item = &'static str> {
-    let others = EMULATED.into_iter().filter(|(name, qemu)| {
+    let names = EMULATED.map(|qemu| (units::architecture(qemu), qemu));
+    let others = names.into_iter().filter(|(name, qemu)| {
         *name != ARCHITECTURE && ((ARCHITECTURE, *name) == ("amd64", "386") || is_emulated(qemu))
     });
     [ARCHITECTURE]

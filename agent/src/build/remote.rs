@@ -4,16 +4,19 @@
 //! are only fetched if the step runs.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::time::Duration;
 
 use dockerfile::Remote;
 use images::Digest;
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 use super::Builder;
 use crate::chain;
+use crate::limits::BUILD_GIT_MS;
 use crate::pull::on_own_thread;
+
+/// Prefixes of the variables that `git` keeps, because a build reaches private repositories with the user's settings.
+const GIT_ACCESS: &str = "HOME XDG_ SSH_ SSL_ ALL_PROXY GIT_SSH GIT_SSL GIT_ASKPASS GIT_CONFIG";
 
 /// A directory that is removed when this is dropped.
 pub(super) struct Temporary(PathBuf);
@@ -250,7 +253,12 @@ async fn find_commit(url: &str, reference: &str, agent: Option<&str>) -> Result<
         return Ok(reference.to_owned());
     }
     let tag = format!("{reference}^{{}}");
-    let list = git(None, agent, &["ls-remote", "--", url, reference, &tag]).await?;
+    let list = git(
+        Path::new("/"),
+        agent,
+        &["ls-remote", "--", url, reference, &tag],
+    )
+    .await?;
     let names = [
         format!("refs/heads/{reference}"),
         format!("refs/tags/{tag}"),
@@ -273,7 +281,7 @@ async fn check_out(
     into: &Path,
     agent: Option<&str>,
 ) -> Result<(), String> {
-    let run = async |args: &[&str]| git(Some(into), agent, args).await;
+    let run = async |args: &[&str]| git(into, agent, args).await;
     run(&["init", "--quiet"]).await?;
     run(&["remote", "add", "--", "origin", url]).await?;
     let latest = ["fetch", "--quiet", "--depth=1", "--", "origin", reference];
@@ -296,40 +304,20 @@ async fn check_out(
     Ok(())
 }
 
-async fn git(
-    directory: Option<&Path>,
-    agent: Option<&str>,
-    args: &[&str],
-) -> Result<String, String> {
-    let mut command = Command::new("git");
-    command
-        .args(args)
-        .env("GIT_TERMINAL_PROMPT", "0")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    if std::env::var_os("GIT_SSH_COMMAND").is_none() {
-        let ssh = "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new";
-        command.env("GIT_SSH_COMMAND", ssh);
-    }
-    if let Some(socket) = agent {
-        command.env("SSH_AUTH_SOCK", socket);
-    }
-    if let Some(directory) = directory {
-        command.current_dir(directory);
-    }
-    let output = command.output().await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => "`git` is not installed on this host".to_owned(),
-        _ => format!("cannot run `git`: {error}"),
-    })?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let text = String::from_utf8_lossy(&output.stderr);
-    let lines: Vec<&str> = text
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-        .collect();
-    let action = args.first().copied().unwrap_or_default();
-    Err(format!("`git {action}` failed: {}", lines.join("; ")))
+async fn git(directory: &Path, agent: Option<&str>, args: &[&str]) -> Result<String, String> {
+    let mut command = host_ops::git::command(directory, args);
+    let ssh = "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new";
+    command.env("GIT_SSH_COMMAND", ssh);
+    command.envs(std::env::vars_os().filter(|(name, _)| {
+        let name = name.to_string_lossy().to_ascii_uppercase();
+        GIT_ACCESS.split(' ').any(|start| name.starts_with(start))
+    }));
+    command.envs(agent.map(|socket| ("SSH_AUTH_SOCK", socket)));
+    let result = host_ops::git::run(command, Duration::from_millis(BUILD_GIT_MS)).await;
+    result.map_err(|error| {
+        let text = error.to_string();
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        let lines = lines.collect::<Vec<_>>().join("; ");
+        format!("`git {}` failed: {lines}", args[0])
+    })
 }

@@ -1,7 +1,7 @@
 //! The identity of an engine: its id, which marks everything that it creates, and its build.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
@@ -31,7 +31,8 @@ pub fn engine_id(data: &Path) -> Outcome<String> {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let id = random_id().doing(|| "cannot generate an id for the engine".to_owned())?;
-            write_once(&path, &id).doing(|| format!("cannot write `{}`", path.display()))?;
+            host_ops::file::replace_with(&path, id.as_bytes(), 0o644, true)
+                .doing(|| format!("cannot write `{}`", path.display()))?;
             Ok(id)
         }
         Err(error) => {
@@ -44,15 +45,6 @@ fn random_id() -> io::Result<String> {
     let mut bytes = [0; 4];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
     Ok(api::hex::encode(&bytes))
-}
-
-/// Writes a file atomically, even if the power fails.
-fn write_once(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_extension("id.new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)
 }
 
 /// Fails if an engine with this version is of a later release than this program.

@@ -216,11 +216,7 @@ fn programs(name: &str, service: &Service, findings: &mut Findings<'_>) {
 /// Returns the name that images use for the processor of this host.
 #[must_use]
 pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+    units::ARCHITECTURE
 }
 
 /// Checks the platform of the image. Other CPUs are not emulated.
@@ -240,12 +236,9 @@ fn platform(name: &str, service: &Service, findings: &mut Findings<'_>) {
         None if matches!(first, "linux" | "windows" | "darwin" | "freebsd") => (first, None),
         None => ("linux", Some(first)),
     };
-    let is_own = |processor: &str| {
-        processor == own
-            || processor == std::env::consts::ARCH
-            || processor == "x86-64" && own == "amd64"
-    };
-    if system != "linux" || processor.is_some_and(|processor| !is_own(processor)) {
+
+    if system != "linux" || processor.is_some_and(|processor| units::architecture(processor) != own)
+    {
         let message =
             format!("service `{name}` is for `{platform}`, but this host is `linux/{own}`");
         findings.error(

@@ -6,7 +6,6 @@ mod lists;
 pub(crate) mod normalize;
 mod ports;
 pub(crate) mod reloadable;
-pub(crate) mod scalar;
 pub(crate) mod short_syntax;
 mod values;
 

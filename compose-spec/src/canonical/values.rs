@@ -1,6 +1,5 @@
 //! Canonical forms of single values: texts, numbers, durations, sizes, modes and command lines.
 
-use crate::canonical::scalar;
 use crate::diagnostic::report::Report;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::format::Form;
@@ -68,7 +67,7 @@ pub(super) fn canonicalize_whole(
     place: &AttributePath<'_>,
 ) -> Result<(), Box<Diagnostic>> {
     match &node.value {
-        Value::Float(value) => node.value = Value::Int(scalar::to_whole(*value)),
+        Value::Float(value) => node.value = Value::Int(units::to_whole(*value)),
         Value::Large(_) => node.value = Value::Int(i64::MAX),
         Value::String(text) => {
             return Err(wrong(
@@ -124,7 +123,7 @@ pub(super) fn canonicalize_bytes(
             );
             0
         }
-        Value::String(text) => match scalar::parse_bytes(text) {
+        Value::String(text) => match units::parse_bytes(text) {
             Ok(bytes) => {
                 if bytes == i64::MIN {
                     let message = format!("`{place}: {text}` is too large and becomes negative");
@@ -132,7 +131,7 @@ pub(super) fn canonicalize_bytes(
                 }
                 bytes
             }
-            Err(reason) => return Err(unreadable(node, place, text, &reason, scalar::BYTES_HINT)),
+            Err(reason) => return Err(unreadable(node, place, text, &reason, units::BYTES_HINT)),
         },
         _ => return Ok(()),
     };
@@ -163,9 +162,9 @@ pub(super) fn canonicalize_scalar(
             ));
         }
         (Form::Duration | Form::Pause, Value::String(text)) => {
-            let nanos = scalar::parse_duration(text)
-                .map_err(|reason| unreadable(node, place, text, &reason, scalar::DURATION_HINT))?;
-            Value::String(scalar::format_duration(nanos))
+            let nanos = units::parse_duration(text)
+                .map_err(|reason| unreadable(node, place, text, &reason, units::DURATION_HINT))?;
+            Value::String(units::format_duration(nanos))
         }
         (Form::Mode, Value::Int(value)) if u32::try_from(*value).is_ok() => {
             Value::String(format!("0{value:o}"))

@@ -38,5 +38,5 @@ pub(crate) fn to_int(text: &str) -> Option<i64> {
 
 /// Parses a number. Returns `None` if it is out of range.
 pub(crate) fn to_float(text: &str) -> Option<f64> {
-    crate::canonical::scalar::parse_float(text).filter(|value| value.is_finite())
+    units::parse_float(text).filter(|value| value.is_finite())
 }

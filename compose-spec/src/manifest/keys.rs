@@ -2,7 +2,6 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::canonical::scalar::parse_duration;
 use crate::diagnostic::report::Report;
 use crate::diagnostic::suggest::listed;
 use crate::yaml::node::Node;
@@ -90,7 +89,7 @@ const TOP: Shape = Shape::Keys(&[
 
 /// Reads a positive duration.
 pub(super) fn duration(text: &str) -> Option<Duration> {
-    parse_duration(text)
+    units::parse_duration(text)
         .ok()
         .filter(|nanos| *nanos > 0)
         .map(Duration::from_nanos)

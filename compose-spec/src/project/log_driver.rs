@@ -2,7 +2,6 @@
 
 use super::Logging;
 use super::logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_tag};
-use crate::canonical::scalar;
 
 /// Options that every driver has in Docker. They have no effect in orc, because containers never wait for their log.
 const GENERAL: [&str; 2] = ["mode", "max-buffer-size"];
@@ -178,7 +177,7 @@ impl Logging {
 const SIZE: &str = "expected a size such as `10m`, or `-1` for no limit";
 
 fn size(text: &str) -> Option<u64> {
-    match scalar::parse_bytes(text.trim()) {
+    match units::parse_bytes(text.trim()) {
         Ok(-1) => Some(u64::MAX),
         Ok(bytes) => u64::try_from(bytes).ok().filter(|bytes| *bytes > 0),
         Err(_) => None,

@@ -23,7 +23,7 @@ impl Service {
     /// The policy is `refresh` without an age, or the age is invalid.
     pub fn effective_pull_policy(&self) -> Result<PullPolicy, String> {
         let days = |count: i64| Ok(PullPolicy::OlderThan(Duration::from_secs(count * 86_400)));
-        let older = |text: &str| match crate::canonical::scalar::parse_duration(text) {
+        let older = |text: &str| match units::parse_duration(text) {
             Ok(nanos) if nanos > 0 => Ok(PullPolicy::OlderThan(Duration::from_nanos(nanos))),
             _ => Err(format!("`{text}` is not a valid pull interval")),
         };

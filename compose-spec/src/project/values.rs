@@ -6,8 +6,6 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use crate::canonical::scalar;
-
 /// A duration in nanoseconds, printed as in Go: `1m30s`. It may be negative, because Compose accepts that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Duration(i64);
@@ -40,7 +38,7 @@ impl Duration {
 
 impl fmt::Display for Duration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&scalar::format_duration(self.0))
+        f.write_str(&units::format_duration(self.0))
     }
 }
 
@@ -53,7 +51,7 @@ impl Serialize for Duration {
 impl<'de> Deserialize<'de> for Duration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Cow::<str>::deserialize(deserializer)?;
-        scalar::parse_duration(&text)
+        units::parse_duration(&text)
             .map(Self)
             .map_err(D::Error::custom)
     }
@@ -75,7 +73,7 @@ impl<'de> Deserialize<'de> for Bytes {
         // Printed sizes are exact numbers, and can be negative for "no limit".
         match text.parse() {
             Ok(exact) => Ok(Self(exact)),
-            Err(_) => scalar::parse_bytes(&text)
+            Err(_) => units::parse_bytes(&text)
                 .map(Self)
                 .map_err(D::Error::custom),
         }

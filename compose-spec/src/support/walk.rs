@@ -195,7 +195,7 @@ fn text_support(text: &str, pattern: &str) -> Option<Support> {
 
 /// Returns whether a text is a positive duration.
 fn is_positive_duration(text: &str) -> bool {
-    crate::canonical::scalar::parse_duration(text).is_ok_and(|nanos| nanos > 0)
+    units::parse_duration(text).is_ok_and(|nanos| nanos > 0)
 }
 
 /// Returns whether a value is empty or equal to the default.

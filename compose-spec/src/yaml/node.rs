@@ -227,7 +227,7 @@ impl Node {
             Value::Bool(value) => Some(value.to_string()),
             Value::Int(value) => Some(value.to_string()),
             Value::Large(value) => Some(value.to_string()),
-            Value::Float(value) => Some(crate::canonical::scalar::format_float(*value)),
+            Value::Float(value) => Some(units::format_float(*value)),
             Value::Null | Value::Seq(_) | Value::Map(_) => None,
         }
     }

@@ -48,33 +48,11 @@ impl State<'_> {
 /// Reads Go's durations, such as `1m30s`, as nanoseconds.
 fn duration(flag: &Flag) -> Result<u64, Diagnostic> {
     let text = flag.value.as_deref().unwrap_or_default();
-    let wrong = || {
-        Diagnostic::error(flag.location, format!("`{text}` is not a duration"))
-            .hint("for example `30s` or `1m30s`")
-    };
-    let (mut rest, mut total) = (text, 0.0);
-    while !rest.is_empty() {
-        let unit = rest
-            .find(|character: char| !character.is_ascii_digit() && character != '.')
-            .ok_or_else(wrong)?;
-        let end = rest[unit..]
-            .find(|character: char| character.is_ascii_digit())
-            .map_or(rest.len(), |end| unit + end);
-        let factor = match &rest[unit..end] {
-            "ns" => 1.0,
-            "us" | "µs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return Err(wrong()),
-        };
-        total += rest[..unit].parse::<f64>().map_err(|_| wrong())? * factor;
-        rest = &rest[end..];
-    }
-    if text.is_empty() {
-        Err(wrong())
-    } else {
-        Ok(total as u64)
-    }
+    let nanos = units::parse_duration(text).ok();
+    nanos
+        .and_then(|nanos| nanos.try_into().ok())
+        .ok_or_else(|| {
+            Diagnostic::error(flag.location, format!("`{text}` is not a duration"))
+                .hint("for example `30s` or `1m30s`")
+        })
 }

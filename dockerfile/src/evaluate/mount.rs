@@ -94,7 +94,9 @@ impl State<'_> {
                 (target, kind)
             }
             "tmpfs" => {
-                let size = options.get(&["size"]).map_or(Some(0), bytes);
+                let size = options
+                    .get(&["size"])
+                    .map_or(Some(0), |text| units::parse_size(text).ok());
                 let wrong = || {
                     Diagnostic::error(flag.location, "`size=` is not a number of bytes")
                         .hint("for example `size=64m`")
@@ -229,19 +231,4 @@ fn ssh(options: &MountOptions, target: Option<String>) -> Result<(String, MountK
         target.unwrap_or_else(|| "/run/buildkit/ssh_agent.0".to_owned()),
         kind,
     ))
-}
-
-/// Reads `64m`, `1g` and plain numbers.
-fn bytes(text: &str) -> Option<u64> {
-    let digits = text
-        .find(|character: char| !character.is_ascii_digit())
-        .unwrap_or(text.len());
-    let factor = match text[digits..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" => 1 << 10,
-        "m" | "mb" => 1 << 20,
-        "g" | "gb" => 1 << 30,
-        _ => return None,
-    };
-    text[..digits].parse::<u64>().ok()?.checked_mul(factor)
 }

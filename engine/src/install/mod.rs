@@ -7,9 +7,8 @@ mod environment;
 pub(crate) mod shutdown_unit;
 
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use client::engine::dirs::Dirs;
@@ -174,17 +173,9 @@ fn script(paths: &Paths, variables: &str) -> String {
 
 /// Replaces a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Outcome {
-    let replace = || -> io::Result<()> {
-        let directory = path.parent().unwrap_or(path);
-        fs::create_dir_all(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file()
-            .set_permissions(fs::Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        Ok(file.persist(path).map(drop)?)
-    };
-    replace().doing(|| format!("cannot write `{}`", path.display()))
+    fs::create_dir_all(path.parent().unwrap_or(path))
+        .and_then(|()| host_ops::file::replace_with(path, text.as_bytes(), mode, true))
+        .doing(|| format!("cannot write `{}`", path.display()))
 }
 
 /// Notifies a service manager that the engine is ready (sd_notify(3)). Does nothing if the engine was started without

@@ -22,7 +22,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Saves the stacks before the engine becomes a node.
 pub(super) fn save(data: &Path, import: &Import) -> Outcome {
     let path = path(data);
-    manager::write_durably(&path, &to_json(import))
+    host_ops::file::replace(&path, &to_json(import))
         .doing(|| format!("cannot write `{}`", path.display()))
 }
 

@@ -15,7 +15,7 @@ pub(super) fn load_or_create(data: &Path) -> Result<NodeKey, String> {
         return Ok(key);
     }
     let key = NodeKey::generate().map_err(|error| error.to_string())?;
-    manager::write_durably(&path, &key.key)
+    host_ops::file::replace(&path, &key.key)
         .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
     Ok(key)
 }

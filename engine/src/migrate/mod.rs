@@ -55,5 +55,5 @@ fn needed_version(data: &Path) -> ClusterVersion {
 }
 
 fn write(path: &Path, content: &[u8]) -> Outcome {
-    manager::write_durably(path, content).doing(|| format!("cannot write `{}`", path.display()))
+    host_ops::file::replace(path, content).doing(|| format!("cannot write `{}`", path.display()))
 }

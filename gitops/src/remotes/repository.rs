@@ -16,7 +16,7 @@ use super::error::CheckError;
 use super::program::{git, printable};
 use super::refs::Target;
 use crate::files::{Consumer, Contents, Entry, Kind, Tree};
-use crate::limits::{COPY_SLACK_BYTES, FETCH_TIMEOUT, GIT_OUTPUT_BYTES};
+use crate::limits::{COPY_SLACK_BYTES, FETCH_TIMEOUT};
 use crate::snapshot::temporary_directory;
 
 /// The ref of the last fetched commit. With it, the server sends only the files that have changed.
@@ -155,7 +155,7 @@ impl Repository {
             .spawn()?,
         );
         let output = process.0.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let tree = parse_tree(BufReader::new(output.take(GIT_OUTPUT_BYTES)))?;
+        let tree = parse_tree(BufReader::new(output.take(host_ops::git::OUTPUT_BYTES)))?;
         match process.0.wait()?.success() {
             true => Ok(tree),
             false => Err(io::Error::other(

@@ -1,18 +1,18 @@
-//! Notices changes of local sources with inotify. Each check creates a new watch before it reads anything, so no change
+//! Notices changes of local sources. Each check creates a new watch before it reads anything, so no change
 //! is missed and no event must be interpreted.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use rustix::io::Errno;
-use tokio::net::unix::pipe::Receiver;
+use notify::{Config, ErrorKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::Notify;
 
 /// Directories whose next change is awaited.
 #[derive(Default)]
 pub(super) struct Watch {
-    inotify: Option<OwnedFd>,
+    watcher: Option<RecommendedWatcher>,
+    change: Arc<Notify>,
     /// Whether a limit of the kernel was reached. Polling still finds all changes.
     is_full: bool,
 }
@@ -21,7 +21,8 @@ impl Watch {
     /// Adds a directory, without its subdirectories.
     pub(super) fn add(&mut self, directory: &Path) {
         if !self.is_full
-            && let Err(error @ (Errno::NOSPC | Errno::MFILE)) = self.try_add(directory)
+            && let Err(error) = self.try_add(directory)
+            && (self.watcher.is_none() || matches!(error.kind, ErrorKind::MaxFilesWatch))
         {
             self.is_full = true;
             tracing::warn!(
@@ -31,13 +32,15 @@ impl Watch {
         }
     }
 
-    fn try_add(&mut self, directory: &Path) -> Result<(), Errno> {
-        let inotify = match &mut self.inotify {
-            Some(inotify) => inotify,
-            none => none.insert(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?),
+    fn try_add(&mut self, directory: &Path) -> notify::Result<()> {
+        let change = self.change.clone();
+        let writes =
+            Config::default().with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE);
+        let watcher = match &mut self.watcher {
+            Some(watcher) => watcher,
+            none => none.insert(Watcher::new(move |_| change.notify_one(), writes)?),
         };
-        let reads = WatchFlags::ACCESS | WatchFlags::OPEN | WatchFlags::CLOSE_NOWRITE;
-        inotify::add_watch(inotify, directory, WatchFlags::ALL_EVENTS - reads).map(drop)
+        watcher.watch(directory, RecursiveMode::NonRecursive)
     }
 
     /// Adds the directories with the refs of a repository, bare or not.
@@ -62,8 +65,8 @@ impl Watch {
 
     /// Waits for a change. Fails if no directory was added.
     pub(super) async fn changed(self) -> io::Result<()> {
-        let inotify = self.inotify.ok_or(io::ErrorKind::NotFound)?;
-        // This type waits for any descriptor, and needs no unsafe code.
-        Receiver::from_owned_fd_unchecked(inotify)?.readable().await
+        let _watcher = self.watcher.ok_or(io::ErrorKind::NotFound)?;
+        self.change.notified().await;
+        Ok(())
     }
 }

@@ -85,9 +85,7 @@ impl FileDigests {
         }
         let list: Vec<_> = known.files.iter().collect();
         let text = serde_json::to_vec(&list)?;
-        let new = self.store.with_extension("new");
-        std::fs::write(&new, text)?;
-        std::fs::rename(&new, &self.store)
+        host_ops::file::replace_with(&self.store, &text, 0o600, false)
     }
 
     /// Returns the digest of a file's content and attributes.

@@ -2,19 +2,7 @@
 
 use serde::Deserialize;
 
-/// This machine's architecture, in the notation of image configurations.
-pub const ARCHITECTURE: &str = architecture(std::env::consts::ARCH);
-
-const fn architecture(rust: &str) -> &str {
-    match rust.as_bytes() {
-        b"x86_64" => "amd64",
-        b"aarch64" => "arm64",
-        b"x86" => "386",
-        b"powerpc64" => "ppc64le",
-        b"loongarch64" => "loong64",
-        _ => rust,
-    }
-}
+pub use units::ARCHITECTURE;
 
 /// The platform of an entry in an index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::index::{replace, sync_parent};
+use super::index::replace;
 use crate::digest::Hasher;
 use crate::{Digest, Error, Result};
 
@@ -203,7 +203,7 @@ impl PartialBlob {
             .sync_all()
             .map_err(Error::file("cannot write", &self.path))?;
         fs::rename(&self.path, &self.target).map_err(Error::file("cannot move", &self.path))?;
-        sync_parent(&self.target)
+        host_ops::file::sync_parent(&self.target).map_err(Error::file("cannot sync", &self.target))
     }
 
     fn discard_file(&self) {

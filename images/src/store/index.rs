@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -171,29 +171,9 @@ impl Index {
     }
 }
 
-/// Replaces a file atomically: writes the content to a temporary file, syncs it, and renames it. Concurrent calls
-/// for the same path all succeed, and readers see one of the contents.
+/// Replaces a file atomically and durably.
 pub(super) fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let mut file =
-        tempfile::NamedTempFile::new_in(dir).map_err(Error::file("cannot write in", dir))?;
-    let written = file
-        .write_all(content)
-        .and_then(|()| file.as_file().sync_all());
-    written.map_err(Error::file("cannot write", file.path()))?;
-    file.persist(path)
-        .map_err(|error| Error::file("cannot replace", path)(error.error))?;
-    sync_parent(path)
-}
-
-/// Syncs the parent directory, which makes a rename durable.
-pub(super) fn sync_parent(path: &Path) -> Result<()> {
-    let Some(dir) = path.parent() else {
-        return Ok(());
-    };
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(Error::file("cannot sync", dir))
+    host_ops::file::replace(path, content).map_err(Error::file("cannot write", path))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::net::ToSocketAddrs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use rustix::io::Errno;
@@ -88,35 +87,7 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         parent => parent?.join(name),
     };
-    let mounts = fs::read("/proc/self/mountinfo")?;
-    let mut points = mounts
-        .split(|b| *b == b'\n')
-        .filter_map(|line| line.split(|b| *b == b' ').nth(4));
-    Ok(points.any(|point| unescape(point) == dir.as_os_str().as_bytes()))
-}
-
-/// Decodes a path in mountinfo, in which the kernel writes spaces and backslashes as three octal digits after a
-/// backslash.
-fn unescape(point: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(point.len());
-    let mut rest = point;
-    while let [first, tail @ ..] = rest {
-        let digits = tail
-            .get(..3)
-            .filter(|_| *first == b'\\')
-            .and_then(|d| std::str::from_utf8(d).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(byte) => {
-                text.push(byte);
-                rest = &tail[3..];
-            }
-            None => {
-                text.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    text
+    Ok(host_ops::mounts::list()?.any(|mount| mount.mount_point == dir))
 }
 
 /// Separates the flags of mount(2) from the options of the file system.
@@ -202,8 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_mount_points_are_decoded() {
-        assert_eq!(unescape(br"/a\040b\134c\9"), b"/a b\\c\\9");
+    fn only_mount_points_count_as_mounted() {
         assert!(is_mounted(Path::new("/proc")).unwrap());
         assert!(!is_mounted(Path::new("/proc/self")).unwrap());
         assert!(!is_mounted(Path::new("/no-such/directory")).unwrap());

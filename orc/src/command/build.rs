@@ -39,7 +39,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pull: bool,
     /// Limit the memory of each step, such as `2GB`
-    #[arg(short, long, value_name = "SIZE", value_parser = prune::size)]
+    #[arg(short, long, value_name = "SIZE", value_parser = units::parse_size)]
     memory: Option<u64>,
     /// Push the images
     #[arg(long)]
@@ -113,7 +113,7 @@ pub(crate) struct ImageArgs {
     #[arg(long)]
     pull: bool,
     /// Limit the memory of each step, such as `2GB`
-    #[arg(short, long, value_name = "SIZE", value_parser = prune::size)]
+    #[arg(short, long, value_name = "SIZE", value_parser = units::parse_size)]
     memory: Option<u64>,
     /// Platform of the image [default: that of this host]
     #[arg(long, value_delimiter = ',')]
@@ -131,7 +131,7 @@ pub(crate) struct ImageArgs {
     #[arg(long, value_name = "STAGE", value_delimiter = ',')]
     no_cache_filter: Vec<String>,
     /// Size of `/dev/shm`
-    #[arg(long, value_name = "SIZE", value_parser = prune::size)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_size)]
     shm_size: Option<u64>,
     /// Push the image
     #[arg(long)]

@@ -199,15 +199,9 @@ fn protect_cgroups(service_targets: &[String]) -> io::Result<()> {
 
 /// Returns all mount points with their filesystem type, from proc_pid_mountinfo(5).
 fn mount_points() -> io::Result<Vec<(String, String)>> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let fields = |line: &str| {
-        let (left, right) = line.split_once(" - ")?;
-        Some((
-            left.split(' ').nth(4)?.to_owned(),
-            right.split(' ').next()?.to_owned(),
-        ))
-    };
-    Ok(mounts.lines().filter_map(fields).collect())
+    Ok(host_ops::mounts::list()?
+        .map(|mount| (mount.mount_point.display().to_string(), mount.fs_type))
+        .collect())
 }
 
 fn clone_mount(path: &str, recursive: OpenTreeFlags) -> io::Result<OwnedFd> {

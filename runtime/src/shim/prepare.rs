@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
+use host_ops::mounts::{self, MountOptFields};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -131,20 +132,9 @@ fn is_shared(path: &Path) -> io::Result<bool> {
         .find_map(|line| line.strip_prefix("mnt_id:"))
         .unwrap_or_default()
         .trim();
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let mount_line = mounts
-        .lines()
-        .find(|line| line.split(' ').next() == Some(id))
-        .unwrap_or_default();
-    let optional = mount_line
-        .split(" - ")
-        .next()
-        .unwrap_or_default()
-        .split(' ')
-        .skip(6);
-    Ok(optional
-        .into_iter()
-        .any(|field| field.starts_with("shared:")))
+    let own = mounts::list()?.filter(|mount| id.parse() == Ok(mount.mnt_id));
+    let mut fields = own.flat_map(|mount| mount.opt_fields);
+    Ok(fields.any(|field| matches!(field, MountOptFields::Shared(_))))
 }
 
 /// Clones the mount at a path, without attaching it.

@@ -192,11 +192,7 @@ fn is_baseline(architecture: &str, variant: &str) -> bool {
 
 /// Returns the name that image indexes use for a processor.
 fn architecture(name: &str) -> String {
-    match name {
-        "x86_64" | "x86-64" => "amd64".to_owned(),
-        "aarch64" => "arm64".to_owned(),
-        other => other.to_owned(),
-    }
+    units::architecture(name).to_owned()
 }
 
 /// Checks whether a node can run one more task of a service, of which it has `replicas`.

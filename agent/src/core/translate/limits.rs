@@ -61,7 +61,7 @@ pub(super) fn resources(compose: &Service) -> Result<Resources, String> {
 }
 
 fn written(text: &str) -> Result<u64, String> {
-    let bytes = parse_size(text).filter(|bytes| *bytes > 0);
+    let bytes = units::parse_size(text).ok().filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| format!("`storage_opt.size: {text}` is not a size such as `512m` or `10g`"))
 }
 
@@ -123,17 +123,4 @@ pub(super) fn ulimits(compose: &Service) -> Vec<Ulimit> {
             hard: bound(limit.hard()),
         })
         .collect()
-}
-
-/// Parses a size such as `10m`, `512k`, `1g` or `4096`, with or without a final `b`.
-pub(super) fn parse_size(text: &str) -> Option<u64> {
-    let lower = text.trim().to_ascii_lowercase();
-    let bare = lower.strip_suffix('b').unwrap_or(&lower);
-    let (digits, unit) = match bare.char_indices().next_back()? {
-        (at, 'k') => (&bare[..at], 1 << 10),
-        (at, 'm') => (&bare[..at], 1 << 20),
-        (at, 'g') => (&bare[..at], 1 << 30),
-        _ => (bare, 1_u64),
-    };
-    digits.parse::<u64>().ok()?.checked_mul(unit)
 }

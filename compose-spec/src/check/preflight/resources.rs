@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use super::Checker;
-use crate::canonical::scalar;
 use crate::project::Bytes;
 
 /// The range of `cpu_period` in the kernel, in microseconds.
@@ -127,7 +126,7 @@ impl Checker<'_> {
     pub(super) fn check_disks(&mut self) {
         let service = self.service;
         if let Some(text) = service.storage_opt.get("size")
-            && !scalar::parse_bytes(text).is_ok_and(|bytes| bytes > 0)
+            && !units::parse_bytes(text).is_ok_and(|bytes| bytes > 0)
         {
             self.refuse(
                 &["storage_opt", "size"],

@@ -17,7 +17,7 @@ pub(crate) struct PruneArgs {
     #[arg(long)]
     cache: bool,
     /// Size of the build cache to keep, such as `2GB`; the steps that were used last stay
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "0", requires = "cache")]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_size, default_value = "0", requires = "cache")]
     keep: u64,
     /// Accepted for compatibility: this command never asks
     #[arg(short, long, hide = true)]
@@ -53,45 +53,4 @@ pub(crate) async fn prune(args: &PruneArgs, client: &mut Client, output: &Output
         ));
     }
     Ok(())
-}
-
-/// Reads sizes such as `500MB` and `2g`.
-pub(super) fn size(text: &str) -> Result<u64, String> {
-    let digits = text
-        .trim_end_matches(|c: char| c.is_ascii_alphabetic())
-        .trim_end();
-    let unit = text[digits.len()..].trim().to_ascii_lowercase();
-    let factor = match unit.trim_end_matches('b').trim_end_matches('i') {
-        "" => 1,
-        "k" => 1 << 10,
-        "m" => 1 << 20,
-        "g" => 1 << 30,
-        "t" => 1u64 << 40,
-        _ => return Err("expected a size such as `2GB`".to_owned()),
-    };
-    let number = digits
-        .parse::<u64>()
-        .ok()
-        .and_then(|number| number.checked_mul(factor));
-    number.ok_or_else(|| "expected a size such as `2GB`".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_have_units() {
-        for (text, expected) in [
-            ("0", Some(0)),
-            ("500MB", Some(500 << 20)),
-            ("2g", Some(2 << 30)),
-            ("1 GiB", Some(1 << 30)),
-            ("many", None),
-            ("1x", None),
-            ("99999999999t", None),
-        ] {
-            assert_eq!(size(text).ok(), expected, "{text}");
-        }
-    }
 }

@@ -15,16 +15,16 @@ const DURATION_UNITS: &[(&str, i64)] = &[
 ];
 
 /// Describes the format of a duration, for hints.
-pub(crate) const DURATION_HINT: &str =
+pub const DURATION_HINT: &str =
     "expected numbers with units (ns, us, ms, s, m, h, d, w), such as `1m30s`";
 /// Describes the format of a size, for hints.
-pub(crate) const BYTES_HINT: &str = "expected a number with an optional unit: b, k, m, g, t or p";
+pub const BYTES_HINT: &str = "expected a number with an optional unit: b, k, m, g, t or p";
 
 /// Parses a duration such as `1m30s`, `1.5h`, `-2s`, `1d12h` or `0`, and returns it in nanoseconds.
 ///
 /// # Errors
 /// Returns an error if the text is not a duration, or if it exceeds about 292 years.
-pub(crate) fn parse_duration(text: &str) -> Result<i64, String> {
+pub fn parse_duration(text: &str) -> Result<i64, String> {
     let invalid = || "it is not a duration".to_owned();
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -83,7 +83,7 @@ fn scaled(number: &str, unit: i64) -> Option<i64> {
 }
 
 /// Prints nanoseconds as Go does: `1m30s`, `2h0m0s`, `1.5s`, `100ms`, `0s`.
-pub(crate) fn format_duration(nanos: i64) -> String {
+pub fn format_duration(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let value = nanos.unsigned_abs();
     if value == 0 {
@@ -118,7 +118,7 @@ fn decimal(value: u64, unit: u64) -> String {
 }
 
 /// Prints a number as Go does: with an exponent from 10^6 on and below 10^-4, plainly in between.
-pub(crate) fn format_float(value: f64) -> String {
+pub fn format_float(value: f64) -> String {
     let magnitude = value.abs();
     if !value.is_finite() {
         return if value.is_nan() {
@@ -140,7 +140,7 @@ pub(crate) fn format_float(value: f64) -> String {
 }
 
 /// Parses a decimal number, in which digits can be grouped with `_`.
-pub(crate) fn parse_float(text: &str) -> Option<f64> {
+pub fn parse_float(text: &str) -> Option<f64> {
     if !text.contains('_') {
         return text.parse().ok();
     }
@@ -154,7 +154,7 @@ pub(crate) fn parse_float(text: &str) -> Option<f64> {
 /// Returns the whole part of a number. Numbers out of range become the smallest number, as in docker compose.
 #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
 #[expect(clippy::cast_precision_loss, reason = "the bounds are powers of two")]
-pub(crate) fn to_whole(value: f64) -> i64 {
+pub fn to_whole(value: f64) -> i64 {
     let fits = value >= i64::MIN as f64 && value < i64::MAX as f64;
     if fits { value as i64 } else { i64::MIN }
 }
@@ -164,7 +164,7 @@ pub(crate) fn to_whole(value: f64) -> i64 {
 ///
 /// # Errors
 /// Returns the expected format if the text is not a size.
-pub(crate) fn parse_bytes(text: &str) -> Result<i64, String> {
+pub fn parse_bytes(text: &str) -> Result<i64, String> {
     if let Ok(exact) = text.parse() {
         return Ok(exact);
     }
@@ -191,6 +191,17 @@ pub(crate) fn parse_bytes(text: &str) -> Result<i64, String> {
         _ => return Err(format!("unknown unit `{suffix}`")),
     };
     Ok(to_whole(size * 1024_f64.powi(power)))
+}
+
+/// Parses a size that cannot be negative. Beyond [`parse_bytes`], it accepts further spaces and units such as `Gi`.
+///
+/// # Errors
+/// Returns the expected format if the text is not a size.
+pub fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let bytes = parse_bytes(text.trim_end_matches(['i', 'I'])).ok();
+    let bytes = text.parse().ok().or_else(|| bytes?.try_into().ok());
+    bytes.ok_or("expected a size such as `512m` or `1.5GB`")
 }
 
 #[cfg(test)]
@@ -237,6 +248,16 @@ mod tests {
             "some text",
         ] {
             assert!(parse_duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_size_may_have_a_fraction_but_must_fit() {
+        for text in ["1.5g", "1.5GB", " 1536  Mi "] {
+            assert_eq!(parse_size(text), Ok(3 << 29), "{text}");
+        }
+        for text in ["-1", "many", "99999999999t"] {
+            assert!(parse_size(text).is_err(), "{text}");
         }
     }
 

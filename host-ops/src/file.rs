@@ -1,0 +1,49 @@
+//! Replaces files atomically. Concurrent calls for one path all succeed, and readers see one of the contents.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+const UNFINISHED: &str = ".unfinished";
+
+/// Replaces a file by one with mode 0600. Returns when the content would survive a power failure.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_with(path, content, 0o600, true)
+}
+
+/// Replaces a file by one with this mode. Waits for the disk only if `durable` is set.
+pub fn replace_with(path: &Path, content: &[u8], mode: u32, durable: bool) -> io::Result<()> {
+    let mut random = [0; 4];
+    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
+    let temporary = path.with_extension(format!("{:08x}{UNFINISHED}", u32::from_ne_bytes(random)));
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(mode);
+    let mut file = options.open(&temporary)?;
+    let mut write = || {
+        // The umask may have removed permissions.
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(content)?;
+        if durable {
+            file.sync_all()?;
+        }
+        fs::rename(&temporary, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    if durable { sync_parent(path) } else { Ok(()) }
+}
+
+/// Syncs the directory that contains a path, which makes a rename durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// Removes the temporary files that a killed process has left in a directory. They can contain keys.
+pub fn remove_unfinished(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
+            // The next start tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}

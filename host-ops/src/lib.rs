@@ -1,0 +1,5 @@
+//! Operations on the host that several crates need.
+
+pub mod file;
+pub mod git;
+pub mod mounts;

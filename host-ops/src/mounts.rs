@@ -1,0 +1,29 @@
+//! Lists mounts from proc_pid_mountinfo(5). This never blocks, even if a file server is down.
+
+use std::io::{self, BufRead};
+
+pub use procfs::process::{MountInfo, MountOptFields};
+
+/// Returns the mounts of this process. Of several mounts at one path, the last one is visible.
+pub fn list() -> io::Result<impl Iterator<Item = MountInfo>> {
+    let lines = io::Cursor::new(std::fs::read("/proc/self/mountinfo")?).split(b'\n');
+    Ok(lines.filter_map(|line| parse(&String::from_utf8_lossy(&line.ok()?))))
+}
+
+/// Parses one line. Decodes the mount point, which `procfs` leaves as the kernel has escaped it.
+pub fn parse(line: &str) -> Option<MountInfo> {
+    let mut mount = MountInfo::from_line(line).ok()?;
+    let point = mount.mount_point.to_str()?.replace(r"\040", " ");
+    let point = point.replace(r"\011", "\t").replace(r"\012", "\n");
+    mount.mount_point = point.replace(r"\134", r"\").into();
+    Some(mount)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn escaped_mount_points_are_decoded_once() {
+        let mount = super::parse(r"2 1 0:2 / /a\040b\134040 rw - tmpfs tmpfs rw").unwrap();
+        assert_eq!(mount.mount_point.to_str(), Some(r"/a b\040"));
+    }
+}
