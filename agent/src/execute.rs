@@ -1,6 +1,8 @@
 //! Performs the core's actions. Each is one call of the back end, the network, the store or the
 //! manager. Decisions and retries belong to the core, which gets every failure.
 
+mod volumes;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
 use crate::backend::{Backend, Containers, ExecEvent};
-use crate::blobs::{copy_bundle, fetch};
+use crate::blobs::fetch;
 use crate::chain;
 use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, Outcome};
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
@@ -124,14 +126,10 @@ impl Tools {
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
             Action::RemoveNetwork(name) => of_net(net.remove_network(&name.0).await),
-            Action::EnsureVolume(name, labels) => {
-                self.on_disk(move |volumes| Ok(Outcome::Path(volumes.create(&name, &labels)?.path)))
-                    .await
-            }
-            Action::RemoveVolume(name) => {
-                self.on_disk(move |volumes| volumes.remove(&name).map(|_| Outcome::Done))
-                    .await
-            }
+            Action::EnsureVolume(name, labels) => self.ensure_volume(name, labels).await,
+            Action::FindVolume(name) => self.find_volume(name).await,
+            Action::CheckOut(request) => self.check_out(*request).await,
+            Action::RemoveVolume(name) => self.remove_volume(name).await,
             Action::CreateNetns(task) => net
                 .create_netns(&task.to_string())
                 .await
@@ -225,26 +223,6 @@ impl Tools {
             image.map_err(|error| image_failure(&error))
         };
         self.pulls.share(&reference, policy, pull).await
-    }
-
-    async fn on_disk(
-        &self,
-        work: impl FnOnce(Volumes) -> images::Result<Outcome> + Send + 'static,
-    ) -> ActionResult {
-        let volumes = self.volumes.clone();
-        match tokio::task::spawn_blocking(move || work(volumes)).await {
-            Ok(result) => result.map_err(|error| image_failure(&error)),
-            Err(error) => Err(Failure {
-                message: chain(&error),
-                kind: FailureKind::Transient,
-            }),
-        }
-    }
-
-    async fn copy_bundle(&self, name: String, parts: Vec<String>) -> ActionResult {
-        let manager = self.manager.clone();
-        self.on_disk(move |volumes| copy_bundle(&volumes, manager, &name, parts).map(Outcome::Path))
-            .await
     }
 }
 

@@ -138,11 +138,12 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let identity = config.member.as_ref().map(|member| &member.identity);
     let peers = peers::Peers::new(identity.cloned());
     let heartbeats = heartbeat::Heartbeats::start(&config, containers.clone(), &peers, &events)?;
+    let volumes = images::volume::Volumes::open(&config.data_dir)?;
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
         images: images.clone(),
         net: net.clone(),
-        volumes: images::volume::Volumes::open(&config.data_dir)?,
+        volumes: volumes.clone(),
         store: store.clone(),
         manager: manager.clone(),
         credentials: credentials.clone(),
@@ -169,6 +170,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let node = NodeService {
         runtime,
         builder,
+        volumes,
         manager: manager.clone(),
         images,
         net,

@@ -21,6 +21,7 @@ struct Waiting {
     statuses: BTreeMap<TaskId, TaskStatus>,
     networks: BTreeSet<NetworkName>,
     volumes: BTreeSet<VolumeName>,
+    found: Vec<cluster::FoundVolume>,
     resync: bool,
     answers: bool,
 }
@@ -42,6 +43,11 @@ impl Outbox {
             waiting.networks.extend(report.ended.networks);
             waiting.volumes.extend(report.ended.volumes);
         });
+    }
+
+    /// Reports the volumes that the complete assignments lack.
+    pub(crate) fn found(&self, volumes: Vec<cluster::FoundVolume>) {
+        self.change(|waiting| waiting.found = volumes);
     }
 
     /// Requests the complete assignments.
@@ -70,6 +76,7 @@ impl Outbox {
                     ended: RemovedResources {
                         networks: waiting.networks.into_iter().collect(),
                         volumes: waiting.volumes.into_iter().collect(),
+                        found: waiting.found,
                     },
                     resync: waiting.resync,
                     ..Report::default()
@@ -121,6 +128,7 @@ mod tests {
         );
         // The outbox is empty now, so the next call waits for another report.
         let ended = RemovedResources {
+            found: Vec::new(),
             networks: vec![NetworkName("n".into())],
             volumes: Vec::new(),
         };

@@ -98,6 +98,10 @@ impl Loop {
                 _ = stopped.wait_for(|stopped| *stopped) => return,
             };
             let outputs = core.step_all(inputs, clock.now());
+            if complete {
+                self.outbox
+                    .found(self.executor.unknown_volumes(&core.known_volumes()));
+            }
             self.perform(outputs, &mut wake);
             if core.has_shut_down() {
                 return;

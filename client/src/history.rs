@@ -191,6 +191,9 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
 
 /// Returns the volumes of a revision that a rollback leaves as they are.
 pub fn volumes_of(revision: &Revision) -> BTreeSet<VolumeName> {
-    let volumes = revision.volumes.values();
+    let volumes = revision
+        .volumes
+        .values()
+        .filter(|spec| !spec.is_working_directory());
     volumes.map(|spec| spec.name.clone()).collect()
 }

@@ -46,3 +46,9 @@ pub(crate) const NEWER_FILES_PATIENCE: Duration = Duration::from_millis(40);
 pub(crate) const TRANSFERS: usize = 4;
 /// Milliseconds after its stop signal at which `up` explains why an old container may still run.
 pub(crate) const SLOW_STOP_MS: u64 = 2_000;
+/// Passes of a move while the services run. It ends earlier when a pass is short.
+pub const MOVE_PASSES: u32 = 5;
+/// The duration of a pass after which a move stops the services.
+pub const SHORT_PASS: Duration = Duration::from_secs(1);
+/// How long a move waits for new containers to be created, and then to start.
+pub const MOVE_START: Duration = Duration::from_secs(60);

@@ -110,7 +110,12 @@ fn without_successor(here: &TaskView, cause: Cause) -> Progress {
             let reason = wait
                 .reason
                 .trim_start_matches(&format!("cannot leave node `{node}`: "));
-            Progress::Stays(format!("{reason}; `--all` stops it {until}"))
+            let moves = if task.volumes().next().is_some() {
+                "`--with-volumes` moves it, "
+            } else {
+                ""
+            };
+            Progress::Stays(format!("{reason}; {moves}`--all` stops it {until}"))
         }
         (wait, _) => Progress::Moving(wait.iter().map(|wait| wait.reason.clone()).collect()),
     }

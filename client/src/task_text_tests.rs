@@ -59,6 +59,7 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
             foreign: false,
             exclusive: false,
             moves_to: None,
+            warning: None,
             created_at: Timestamp(1_000),
             ready_at: None,
             version: Version(1),

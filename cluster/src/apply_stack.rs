@@ -59,6 +59,9 @@ pub struct ApplyStack {
     /// For a stack of a source: the inputs that `spec` was loaded from, see [`crate::Definition::inputs`].
     #[serde(default)]
     pub inputs: String,
+    /// Places at which the caller has found no data, so that other files may be mounted instead.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub without_data: BTreeSet<crate::Place>,
 }
 
 impl ApplyStack {
@@ -85,6 +88,7 @@ impl ApplyStack {
             not_started: BTreeSet::new(),
             rollout: None,
             inputs: String::new(),
+            without_data: BTreeSet::new(),
         }
     }
 

@@ -257,6 +257,8 @@ pub enum ResourceAction {
     },
     /// `orc secret rm`. Refused while a service uses the content.
     RemoveFile(String),
+    /// Changes where data is.
+    Data(crate::DataAction),
 }
 
 /// An object that is deleted from the state.
@@ -330,7 +332,7 @@ pub enum Event {
     Source(String),
     /// A node changed.
     Node(NodeId),
-    /// A secret or config was created or removed by hand, or a source has given up credentials.
+    /// A secret or config was created or removed by hand, a source has given up credentials, or a home was forgotten.
     Files,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,

@@ -92,8 +92,8 @@ impl ServiceSpec {
         self.mode().is_some_and(|mode| mode.ends_with("-job"))
     }
 
-    /// Returns whether the service stays on one node because of the host paths that it mounts: it can write to them, or
-    /// the file gives them relative to its own directory.
+    /// Returns whether the service mounts paths of the host that it can write to, or that the file gives relative to its
+    /// own directory. See also [`crate::State::keeps_paths`].
     #[must_use]
     pub fn keeps_paths(&self) -> bool {
         let mounts = self.compose.volumes.iter();
@@ -125,6 +125,23 @@ impl ServiceSpec {
             == Some("vip")
     }
 
+    /// Returns the services (`NAME`) and containers (`container:NAME`) whose namespaces or mounts a service uses.
+    pub fn owners(&self) -> impl Iterator<Item = &str> {
+        let compose = &self.compose;
+        let modes = [&compose.network_mode, &compose.ipc, &compose.pid];
+        let modes = modes.into_iter().flatten().filter_map(|mode| {
+            let service = mode.strip_prefix("service:");
+            service.or_else(|| mode.starts_with("container:").then_some(mode))
+        });
+        let mounts = compose.volumes_from.iter().map(|source| {
+            let plain = source.strip_suffix(":ro");
+            plain
+                .or_else(|| source.strip_suffix(":rw"))
+                .unwrap_or(source)
+        });
+        modes.chain(mounts)
+    }
+
     fn mode(&self) -> Option<&str> {
         self.compose.deploy.as_ref()?.mode.as_deref()
     }
@@ -148,6 +165,7 @@ impl ServiceSpec {
     /// Checks the attributes of `deploy` whose values the file format does not restrict.
     pub(crate) fn check_deploy(&self) -> Result<(), String> {
         self.constraints()?;
+        self.check_marks()?;
         let deploy = self.compose.deploy.as_deref();
         let has_replicas =
             self.compose.scale.is_some() || deploy.is_some_and(|deploy| deploy.replicas.is_some());

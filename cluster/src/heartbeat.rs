@@ -84,8 +84,11 @@ impl State {
             .volumes
             .values()
             .filter_map(|name| self.volumes.get(name));
+        let shares_path = self.tracks_data() && spec.writes_to(crate::PathKind::Shared);
         service.replicas == 1
-            && volumes
-                .any(|volume| volume.spec.is_remote() && spec.writes_to_volume(&volume.spec.name))
+            && (shares_path
+                || volumes.any(|volume| {
+                    volume.spec.is_remote() && spec.writes_to_volume(&volume.spec.name)
+                }))
     }
 }

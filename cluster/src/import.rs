@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    History, Network, NetworkName, Stack, StackName, State, Task, TaskId, Volume, VolumeName,
+    ClusterVersion, History, Home, Network, NetworkName, Stack, StackName, State, Task, TaskId,
+    Volume, VolumeName,
 };
 
 /// The stacks of a machine with everything that belongs to them.
@@ -21,23 +22,58 @@ pub struct Import {
     pub networks: BTreeMap<NetworkName, Network>,
     /// Their volumes.
     pub volumes: BTreeMap<VolumeName, Volume>,
+    /// The homes of their other mounts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<StackName, Vec<Home>>,
 }
 
 impl State {
     /// Returns the stacks of a single machine.
     #[must_use]
     pub fn export(&self) -> Import {
+        let mut volumes = BTreeMap::clone(&self.volumes);
+        // The agent reports these again. The cluster may know them, if the machine has been one of its nodes.
+        volumes.retain(|name, volume| {
+            volume.tracking.owner.is_none()
+                && !(volume.tracking.is_undeclared && self.users_of_volume(name).is_empty())
+        });
         Import {
             stacks: BTreeMap::clone(&self.stacks),
             histories: BTreeMap::clone(&self.histories),
             tasks: BTreeMap::clone(&self.tasks),
             networks: BTreeMap::clone(&self.networks),
-            volumes: BTreeMap::clone(&self.volumes),
+            volumes,
+            homes: BTreeMap::clone(&self.homes),
         }
     }
 }
 
 impl Import {
+    /// Returns the version that a cluster needs to take these stacks.
+    pub(crate) fn needed_version(&self) -> ClusterVersion {
+        match self
+            .homes
+            .values()
+            .flatten()
+            .all(|home| home.place.is_on_host())
+        {
+            true => ClusterVersion::FIRST,
+            false => ClusterVersion::DATA,
+        }
+    }
+
+    /// Drops the fields that managers before [`ClusterVersion::DATA`] do not read.
+    pub(crate) fn drop_tracking(&mut self) {
+        self.homes.clear();
+        for volume in self.volumes.values_mut() {
+            volume.tracking = Default::default();
+        }
+        for task in self.tasks.values_mut() {
+            task.status.drop_tracking();
+            task.warning = None;
+        }
+    }
+
     /// Returns the digests of the secrets and configs that the stacks use.
     pub fn digests(&self) -> impl Iterator<Item = &str> {
         let services = self

@@ -15,6 +15,7 @@ mod bundle;
 mod certificates;
 mod change;
 pub mod convergence;
+mod data;
 mod deploy;
 mod devices;
 pub mod diff;
@@ -56,6 +57,7 @@ pub use apply_stack::ApplyStack;
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
+pub use data::*;
 pub use deploy::Constraint;
 pub use devices::device_names;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
@@ -73,8 +75,8 @@ pub use membership::{
 };
 pub use needs::HostNeed;
 pub use node::{
-    Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, Volume,
-    names as node_names, overlap,
+    Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
+    overlap,
 };
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice};
 pub use pools::PoolFlags;

@@ -54,3 +54,9 @@ pub const CERTIFICATE_LIFE_RANGE_MS: std::ops::RangeInclusive<u64> =
     10_000..=10 * CERTIFICATE_LIFE_MS;
 /// Replaced authorities that are kept for absent nodes. Each adds a certificate to every TLS handshake.
 pub const FORMER_AUTHORITIES: usize = 8;
+/// Anonymous volumes of one container, and unknown volumes in one report of a node.
+pub const REPORTED_VOLUMES: usize = 10_000;
+/// Homes of a stack. Beyond that, the oldest ones of removed services are forgotten.
+pub const HOMES: usize = 10_000;
+/// Milliseconds for which a move keeps services stopped after the last sign of life from its command.
+pub const MOVE_LEASE_MS: u64 = 10_000;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use compose_spec::{MountKind, is_device_name};
+use compose_spec::is_device_name;
 use serde::{Deserialize, Serialize};
 
-use crate::{Node, ServiceSpec, device_names};
+use crate::{Node, PathKind, ServiceSpec, device_names};
 
 /// Something that only some hosts have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,12 +45,11 @@ impl ServiceSpec {
                 .map(HostNeed::Cgroup),
         );
         // The nodes of these services do not depend on their paths.
-        if !self.is_global() && !self.relative_paths {
-            let binds = compose
-                .volumes
-                .iter()
-                .filter(|mount| mount.kind == MountKind::Bind);
-            needs.extend(binds.filter_map(|mount| mount.source.clone().map(HostNeed::Path)));
+        if !self.is_global() && !self.needs_project_files() {
+            let binds = self
+                .binds()
+                .filter(|(mount, kind)| *kind != PathKind::PerNode || !mount.creates_source());
+            needs.extend(binds.filter_map(|(mount, _)| mount.source.clone().map(HostNeed::Path)));
         }
         needs
     }

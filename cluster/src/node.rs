@@ -1,4 +1,4 @@
-//! Nodes, which run tasks, and the networks and volumes that tasks share.
+//! Nodes, which run tasks, and the networks that tasks share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     HostNeed, Lease, Member, NetworkName, NetworkSpec, NodeId, StackName, Timestamp, Version,
-    VolumeName, VolumeSpec,
+    VolumeName,
 };
 
 /// A machine that runs tasks.
@@ -116,28 +116,6 @@ pub struct Network {
     pub version: Version,
 }
 
-/// A named volume. It outlives its stack unless the user removes it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Volume {
-    /// The volume as its stack declares it.
-    pub spec: VolumeSpec,
-    /// The stack that created the volume.
-    pub stack: StackName,
-    /// The node that has the data, once a task that uses the volume was placed.
-    pub node: Option<NodeId>,
-    /// Further nodes with data of their own, because a service that uses the volume runs once on each node.
-    #[serde(default)]
-    pub further_nodes: BTreeSet<NodeId>,
-    /// Whether the user has requested removal (`orc down -v`). The volume disappears once the agent has deleted its
-    /// data.
-    pub removing: bool,
-    /// When the volume was first declared.
-    #[serde(default)]
-    pub created_at: Timestamp,
-    /// The last change to the volume.
-    pub version: Version,
-}
-
 /// A task's interface in a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
@@ -149,13 +127,16 @@ pub struct Endpoint {
     pub v6: Option<Ipv6Addr>,
 }
 
-/// Networks and volumes that an agent has removed.
+/// Networks and volumes that an agent has removed, and volumes that it has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedResources {
     /// Networks that no longer exist on the node.
     pub networks: Vec<NetworkName>,
     /// Volumes whose data was deleted.
     pub volumes: Vec<VolumeName>,
+    /// Volumes on the node's disk that its assignments lack.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub found: Vec<crate::FoundVolume>,
 }
 
 impl NodeState {
@@ -182,14 +163,6 @@ impl Node {
         let own = self.member.labels.get(name);
         own.or_else(|| self.description.labels.get(name))
             .map(String::as_str)
-    }
-}
-
-impl Volume {
-    /// Returns whether a node has data of the volume.
-    #[must_use]
-    pub fn is_on(&self, node: NodeId) -> bool {
-        self.node == Some(node) || self.further_nodes.contains(&node)
     }
 }
 

@@ -36,8 +36,10 @@ pub struct State {
     pub nodes: Table<NodeId, Node>,
     /// Networks with their subnets.
     pub networks: Table<NetworkName, Network>,
-    /// Named volumes.
+    /// Volumes.
     pub volumes: Table<VolumeName, Volume>,
+    /// The homes of other mounts, by stack.
+    pub homes: Table<StackName, Vec<crate::Home>>,
     /// Secrets and configs that users created by hand, by [`crate::FileKind::key`].
     pub files: Table<String, StoredFile>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
@@ -80,6 +82,7 @@ impl PartialEq for State {
             && self.nodes == other.nodes
             && self.networks == other.networks
             && self.volumes == other.volumes
+            && self.homes == other.homes
             && self.files == other.files
     }
 }

@@ -59,7 +59,11 @@ pub struct Transfer {
 impl fmt::Display for Transfer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (done, total) = (self.done_bytes, self.total_bytes);
-        if total >= 1_000_000_000 {
+        if total == 0 && done >= 10_000_000 {
+            write!(f, "{} MB", done / 1_000_000)
+        } else if total == 0 {
+            write!(f, "{} kB", done.div_ceil(1_000))
+        } else if total >= 1_000_000_000 {
             let tenths =
                 |bytes: u64| format!("{}.{}", bytes / 1_000_000_000, bytes / 100_000_000 % 10);
             write!(f, "{}/{} GB", tenths(done), tenths(total))
@@ -86,6 +90,7 @@ mod tests {
         };
         check(31_400_000, 97_900_000, "31/97 MB");
         check(0, 700, "0/1 kB");
+        check(31_400_000, 0, "31 MB");
         check(940_000_000, 1_250_000_000, "0.9/1.2 GB");
     }
 }

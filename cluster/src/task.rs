@@ -39,8 +39,7 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     /// The service's `force_update` when the task was created.
     #[serde(default)]
     pub force_update: u64,
-    /// The service's `volume_renewals` when the task was created. Tasks of a slot with the same value share anonymous
-    /// volumes.
+    /// The generation of its anonymous volumes, which the tasks of a slot share. At least the service's `volume_renewals`.
     #[serde(default)]
     pub volume_renewals: u64,
     /// The old task of the same slot, which stops once this one is prepared. This task then starts with the same
@@ -61,6 +60,9 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     /// The node that `orc rebalance` chose for the task's successor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<NodeId>,
+    /// Set if the task had to start without the anonymous volumes of its slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// When the manager created the task.
     pub created_at: Timestamp,
     /// When the task was first reported as ready or as completed.
@@ -139,6 +141,12 @@ pub struct TaskStatus {
     /// Whether the task is waiting for its image, unless that is known not to exist.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_pulling: bool,
+    /// The anonymous volumes of the container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<crate::VolumeName>,
+    /// Set if a commit has replaced files that a container wrote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A problem that prevents a task's progress.
@@ -259,6 +267,11 @@ pub struct CheckResult {
 }
 
 impl Task {
+    /// Returns what users must know about the task's data.
+    pub fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.warning.iter().chain(&self.status.warning)
+    }
+
     /// Returns whether the container has a living process, of any generation: running, paused or stopping.
     pub fn is_alive(&self) -> bool {
         self.container().is_some_and(ContainerStatus::is_alive)

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ChangeKind, ManagersAction, Node, Refusal, State};
+use crate::{ChangeKind, ManagersAction, MembershipAction, Node, Refusal, ResourceAction, State};
 
 /// The first two numbers of a release. Releases that differ only in the third one have the same formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,6 +19,8 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(0, 1);
     /// Adds [`crate::Certificates`].
     pub const CERTIFICATES: Self = Self(0, 2);
+    /// Adds homes, anonymous volumes, working directories and moves of volumes.
+    pub const DATA: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
 
@@ -101,6 +103,11 @@ impl ChangeKind {
         match self {
             Self::Once(_, kind) => kind.needed_version(),
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
+            Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
+            Self::ApplyStack(request) if request.spec.has_checkouts() => ClusterVersion::DATA,
+            Self::Membership(MembershipAction::Admit(candidate)) => {
+                candidate.import.needed_version()
+            }
             _ => ClusterVersion::FIRST,
         }
     }

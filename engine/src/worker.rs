@@ -6,9 +6,9 @@ use api::control::control_server::Control;
 use api::control::{
     Accepted, ApplyStackReply, ApplyStackRequest, BlobChunk, BlobReply, CreateOneOffRequest,
     GetClusterReply, GetClusterRequest, GetHistoryReply, GetHistoryRequest, HoldOneOffRequest,
-    ListReply, ListRequest, PlanMovesReply, PlanMovesRequest, RemoveStackRequest, ResourcesReply,
-    ResourcesRequest, ScaleRequest, SetMembershipRequest, SetResourceRequest, SetRunRequest,
-    VersionReply, VersionRequest, WatchEvent, WatchRequest,
+    ListReply, ListRequest, PlanMovesReply, PlanMovesRequest, PlanVolumeMoveRequest,
+    RemoveStackRequest, ResourcesReply, ResourcesRequest, ScaleRequest, SetMembershipRequest,
+    SetResourceRequest, SetRunRequest, VersionReply, VersionRequest, WatchEvent, WatchRequest,
 };
 use api::convert::to_json;
 use api::refusal;
@@ -115,6 +115,10 @@ impl Control for WorkerControl {
     }
 
     async fn plan_moves(&self, _: Request<PlanMovesRequest>) -> Answer<PlanMovesReply> {
+        self.refuse()
+    }
+
+    async fn plan_volume_move(&self, _: Request<PlanVolumeMoveRequest>) -> Answer<PlanMovesReply> {
         self.refuse()
     }
 

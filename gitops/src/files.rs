@@ -91,6 +91,13 @@ impl CommitFiles {
 
     /// Returns the entry at a path, and its path without symbolic links, relative to the root.
     pub(crate) fn find(&self, path: &Path) -> io::Result<(PathBuf, &Entry)> {
+        let found = self.resolve(path)?;
+        let entry = self.tree.get(&found).ok_or(rustix::io::Errno::NOENT)?;
+        Ok((found, entry))
+    }
+
+    /// Follows the links in a path, which need not exist. The result is relative to the root.
+    pub(crate) fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let outside = || {
             io::Error::new(
                 io::ErrorKind::PermissionDenied,
@@ -125,8 +132,7 @@ impl CommitFiles {
                 _ => found = here,
             }
         }
-        let entry = self.tree.get(&found).ok_or(rustix::io::Errno::NOENT)?;
-        Ok((found, entry))
+        Ok(found)
     }
 
     /// Returns the entry at a path from [`Self::find`] and all entries below it, parents first.

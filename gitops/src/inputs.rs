@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use cluster::compose_spec::Files;
 
 use crate::files::CommitFiles;
+use crate::storage::Storage;
 
 /// A path, and the property that the loader has used.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +17,10 @@ enum Input {
     Content(PathBuf),
     /// Only whether it is a file or a directory, and where it leads.
     Kind(PathBuf),
+    /// A path from the root of the repository that is mounted read-only: whether any container can write there.
+    Shown(PathBuf),
+    /// The same for a writable mount in the working directory. It only affects other mounts.
+    Written(PathBuf),
 }
 
 /// The inputs of a stack.
@@ -23,10 +28,21 @@ enum Input {
 pub(crate) struct Inputs(Vec<Input>);
 
 impl Inputs {
+    /// Returns the paths in the working directory that the stack can write to.
+    pub(crate) fn written(&self) -> impl Iterator<Item = PathBuf> {
+        self.0.iter().filter_map(|input| match input {
+            Input::Written(path) => Some(path.clone()),
+            _ => None,
+        })
+    }
+
     /// Returns a text that is the same for two commits if and only if the inputs are.
-    pub(crate) fn describe(&self, files: &CommitFiles) -> String {
+    pub(crate) fn describe(&self, files: &CommitFiles, storage: &Storage) -> String {
         let line = |input: &Input| {
-            let (Input::Content(path) | Input::Kind(path)) = input;
+            let (Input::Content(path)
+            | Input::Kind(path)
+            | Input::Shown(path)
+            | Input::Written(path)) = input;
             let relative = |path: &Path| {
                 path.strip_prefix(files.root())
                     .unwrap_or(path)
@@ -35,6 +51,8 @@ impl Inputs {
             };
             let value = match input {
                 Input::Content(_) => files.id(path).unwrap_or_default(),
+                Input::Shown(_) if storage.is_written(path) => "written".to_owned(),
+                Input::Shown(_) | Input::Written(_) => return String::new(),
                 Input::Kind(_) => {
                     let target = relative(&files.real_path(path));
                     format!("{} {} {target}", files.is_file(path), files.is_dir(path))
@@ -72,6 +90,16 @@ impl<'a> Recorder<'a> {
         self.inputs
             .borrow_mut()
             .insert(Input::Content(path.to_owned()));
+    }
+
+    /// Records that the stack mounts a path, given from the root of the repository.
+    pub(crate) fn mount(&self, path: &Path, read_only: bool) {
+        let input = if read_only {
+            Input::Shown
+        } else {
+            Input::Written
+        };
+        self.inputs.borrow_mut().insert(input(path.to_owned()));
     }
 
     /// Records an error of the commit's files. Only the kind `Other` may pass by itself.

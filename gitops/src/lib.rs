@@ -15,6 +15,7 @@ mod remotes;
 mod service;
 mod signature;
 mod snapshot;
+mod storage;
 mod sync;
 mod unsupported;
 mod webhook;

@@ -13,11 +13,12 @@ use ring::digest::{SHA256, digest};
 use crate::files::CommitFiles;
 use crate::inputs::{Inputs, Recorder};
 use crate::prepare::{Prepared, prepare};
+use crate::storage::Storage;
 
 /// A stack as it was last loaded.
 pub(crate) struct Known {
     pub(crate) entry: StackEntry,
-    inputs: Inputs,
+    pub(crate) inputs: Inputs,
     pub(crate) definition: Definition,
     /// Its request, until that is applied.
     pub(crate) prepared: Option<Box<Prepared>>,
@@ -35,6 +36,7 @@ pub(crate) struct CommitReader<'a> {
     pub(crate) commit: &'a Commit,
     pub(crate) files: CommitFiles,
     pub(crate) target: Target,
+    pub(crate) storage: Storage,
 }
 
 impl CommitReader<'_> {
@@ -60,6 +62,7 @@ impl CommitReader<'_> {
                 .collect(),
             None => vec![(None, StackEntry::new(path.into()))],
         };
+        let are_listed = entries.iter().all(|(name, _)| name.is_some());
         let (mut before, mut loaded) = (std::mem::take(known), 0);
         for (name, entry) in entries {
             let old = match &name {
@@ -85,6 +88,9 @@ impl CommitReader<'_> {
             let (name, new) = self.load(name, entry)?;
             known.insert(name, new);
         }
+        if are_listed {
+            self.share_written(known)?;
+        }
         let commit = cluster::short_commit(&self.commit.id);
         tracing::info!(
             "source `{}` at {commit}: loaded {loaded} of {} stacks",
@@ -95,6 +101,20 @@ impl CommitReader<'_> {
             .iter()
             .map(|(name, stack)| (name.clone(), stack.definition.clone()));
         Ok((definitions.collect(), prune))
+    }
+
+    /// Loads those stacks again that mount a path which a later one writes to.
+    fn share_written(&self, known: &mut KnownStacks) -> Result<(), String> {
+        self.storage
+            .written
+            .borrow_mut()
+            .extend(known.values().flat_map(|stack| stack.inputs.written()));
+        for (name, stack) in known {
+            if stack.definition.inputs != self.digest(Some(name), &stack.entry, &stack.inputs) {
+                *stack = self.load(Some(name.clone()), stack.entry.clone())?.1;
+            }
+        }
+        Ok(())
     }
 
     /// Loads a stack, and records its inputs. Fails only if a mistake hides the name of the stack.
@@ -169,7 +189,7 @@ impl CommitReader<'_> {
         let (loaded, warnings) =
             loader.load_with_warnings(name.map(|name| name.0.as_str()), entry)?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
-        let mut prepared = prepare(files, &loaded, project)
+        let mut prepared = prepare(files, &loaded, project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
         prepared
             .request
@@ -204,7 +224,7 @@ impl CommitReader<'_> {
             entry,
             &settings.env,
             settings.restricted,
-            inputs.describe(&self.files),
+            inputs.describe(&self.files, &self.storage),
         );
         let sum = digest(&SHA256, &api::convert::to_json(&all));
         api::hex::encode(&sum.as_ref()[..16])

@@ -36,7 +36,7 @@ impl Follower {
             let warnings = lock(&self.0.warnings);
             for (name, stack) in &mut view.stacks {
                 let found = warnings.get(&(view.name.clone(), name.clone()));
-                stack.warnings = found.cloned().unwrap_or_default();
+                stack.warnings.extend(found.cloned().unwrap_or_default());
             }
         }
         Ok(views)

@@ -15,6 +15,7 @@ use crate::inputs::Recorder;
 use crate::load::{CommitReader, Known, KnownStacks};
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
+use crate::storage::Storage;
 use crate::{Follower, lock};
 
 /// The commit of a source that was read last, with its stacks.
@@ -161,7 +162,13 @@ impl Follower {
             return Ok(prepared);
         }
         let (stack, entry) = (stack.clone(), known.entry.clone());
+        let written: Vec<_> = cache
+            .stacks
+            .values()
+            .flat_map(|known| known.inputs.written())
+            .collect();
         let load = move |reader: &CommitReader<'_>| {
+            reader.storage.written.borrow_mut().extend(written);
             reader.prepare(&Recorder::new(&reader.files), Some(&stack), &entry)
         };
         let loaded = self
@@ -208,6 +215,11 @@ impl Follower {
         } else {
             Target::Node
         };
+        let (storage, source) = self
+            .0
+            .sources
+            .read(move |state| (Storage::of(state, &source), source))
+            .await?;
         let work = tokio::task::spawn_blocking(move || {
             let files = snapshot.open()?;
             Ok(read(&CommitReader {
@@ -216,6 +228,7 @@ impl Follower {
                 commit: &snapshot.commit,
                 files,
                 target,
+                storage,
             }))
         });
         let result = work

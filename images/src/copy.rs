@@ -2,7 +2,7 @@
 //! directory of the host. Every path is resolved inside the tree, so that symbolic links cannot lead outside.
 
 mod fingerprint;
-mod pack;
+pub(crate) mod pack;
 mod pipe;
 mod select;
 #[cfg(test)]

@@ -96,3 +96,9 @@ pub const DOCKER_EXPORT: Duration = Duration::from_secs(600);
 pub const COPY_BUFFER_BYTES: usize = 256 << 10;
 /// Bytes at the beginning of a program in which linkers put the path of its loader.
 pub const ELF_HEADER_BYTES: u64 = 4096;
+/// The unit in which a move compares large files. The sender keeps 16 bytes for each.
+pub const MOVE_BLOCK_BYTES: u64 = 256 << 10;
+/// Bytes of the names in one directory of a moving volume.
+pub const LISTING_BYTES: u64 = 256 << 20;
+/// Parts with data that an archive lists for one file. Further holes are stored as zeros.
+pub const SPARSE_PARTS: usize = 30_000;

@@ -19,6 +19,24 @@ pub(crate) type Attribute = (Vec<u8>, Vec<u8>);
 /// # Errors
 /// The attributes cannot be read.
 pub(crate) fn portable(file: impl AsFd) -> io::Result<Vec<Attribute>> {
+    read(file, is_portable)
+}
+
+/// Returns whether an attribute belongs to the data of a volume: all do, except the labels of the host.
+pub(crate) fn is_data(name: &[u8]) -> bool {
+    let of_host: [&[u8]; 4] = [
+        b"security.selinux",
+        b"security.ima",
+        b"security.evm",
+        b"security.SMACK",
+    ];
+    let kept: [&[u8]; 4] = [b"user.", b"trusted.", b"security.", b"system.posix_acl_"];
+    kept.iter().any(|start| name.starts_with(start))
+        && !of_host.iter().any(|start| name.starts_with(start))
+}
+
+/// Returns some attributes of an open file.
+pub(crate) fn read(file: impl AsFd, is_wanted: fn(&[u8]) -> bool) -> io::Result<Vec<Attribute>> {
     let mut names = vec![0; limits::XATTR_BYTES];
     let length = match rustix::fs::flistxattr(&file, &mut names[..]) {
         Ok(length) => length,
@@ -28,7 +46,7 @@ pub(crate) fn portable(file: impl AsFd) -> io::Result<Vec<Attribute>> {
     let mut found = Vec::new();
     for name in names[..length]
         .split(|b| *b == 0)
-        .filter(|name| is_portable(name))
+        .filter(|name| is_wanted(name))
     {
         let mut value = vec![0; limits::XATTR_BYTES];
         let length = match rustix::fs::fgetxattr(&file, name, &mut value[..]) {

@@ -8,9 +8,9 @@ use api::control::set_run_request::Action;
 use api::control::{
     Accepted, ApplyStackReply, ApplyStackRequest, BlobChunk, BlobReply, CreateOneOffRequest,
     GetClusterReply, GetClusterRequest, GetHistoryReply, GetHistoryRequest, HoldOneOffRequest,
-    ListReply, ListRequest, PlanMovesReply, PlanMovesRequest, RemoveStackRequest, ResourcesReply,
-    ResourcesRequest, ScaleRequest, SetMembershipRequest, SetResourceRequest, SetRunRequest,
-    VersionReply, VersionRequest, WatchRequest,
+    ListReply, ListRequest, PlanMovesReply, PlanMovesRequest, PlanVolumeMoveRequest,
+    RemoveStackRequest, ResourcesReply, ResourcesRequest, ScaleRequest, SetMembershipRequest,
+    SetResourceRequest, SetRunRequest, VersionReply, VersionRequest, WatchRequest,
 };
 use api::convert::{from_json, run_action_from, to_json};
 use api::limits::MAX_BLOB_BYTES;
@@ -319,6 +319,22 @@ impl Control for ControlService {
 
     async fn plan_moves(&self, _: Request<PlanMovesRequest>) -> Answer<PlanMovesReply> {
         let moves_json = to_json(&crate::ask::read(&self.events, scheduler::rebalance).await?);
+        Ok(Response::new(PlanMovesReply { moves_json }))
+    }
+
+    async fn plan_volume_move(
+        &self,
+        request: Request<PlanVolumeMoveRequest>,
+    ) -> Answer<PlanMovesReply> {
+        let PlanVolumeMoveRequest { volume, from, to } = request.into_inner();
+        let plan = move |state: &_| {
+            scheduler::plan_volume_move(state, &VolumeName(volume), NodeId(from), to.map(NodeId))
+        };
+        let moves_json = to_json(
+            &crate::ask::read(&self.events, plan)
+                .await?
+                .map_err(Status::failed_precondition)?,
+        );
         Ok(Response::new(PlanMovesReply { moves_json }))
     }
 

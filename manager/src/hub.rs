@@ -134,6 +134,7 @@ fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message
                 None => stacks.extend(state.stacks.keys().cloned()),
             },
             Event::Volume(name) => match state.volumes.get(name) {
+                Some(volume) if !volume.is_in_stack_view() => {}
                 Some(volume) => _ = stacks.insert(volume.stack.clone()),
                 None => stacks.extend(state.stacks.keys().cloned()),
             },

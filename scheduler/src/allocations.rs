@@ -82,7 +82,7 @@ impl<'a> Allocations<'a> {
     /// Returns the node that has a volume's data, or will have it after this round. A volume on a server has none.
     pub(crate) fn volume_node(&self, volume: &VolumeName) -> Option<NodeId> {
         let found = self.state.volumes.get(volume)?;
-        if found.spec.is_remote() {
+        if !found.spec.has_one_home() {
             return None;
         }
         found.node.or_else(|| self.volumes.get(volume).copied())

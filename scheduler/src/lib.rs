@@ -26,5 +26,5 @@ mod update;
 mod wait;
 
 pub use decide::{Decision, decide, decide_all, decide_touched};
-pub use place::rebalance;
+pub use place::{plan_volume_move, rebalance};
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

@@ -1,9 +1,10 @@
 //! Forgets objects of which nothing is left, which frees their names and addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    ChangeKind, DesiredState, Forgotten, NetworkName, Phase, StackName, Task, VolumeName,
+    ChangeKind, DataAction, DesiredState, Forgotten, MoveStep, NetworkName, NodeState, Phase,
+    ResourceAction, StackName, Task, Volume, VolumeName,
 };
 
 use crate::decide::Round;
@@ -67,14 +68,54 @@ pub(crate) fn stacks(round: &mut Round<'_>, touched: &BTreeSet<StackName>) {
             let mut users = state.services_in(&network.spec.name);
             network.stack == *name && users.all(|user| user.stack == *name)
         };
+        // A slot that has left a lost node does not wait for it now either.
+        let is_left_behind = |volume: &Volume| {
+            volume.tracking.owner.is_some() && volume.nodes().all(|node| !state.is_up(node))
+        };
         let volumes = state
             .volumes
             .values()
-            .any(|volume| volume.stack == *name && volume.removing);
+            .any(|volume| volume.stack == *name && volume.removing && !is_left_behind(volume));
         if !volumes && !state.networks.values().any(leaves) {
             round
                 .changes
                 .push(ChangeKind::Forget(Forgotten::Stack(name.clone())));
         }
     }
+}
+
+/// Cancels the moves of volumes whose command or nodes do not answer.
+pub(crate) fn moves(round: &mut Round<'_>) {
+    let (state, mut abandoned) = (round.state, BTreeMap::new());
+    let is_ready = |node| {
+        state
+            .nodes
+            .get(&node)
+            .is_some_and(|node| node.state == NodeState::Ready)
+    };
+    for (name, volume) in &state.volumes {
+        match volume.tracking.moving {
+            Some(moving)
+                if round.now < moving.until && is_ready(moving.from) && is_ready(moving.to) =>
+            {
+                round.wake_at(Some(moving.until))
+            }
+            Some(moving) => {
+                _ = abandoned
+                    .entry((moving.id, moving.from, moving.to))
+                    .or_insert((BTreeSet::new(), moving))
+                    .0
+                    .insert(name.clone())
+            }
+            None => {}
+        }
+    }
+    let cancel = |(names, moving)| {
+        ChangeKind::SetResource(ResourceAction::Data(DataAction::Move(
+            names,
+            moving,
+            MoveStep::Cancel,
+        )))
+    };
+    round.changes.extend(abandoned.into_values().map(cancel));
 }

@@ -6,6 +6,7 @@ mod building;
 mod cluster;
 mod commands;
 mod confinement;
+mod data;
 mod dependencies;
 mod devices;
 mod drivers;

@@ -54,6 +54,8 @@ pub(crate) struct Machine {
     pub(crate) namespaces: BTreeMap<TaskId, Vec<IpAddr>>,
     pub(crate) bridges: BTreeSet<String>,
     pub(crate) volumes: BTreeSet<String>,
+    /// The content of mounted directories.
+    pub(crate) markers: BTreeMap<PathBuf, u64>,
     pub(crate) records: BTreeMap<TaskId, Record>,
     /// The actions that wait for the exit of a container. They do not survive the agent.
     pub(crate) watchers: BTreeMap<TaskId, ActionId>,
@@ -158,10 +160,11 @@ impl Machine {
             }
             Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
                 self.volumes.insert(name.clone());
-                Outcome::Path(PathBuf::from(format!("/volumes/{name}")))
+                Outcome::Path(volume_path(name))
             }
             Action::RemoveVolume(name) => {
                 self.volumes.remove(name);
+                self.markers.remove(&volume_path(name));
                 Outcome::Done
             }
             Action::CreateNetns(task) => {
@@ -370,4 +373,8 @@ fn no_such_container(task: TaskId) -> Failure {
         message: format!("no running container for {task}"),
         kind: FailureKind::Gone,
     }
+}
+
+pub(crate) fn volume_path(name: &str) -> PathBuf {
+    format!("/volumes/{name}").into()
 }

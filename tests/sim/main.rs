@@ -8,6 +8,7 @@
 
 mod agents;
 mod check;
+mod data;
 mod faults;
 mod git;
 mod machine;

@@ -41,6 +41,10 @@ pub(crate) enum Sabotage {
     HiddenReasons,
     /// Machines do not remove volumes.
     KeptVolumes,
+    /// Volumes move without their data.
+    MovesWithoutCopy,
+    /// Each task gets new anonymous volumes.
+    RenewedVolumes,
 }
 
 pub(crate) fn corrupt_message(message: &mut PeerMessage, sabotage: Option<Sabotage>) {
@@ -67,6 +71,7 @@ pub(crate) fn corrupt_assignments(update: &mut Received, sabotage: Option<Sabota
     };
     for task in tasks {
         match sabotage {
+            Some(Sabotage::RenewedVolumes) => task.volume_renewals = task.id.0 >> 40,
             Some(Sabotage::OpenGates) => task.gate = Gate::Open,
             Some(Sabotage::OneAddress) => task
                 .endpoints

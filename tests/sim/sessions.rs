@@ -51,6 +51,7 @@ pub(crate) fn description(host: usize) -> NodeDescription {
         architecture: "amd64".to_owned(),
         control: Some((address, 7946).into()),
         data: Some((address, 4790).into()),
+        program: env!("CARGO_PKG_VERSION").to_owned(),
         ..NodeDescription::default()
     }
 }

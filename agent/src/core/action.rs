@@ -128,6 +128,10 @@ pub enum Action {
     EnsureVolume(String, BTreeMap<String, String>),
     /// Creates a volume from these parts of a bundle unless it exists. Results in [`Outcome::Path`].
     CopyBundle(String, Vec<String>),
+    /// Finds a volume that must exist. Results in [`Outcome::Path`].
+    FindVolume(String),
+    /// Updates the tracked files of mounts. Results in [`Outcome::Saved`].
+    CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
     RemoveVolume(String),
     /// Creates the task's network namespace unless it exists. Results in [`Outcome::Path`].
@@ -197,6 +201,8 @@ pub enum Outcome {
     Blob(Vec<u8>),
     /// The path of the created object.
     Path(PathBuf),
+    /// The new paths of files that containers had written, and a commit has replaced.
+    Saved(Vec<PathBuf>),
     /// The container was started.
     Started(Started),
     /// The container exited.
@@ -251,6 +257,8 @@ impl fmt::Display for Action {
             Action::RemoveNetwork(name) => write!(f, "remove network {name}"),
             Action::EnsureVolume(name, _) => write!(f, "ensure volume {name}"),
             Action::CopyBundle(name, _) => write!(f, "copy a bundle to volume {name}"),
+            Action::FindVolume(name) => write!(f, "find volume {name}"),
+            Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
             Action::CreateNetns(task) => write!(f, "create netns {task}"),
             Action::RemoveNetns(task) => write!(f, "remove netns {task}"),
@@ -322,4 +330,36 @@ impl fmt::Display for BalanceText<'_> {
         }
         f.write_str(&parts.join("; "))
     }
+}
+
+/// The arguments of [`Action::CheckOut`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct CheckOut {
+    /// The task that mounts the files.
+    pub task: TaskId,
+    /// The id of its image.
+    pub image: String,
+    /// Its user, unless that is the one of the image.
+    pub user: Option<String>,
+    /// The mounts.
+    pub mounts: Vec<TrackedMount>,
+    /// Whether paths that exist stay as they are, because the old version may still use them.
+    pub only_missing: bool,
+}
+
+/// A mount in which tracked files are beside those of containers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TrackedMount {
+    /// The name of its volume.
+    pub volume: String,
+    /// Its path in that volume.
+    pub path: PathBuf,
+    /// The name of the volume with the committed files.
+    pub source: String,
+    /// The parts of their bundle.
+    pub parts: Vec<String>,
+    /// Whether `volume` was created as a copy of that bundle.
+    pub is_original: bool,
+    /// Whether the task can write to it.
+    pub is_writable: bool,
 }

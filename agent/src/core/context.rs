@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use cluster::view::{Assignments, TaskEndpoint};
-use cluster::{DesiredState, NetworkName, TaskId, Timestamp, VolumeName};
+use cluster::view::Assignments;
+use cluster::{NetworkName, Timestamp, VolumeName};
 use overlay_net::NetworkSpec;
 
 use super::AgentCore;
@@ -22,8 +22,6 @@ pub(crate) struct TaskContext<'a> {
     pub(super) assigned: Option<&'a Assignments>,
     pub(super) networks: &'a BTreeMap<NetworkName, Shared<NetworkSpec>>,
     pub(super) volumes: &'a BTreeMap<VolumeName, Shared<PathBuf>>,
-    /// Whether another task of the same slot inherits the slot's anonymous volumes.
-    pub(super) has_successor: bool,
     /// A copy of a bundle that must be removed with the task.
     pub(super) unused_copy: Option<String>,
     /// Whether another task of the service is ready.
@@ -50,7 +48,6 @@ impl AgentCore {
             assigned: self.assigned.as_ref(),
             networks: &self.networks,
             volumes: &self.volumes,
-            has_successor: is_removing && self.has_successor(local),
             unused_copy: is_removing.then(|| self.unused_copy(local)).flatten(),
             has_ready_peers: local.endpoint_status().running && self.has_ready_peers(local),
             waits_for_recovery: self.waits_for_recovery(local),
@@ -61,30 +58,6 @@ impl AgentCore {
             applied_update: self.endpoint_sync.applied(),
             next_update: self.endpoint_sync.next(),
         }
-    }
-
-    /// Returns whether another task of the slot exists or will be created, and inherits its anonymous volumes.
-    fn has_successor(&self, local: &LocalTask) -> bool {
-        let Some(origin) = &local.origin else {
-            return false;
-        };
-        let (service, slot) = (&origin.service, origin.slot);
-        let Some(assigned) = &self.assigned else {
-            return false;
-        };
-        assigned.services.get(service).is_some_and(|service| {
-            let expected =
-                slot <= service.slots && service.volume_renewals == origin.volume_renewals;
-            let is_successor = |(id, endpoint): (&TaskId, &TaskEndpoint)| {
-                let task = assigned.tasks.get(id);
-                let stays = task.is_some_and(|task| {
-                    !matches!(task.desired, DesiredState::Remove(_))
-                        && task.volume_renewals == origin.volume_renewals
-                });
-                *id != local.id && endpoint.slot == slot && stays
-            };
-            expected || service.tasks.iter().any(is_successor)
-        })
     }
 
     fn lease_end(&self, local: &LocalTask) -> Option<Timestamp> {

@@ -168,7 +168,8 @@ impl AgentCore {
             self.touched.networks.insert(name);
         }
         for name in delta.volumes.into_keys() {
-            self.volume(&name);
+            // A move or an import may have brought it back since its removal.
+            self.volume(&name).doubt_absence();
             self.touched.volumes.insert(name);
         }
     }

@@ -27,6 +27,7 @@ mod task;
 mod tests;
 mod timers;
 pub(crate) mod translate;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -36,8 +37,8 @@ use cluster::{NetworkName, NodeId, RemovedResources, ServiceKey, TaskId, Timesta
 use overlay_net::NetworkSpec;
 
 pub use action::{
-    Action, ActionId, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome, Output,
-    ProbeRequest, Report, Update,
+    Action, ActionId, CheckOut, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome,
+    Output, ProbeRequest, Report, TrackedMount, Update,
 };
 pub use task::record::{ORIGIN_LABEL, Origin, Record};
 pub use task::restart::backoff_ms;

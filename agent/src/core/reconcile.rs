@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{NetworkName, Problem, TaskId, TaskStatus, Timestamp, VolumeName};
+use cluster::{NetworkName, Problem, TaskId, TaskStatus, Timestamp};
 
 use super::action::{Action, ActionId, Output, Report};
 use super::endpoints::{self, LocalStatus};
@@ -39,7 +39,12 @@ impl AgentCore {
         }
     }
 
-    fn begin(&mut self, owner: Owner, action: Action, outputs: &mut Vec<Output>) -> ActionId {
+    pub(super) fn begin(
+        &mut self,
+        owner: Owner,
+        action: Action,
+        outputs: &mut Vec<Output>,
+    ) -> ActionId {
         self.actions += 1;
         let id = ActionId(self.actions);
         self.owners.insert(id, owner);
@@ -82,6 +87,7 @@ impl AgentCore {
         self.touched.reports.insert(id);
         if local.is_gone() {
             self.remove_user(id);
+            self.release_volumes(&mut local);
             if local.task.is_none() {
                 return;
             }
@@ -190,54 +196,6 @@ impl AgentCore {
         if !is_assigned && shared.is_some_and(|shared| shared.is_absent_and_unused()) {
             self.networks.remove(name);
             self.left_networks.remove(name);
-        }
-    }
-
-    fn reconcile_volume(&mut self, name: &VolumeName, now: Timestamp, outputs: &mut Vec<Output>) {
-        let assigned = self
-            .assigned
-            .as_ref()
-            .and_then(|assigned| assigned.volumes.get(name));
-        let is_assigned = assigned.is_some();
-        let removing = assigned.is_some_and(|volume| volume.removing);
-        let Some(shared) = self.volumes.get_mut(name) else {
-            return;
-        };
-        let mut wake = None;
-        // A removed task can stay assigned for longer than its volume, and must not bring that back.
-        let is_wanted = |id| {
-            self.assigned
-                .as_ref()?
-                .tasks
-                .get(&id)
-                .filter(|task| task.is_wanted())
-        };
-        let is_needed = is_assigned || shared.users().iter().copied().find_map(is_wanted).is_some();
-        match shared.next(removing, !removing && is_needed, now) {
-            Step::Nothing => {}
-            Step::Wait(at) => wake = Some(at),
-            Step::Report => {
-                shared.mark_reported();
-                self.removed.volumes.push(name.clone());
-            }
-            Step::Do(operation) => {
-                let labels = assigned
-                    .map(|volume| volume.spec.compose.labels.clone())
-                    .unwrap_or_default();
-                let action = match operation {
-                    Operation::Create => Action::EnsureVolume(name.0.clone(), labels),
-                    Operation::Remove => Action::RemoveVolume(name.0.clone()),
-                };
-                let id = self.begin(Owner::Volume(name.clone()), action, outputs);
-                if let Some(shared) = self.volumes.get_mut(name) {
-                    shared.begin(id, operation);
-                }
-            }
-        }
-        self.timers.set(&Key::Volume(name.clone()), wake);
-        let shared = self.volumes.get(name);
-        if !is_assigned && shared.is_some_and(|shared| shared.is_unused()) {
-            self.volumes.remove(name);
         }
     }
 

@@ -173,6 +173,14 @@ impl<T> Shared<T> {
         self.retry = None;
     }
 
+    /// Notes that it may exist although it was removed, and that failures may not repeat.
+    pub(crate) fn doubt_absence(&mut self) {
+        if matches!(self.state, State::Absent) {
+            (self.state, self.is_reported) = (State::Unknown, false);
+        }
+        self.retry = None;
+    }
+
     /// Notes that the manager may have missed earlier reports.
     pub(crate) fn report_again(&mut self) {
         self.is_reported = false;

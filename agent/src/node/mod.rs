@@ -1,4 +1,4 @@
-//! The service for requests of users to this node: logs, commands, files, images, and checks of
+//! The service for requests of users to this node: logs, commands, files, images, volumes, and checks of
 //! host ports.
 
 mod access;
@@ -6,11 +6,11 @@ mod command;
 mod files;
 mod images;
 mod logs;
+mod ports;
 mod processes;
 mod registry;
+mod volumes;
 
-use std::io;
-use std::net::{IpAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -23,19 +23,19 @@ use api::node::{
     ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest,
     ImagePushRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
     LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest,
-    OpenContextRequest, OpenedContext, PauseRequest, PortOwner, RunningPulls, SignalRequest,
-    StatsReply, StatsRequest, TaskRequest, TopReply, WatchPullsRequest,
+    OpenContextRequest, OpenedContext, PauseRequest, RunningPulls, SignalRequest, StatsReply,
+    StatsRequest, TaskRequest, TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest,
+    VolumeWrittenReply, WatchPullsRequest,
 };
 use cluster::view::StackView;
 use futures_util::Stream;
-use overlay_net::{Net, Protocol};
+use overlay_net::Net;
 use tokio::sync::{mpsc, oneshot};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::Containers;
 use crate::build::Builder;
 use crate::chain;
-use crate::limits::PORTS;
 use crate::peers::Peers;
 use crate::pull_tracker::PullTracker;
 use crate::run::Event;
@@ -50,6 +50,7 @@ pub struct NodeService {
     pub(crate) runtime: Containers,
     pub(crate) builder: Arc<Builder>,
     pub(crate) images: ImageStore,
+    pub(crate) volumes: ::images::volume::Volumes,
     pub(crate) net: Net,
     pub(crate) credentials: Credentials,
     pub(crate) manager: tonic::transport::Channel,
@@ -96,6 +97,8 @@ impl Node for NodeService {
     type ImageSaveStream = Answers<ImageBytes>;
     type CopyOutStream = Answers<ImageBytes>;
     type ExportStream = Answers<ImageBytes>;
+    type VolumeSendStream = Answers<VolumeChunk>;
+    type VolumeReceiveStream = Answers<Done>;
 
     async fn logs(&self, request: Request<LogsRequest>) -> Answer<Self::LogsStream> {
         Ok(Response::new(logs::read(
@@ -292,72 +295,34 @@ impl Node for NodeService {
     }
 
     async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {
-        let ports = request.into_inner().ports;
-        if ports.len() > PORTS {
-            return Err(Status::invalid_argument(format!(
-                "more than {PORTS} ports at once"
-            )));
-        }
-        let mut taken = Vec::new();
-        for port in ports {
-            let number = u16::try_from(port.port)
-                .map_err(|_| Status::invalid_argument(format!("{} is not a port", port.port)))?;
-            let protocol = if port.protocol == "udp" {
-                Protocol::Udp
-            } else {
-                Protocol::Tcp
-            };
-            let ip = match port.host_ip.as_str() {
-                "" => None,
-                text => Some(text.parse().map_err(|_| {
-                    Status::invalid_argument(format!("`{text}` is not an address"))
-                })?),
-            };
-            if let Some(ip) = ip.filter(|ip| !has_address(*ip)) {
-                // Another node of the cluster may have the address.
-                if self.peers.exist() {
-                    continue;
-                }
-                let message =
-                    format!("cannot publish ports on {ip}: this host does not have the address");
-                let hint = "`ip address` lists those that it has; nothing was started";
-                return Err(api::refusal::status(
-                    Code::FailedPrecondition,
-                    &message,
-                    Some(hint),
-                ));
-            }
-            if number == 0 {
-                continue;
-            }
-            let owner = self.net.port_owner(protocol, ip, number).await;
-            let owner = owner.map_err(|error| Status::internal(chain(&error)))?;
-            // The engine's own ports are not conflicts.
-            if let Some(owner) = owner.filter(|owner| owner.pid != std::process::id()) {
-                taken.push(PortOwner {
-                    port: Some(port),
-                    pid: owner.pid,
-                    command: owner.command,
-                });
-            }
-        }
-        let firewall_warning = self
-            .net
-            .forwarding_blocker()
-            .await
-            .map_err(|error| Status::internal(chain(&error)))?;
-        Ok(Response::new(CheckPortsReply {
-            taken,
-            firewall_warning: firewall_warning.unwrap_or_default(),
-        }))
+        self.taken_ports(request).await
     }
-}
 
-/// Returns whether ports can be published on an address: the host has it, or allows foreign ones
-/// (`ip_nonlocal_bind`).
-fn has_address(ip: IpAddr) -> bool {
-    let bound = UdpSocket::bind((ip, 0));
-    !bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    async fn volume_send(
+        &self,
+        request: Request<Streaming<VolumeSendRequest>>,
+    ) -> Answer<Self::VolumeSendStream> {
+        Ok(Response::new(volumes::send(
+            self.volumes.clone(),
+            request.into_inner(),
+        )))
+    }
+
+    async fn volume_receive(
+        &self,
+        request: Request<Streaming<VolumePart>>,
+    ) -> Answer<Self::VolumeReceiveStream> {
+        Ok(Response::new(volumes::receive(
+            self.clone(),
+            request.into_inner(),
+        )))
+    }
+
+    async fn volume_written(&self, request: Request<VolumePath>) -> Answer<VolumeWrittenReply> {
+        let is_written =
+            tokio::task::block_in_place(|| volumes::is_written(&self.volumes, request.get_ref()))?;
+        Ok(Response::new(VolumeWrittenReply { is_written }))
+    }
 }
 
 /// Converts an error of the runtime to a gRPC status.

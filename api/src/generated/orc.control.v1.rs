@@ -218,6 +218,15 @@ pub struct GetClusterReply {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlanMovesRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanVolumeMoveRequest {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub to: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlanMovesReply {
     #[prost(bytes = "vec", tag = "1")]
     pub moves_json: ::prost::alloc::vec::Vec<u8>,
@@ -710,6 +719,28 @@ pub mod control_client {
                 .insert(GrpcMethod::new("orc.control.v1.Control", "PlanMoves"));
             self.inner.unary(req, path, codec).await
         }
+        /// Plans `orc volume move`. The reply has a cluster::view::VolumePlan.
+        pub async fn plan_volume_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanVolumeMoveRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Control/PlanVolumeMove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Control", "PlanVolumeMove"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Promotes or demotes nodes, or changes the settings of the managers (cluster::ManagersAction).
         pub async fn set_managers(
             &mut self,
@@ -849,6 +880,11 @@ pub mod control_server {
         async fn plan_moves(
             &self,
             request: tonic::Request<super::PlanMovesRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status>;
+        /// Plans `orc volume move`. The reply has a cluster::view::VolumePlan.
+        async fn plan_volume_move(
+            &self,
+            request: tonic::Request<super::PlanVolumeMoveRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanMovesReply>, tonic::Status>;
         /// Promotes or demotes nodes, or changes the settings of the managers (cluster::ManagersAction).
         async fn set_managers(
@@ -1593,6 +1629,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PlanMovesSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Control/PlanVolumeMove" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanVolumeMoveSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::PlanVolumeMoveRequest>
+                    for PlanVolumeMoveSvc<T> {
+                        type Response = super::PlanMovesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanVolumeMoveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::plan_volume_move(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanVolumeMoveSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -681,6 +681,47 @@ pub struct CheckPortsReply {
     #[prost(string, tag = "2")]
     pub firewall_warning: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeSendRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_move: bool,
+    /// no container writes any more
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeChunk {
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+/// The first message has no data, and the others have nothing else.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumePart {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// 0 for an archive
+    #[prost(uint64, tag = "2")]
+    pub move_id: u64,
+    /// deletes the files that the volume has
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
+    #[prost(bytes = "vec", tag = "4")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumePath {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub path: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeWrittenReply {
+    #[prost(bool, tag = "1")]
+    pub is_written: bool,
+}
 /// Generated client implementations.
 pub mod node_client {
     #![allow(
@@ -1370,6 +1411,81 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ImageRemove"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends a volume: for each request its archive or the next pass of a move, and then an empty chunk.
+        pub async fn volume_send(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::VolumeSendRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::VolumeChunk>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/VolumeSend",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeSend"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Receives what `VolumeSend` has sent. Answers when it is ready, and whenever an archive or a pass is on the disk.
+        pub async fn volume_receive(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::VolumePart>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Done>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/VolumeReceive",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeReceive"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Returns whether containers have written files at a path of a working directory.
+        pub async fn volume_written(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VolumePath>,
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeWrittenReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/VolumeWritten",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeWritten"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         pub async fn check_ports(
             &mut self,
@@ -1622,6 +1738,39 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::ImageRemoveRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageListReply>, tonic::Status>;
+        /// Server streaming response type for the VolumeSend method.
+        type VolumeSendStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::VolumeChunk, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends a volume: for each request its archive or the next pass of a move, and then an empty chunk.
+        async fn volume_send(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::VolumeSendRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::VolumeSendStream>, tonic::Status>;
+        /// Server streaming response type for the VolumeReceive method.
+        type VolumeReceiveStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Done, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Receives what `VolumeSend` has sent. Answers when it is ready, and whenever an archive or a pass is on the disk.
+        async fn volume_receive(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::VolumePart>>,
+        ) -> std::result::Result<
+            tonic::Response<Self::VolumeReceiveStream>,
+            tonic::Status,
+        >;
+        /// Returns whether containers have written files at a path of a working directory.
+        async fn volume_written(
+            &self,
+            request: tonic::Request<super::VolumePath>,
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeWrittenReply>,
+            tonic::Status,
+        >;
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         async fn check_ports(
             &self,
@@ -2888,6 +3037,141 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ImageRemoveSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/VolumeSend" => {
+                    #[allow(non_camel_case_types)]
+                    struct VolumeSendSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::StreamingService<super::VolumeSendRequest>
+                    for VolumeSendSvc<T> {
+                        type Response = super::VolumeChunk;
+                        type ResponseStream = T::VolumeSendStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::VolumeSendRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::volume_send(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VolumeSendSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/VolumeReceive" => {
+                    #[allow(non_camel_case_types)]
+                    struct VolumeReceiveSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::StreamingService<super::VolumePart>
+                    for VolumeReceiveSvc<T> {
+                        type Response = super::Done;
+                        type ResponseStream = T::VolumeReceiveStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::VolumePart>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::volume_receive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VolumeReceiveSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/VolumeWritten" => {
+                    #[allow(non_camel_case_types)]
+                    struct VolumeWrittenSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::VolumePath>
+                    for VolumeWrittenSvc<T> {
+                        type Response = super::VolumeWrittenReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VolumePath>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::volume_written(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VolumeWrittenSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

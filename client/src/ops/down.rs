@@ -45,7 +45,11 @@ pub async fn down(dirs: &Dirs, found: Stack, options: &Options, output: &dyn Rep
     if !names.is_empty() {
         let mut target =
             Target::find(dirs, found.clone(), names, OneOffs::Included, dry_run).await?;
+        let slots = target.slots();
         target.remove(options.stop.clone(), output).await?;
+        if options.volumes {
+            target.remove_anonymous(slots).await?;
+        }
     } else if dry_run {
         plan(options, &found, &mut Client::connect(dirs).await?, output).await?;
     } else {
@@ -116,8 +120,10 @@ async fn volumes_to_remove(
     for VolumeView { volume, users } in client.resources().await?.volumes {
         let name = volume.spec.name;
         let own = match &stack.volumes {
-            Some(declared) => declared.contains(&name) && !volume.stack.is_standalone(),
-            None => volume.stack.0 == stack.name,
+            Some(declared) if volume.tracking.owner.is_none() => {
+                declared.contains(&name) && !volume.stack.is_standalone()
+            }
+            _ => volume.stack.0 == stack.name,
         };
         match users.iter().find(|user| user.stack.0 != stack.name) {
             _ if !own => {}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{RunAction, RunState, StopOptions};
+use cluster::{DataAction, RunAction, RunState, ServiceKey, StackName, StopOptions};
 
 use crate::Client;
 use crate::convergence::Goal;
@@ -237,6 +237,40 @@ impl Target {
         // Containers of `orc run --rm` were removed when they exited.
         self.retain(|_| true);
         self.remove_containers(output).await
+    }
+
+    /// Returns the services, each with a slot if only that replica is meant.
+    pub fn slots(&self) -> Vec<(String, Option<u32>)> {
+        let slot = |name: &String| {
+            self.watch
+                .replica(name)
+                .map_or((name.clone(), None), |(service, slot)| {
+                    (service.clone(), Some(*slot))
+                })
+        };
+        self.services.iter().map(slot).collect()
+    }
+
+    /// Deletes the anonymous volumes of removed containers.
+    pub async fn remove_anonymous(&mut self, slots: Vec<(String, Option<u32>)>) -> Outcome {
+        let (resources, stack) = (
+            self.client.resources().await?,
+            StackName(self.stack.name.clone()),
+        );
+        for (service, slot) in slots.into_iter().filter(|_| !self.dry_run) {
+            let key = ServiceKey::new(&stack, &service);
+            if resources
+                .volumes
+                .iter()
+                .flat_map(|view| &view.volume.tracking.owner)
+                .any(|owner| owner.service == key)
+            {
+                self.client
+                    .change_data(DataAction::RemoveAnonymous(key, slot))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps the services that exist and pass a test.

@@ -7,6 +7,7 @@ pub mod images;
 pub mod lifecycle;
 pub mod transfer;
 pub mod up;
+pub mod volume;
 pub mod wait;
 
 use cluster::StopOptions;

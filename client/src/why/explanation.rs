@@ -18,7 +18,7 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Stage {
-    /// `requested`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `paused`, `stopping` or
+    /// `requested`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `paused`, `stopping` or
     /// `next`.
     pub stage: &'static str,
     pub state: StageState,

@@ -115,6 +115,11 @@ impl Explainer<'_> {
         let mut found: Vec<Explanation> = pending.collect();
         found.extend(tasks.into_iter().map(|task| {
             let mut stages = vec![self.requested(self.service.run_of(task.task.slot))];
+            stages.extend(
+                task.task
+                    .warnings()
+                    .map(|text| stage("data", StageState::Ok, text)),
+            );
             self.add_task(task, &mut stages);
             Explanation {
                 name: replica_name(self.name, task.task.slot),

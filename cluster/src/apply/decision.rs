@@ -95,11 +95,7 @@ impl Step<'_> {
         let service = find_service(self.state, key)?;
         check_version(|| format!("service {key}"), version, service.version)?;
         let endpoints = check_new_task(self.state, key, service, &new)?;
-        let (spec, force_update, volume_renewals) = (
-            service.spec.clone(),
-            service.force_update,
-            service.volume_renewals,
-        );
+        let keeps_paths = self.state.keeps_paths(&service.spec);
         let desired = match service.run_of(new.slot) {
             RunState::Stopped(options) => DesiredState::Stop(options.clone()),
             RunState::Started | RunState::Absent => DesiredState::Run,
@@ -115,19 +111,22 @@ impl Step<'_> {
             id,
             service: key.clone(),
             slot: new.slot,
-            spec,
+            spec: service.spec.clone(),
             node: new.node,
             endpoints,
             desired,
-            gate: new.gate,
+            gate: new.gate.clone(),
             generation: 1,
             restart_options: Default::default(),
             status: TaskStatus {
                 at: self.at,
                 ..TaskStatus::default()
             },
-            force_update,
-            volume_renewals,
+            force_update: service.force_update,
+            volume_renewals: self
+                .state
+                .volume_generation(key, service, new.slot, new.node),
+            warning: left_volume(self.state, key, service, &new),
             replaces: new.replaces,
             outdated: false,
             foreign,
@@ -141,18 +140,20 @@ impl Step<'_> {
         self.occupy(&task);
         if let Some(service) = service_mut(self.state, key) {
             service.slots.entry(new.slot).or_default();
-            if service.home.is_none() && service.spec.keeps_paths() {
+            if service.home.is_none() && keeps_paths {
                 service.home = Some(new.node);
             }
         }
         self.state.lookup.add_task(&task);
         self.state.tasks.insert(id, task);
+        self.record_homes(id);
         self.touch_task(id, key, new.node);
         Ok(())
     }
 
     /// Records that the node now has the task's networks and volumes.
     fn occupy(&mut self, task: &Task) {
+        let tracks_data = self.state.tracks_data();
         for endpoint in &task.endpoints {
             let Some(network) = self.state.networks.get_mut(&endpoint.network) else {
                 continue;
@@ -166,12 +167,13 @@ impl Step<'_> {
             let Some(volume) = self.state.volumes.get_mut(name) else {
                 continue;
             };
-            let is_new = match volume.node {
-                None => volume.node.replace(task.node).is_none(),
-                Some(node) if node == task.node || !task.spec.is_global() => false,
-                Some(_) => volume.further_nodes.insert(task.node),
-            };
-            if is_new {
+            let has_own_copy = task.spec.is_global() || volume.spec.is_working_directory();
+            if volume.node.is_none() || has_own_copy && !volume.is_on(task.node) {
+                if tracks_data || volume.node.is_some() {
+                    volume.add_node(task.node);
+                } else {
+                    volume.node = Some(task.node);
+                }
                 volume.version = self.version;
                 self.touch_volume(name);
             }
@@ -182,6 +184,7 @@ impl Step<'_> {
         let task = find_task(self.state, id, version)?;
         if task.gate == Gate::Held {
             task.gate = Gate::Open;
+            self.record_homes(id);
             self.mark_task_changed(id);
         }
         Ok(())
@@ -310,18 +313,7 @@ fn check_new_task(
     if let Some(task) = holders.find(|task| Some(task.id) != old_task || service.is_current(task)) {
         return Err(conflict(format!("{key}.{slot} still has task {}", task.id)));
     }
-    for name in service.spec.volumes.values() {
-        let volume = state.volumes.get(name);
-        if volume.is_none_or(|volume| {
-            let elsewhere = volume.node.is_some_and(|node| node != new.node);
-            volume.removing || elsewhere && !volume.spec.is_remote() && !service.spec.is_global()
-        }) {
-            return Err(conflict(format!(
-                "volume `{name}` is not available on node {}",
-                new.node
-            )));
-        }
-    }
+    check_data(state, key, service, new.node)?;
     let addresses = service.slots.get(&slot).map(|slot| &slot.addresses);
     let mut endpoints = Vec::new();
     for (name, _) in service.spec.networks_in_order() {
@@ -351,4 +343,48 @@ fn check_new_task(
         )));
     }
     Ok(endpoints)
+}
+
+/// Checks that a node has the data of a service.
+fn check_data(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    node: NodeId,
+) -> Result<(), Refusal> {
+    for name in service.spec.volumes.values() {
+        if state.volumes.get(name).is_none_or(|volume| {
+            let elsewhere = volume.node.is_some_and(|home| home != node)
+                && volume.spec.has_one_home()
+                && !service.spec.is_global();
+            volume.removing || elsewhere || volume.tracking.discarded.contains(&node)
+        }) {
+            return Err(conflict(format!(
+                "volume `{name}` is not available on node {node}"
+            )));
+        }
+    }
+    match state
+        .homes_of(key, &service.spec)
+        .iter()
+        .find(|home| home.node != node)
+    {
+        Some(home) => Err(conflict(format!("`{}` is not on node {node}", home.place))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the warning for a task that starts without the anonymous volumes of its slot.
+fn left_volume(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    new: &NewTask,
+) -> Option<String> {
+    let volume = state.slot_home(key, service, new.slot)?;
+    let node = state.name_of_node(volume.node.filter(|node| *node != new.node)?)?;
+    Some(format!(
+        "started without its data, because node {node} was unavailable; volume `{}` is kept there",
+        volume.spec.name
+    ))
 }

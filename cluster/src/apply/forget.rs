@@ -48,6 +48,7 @@ impl Step<'_> {
             self.events.insert(crate::Event::SpecGone);
         }
         self.drop_former_addresses(&task.service, task.slot);
+        self.release_anonymous(&task);
         self.state
             .touched
             .networks
@@ -163,7 +164,10 @@ impl Step<'_> {
             return Err(conflict(format!("volume `{name}` still has data")));
         }
         let stack = volume.stack.clone();
+        self.touch_volume(name);
         self.state.volumes.remove(name);
+        let whole = crate::Place::Volume(name.clone());
+        self.forget_homes(|_, home| whole.contains(&home.place));
         self.state.touched.stacks.insert(stack);
         self.touch_volume(name);
         Ok(())
@@ -194,8 +198,10 @@ impl State {
     /// Returns whether a node of the cluster has the data of a volume. A node that left keeps its data.
     #[must_use]
     pub fn has_data(&self, volume: &Volume) -> bool {
-        let mut nodes = volume.node.iter();
-        nodes.any(|node| self.nodes.contains_key(node))
+        let mut nodes = volume
+            .nodes()
+            .filter(|node| self.tracks_data() || volume.node == Some(*node));
+        nodes.any(|node| self.nodes.contains_key(&node))
     }
 
     /// Returns whether no service uses a network and no reachable node still has a bridge for it.

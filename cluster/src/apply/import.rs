@@ -14,6 +14,9 @@ use crate::{
 impl Step<'_> {
     /// Adds the stacks to the state. The caller has checked them with [`check_import`].
     pub(super) fn import(&mut self, mut import: Import) {
+        if !self.state.tracks_data() {
+            import.drop_tracking();
+        }
         // Most machines bring nothing, and then the lookup tables can stay.
         if import == Import::default() {
             return;
@@ -54,6 +57,12 @@ impl Step<'_> {
         state.tasks.extend(import.tasks);
         state.networks.extend(import.networks);
         state.volumes.extend(import.volumes);
+        for (stack, homes) in import.homes {
+            let known = state.homes.entry(stack.clone()).or_default();
+            if known.is_empty() || self.events.contains(&Event::Stack(stack)) {
+                *known = homes;
+            }
+        }
         state.lookup = Index::of(state);
         state.touched = Touched::everything(state);
     }

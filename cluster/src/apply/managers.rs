@@ -111,6 +111,7 @@ impl Step<'_> {
         managers.epoch += 1;
         managers.keep_only(number);
         self.state.task_count += SKIPPED_TASK_IDS;
+        self.distrust_volumes();
         let nodes = self.state.nodes.values();
         let former = nodes.filter(|node| node.member.role == Role::Manager);
         for node in former.map(|node| node.id).collect::<Vec<_>>() {

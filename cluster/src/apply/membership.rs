@@ -201,7 +201,7 @@ impl Step<'_> {
             }
         };
         let volumes = self.state.volumes.iter();
-        let here = volumes.filter(|(_, volume)| volume.node == Some(node));
+        let here = volumes.filter(|(_, volume)| volume.holds_up(node));
         let list: Vec<_> = here
             .map(|(name, _)| format!("volume `{name}`{}", users(name)))
             .collect();
@@ -231,7 +231,7 @@ impl Step<'_> {
         // The data stays on a node that leaves. Tasks wait for it, because the node may join again.
         let volumes = self.state.volumes.iter().filter(|_| !leaving);
         let volumes: Vec<_> = volumes
-            .filter(|(_, volume)| volume.node == Some(id))
+            .filter(|(_, volume)| volume.holds_up(id))
             .map(|(name, _)| name.clone())
             .collect();
         if let Some(list) = self.volumes_on(id).filter(|_| !leaving && !lose_volumes) {
@@ -242,11 +242,16 @@ impl Step<'_> {
         }
         for name in volumes {
             if let Some(volume) = self.state.volumes.get_mut(&name) {
-                volume.node = None;
+                volume.node.take_if(|node| *node == id);
+                volume
+                    .further_nodes
+                    .retain(|node| *node != id || !volume.spec.is_working_directory());
+                volume.tracking.is_restored = false;
                 volume.version = self.version;
             }
             self.touch_volume(&name);
         }
+        self.forget_homes(|_, home| lose_volumes && home.node == id);
         self.forget_node(id);
         Ok(())
     }
@@ -269,11 +274,14 @@ impl Step<'_> {
 
     /// Remembers the name of a former node while volumes have their data there. Tasks that wait for the data show it.
     fn remember_name(&mut self, node: &Node) {
-        let volumes = &self.state.volumes;
+        let (volumes, homes) = (&self.state.volumes, &self.state.homes);
         if let Some(cluster) = &mut self.state.cluster {
             let names = &mut cluster.former_nodes;
             names.insert(node.id, node.name().to_owned());
-            names.retain(|id, _| volumes.values().any(|volume| volume.node == Some(*id)));
+            names.retain(|id, _| {
+                volumes.values().any(|volume| volume.node == Some(*id))
+                    || homes.values().flatten().any(|home| home.node == *id)
+            });
         }
     }
 

@@ -12,6 +12,7 @@ mod decision;
 mod followed;
 mod forget;
 mod history;
+mod homes;
 mod import;
 mod managers;
 mod membership;
@@ -29,6 +30,8 @@ mod stored_file;
 mod token;
 mod touch;
 mod update;
+mod volume;
+mod volume_move;
 
 use std::collections::BTreeSet;
 

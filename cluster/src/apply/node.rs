@@ -105,6 +105,7 @@ impl Step<'_> {
         }
         if self.state.cluster_version < version {
             self.state.cluster_version = version;
+            self.start_tracking();
             self.events.insert(Event::Membership);
         }
         Ok(())

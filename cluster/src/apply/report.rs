@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::apply::{Step, check_version, conflict};
 use crate::{
     Lease, NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources,
-    TaskId, TaskStatus, Version, VolumeName, limits,
+    TaskId, TaskStatus, Version, limits,
 };
 
 impl Step<'_> {
@@ -114,12 +114,18 @@ impl Step<'_> {
         for volume in &ended.volumes {
             self.remove_volume_data(node, volume);
         }
+        for found in ended.found.iter().take(limits::REPORTED_VOLUMES) {
+            self.add_found(node, found);
+        }
         Ok(())
     }
 
     /// Stores a task's status. Late reports have no effect, because a status only moves forward. Reports about
     /// deleted tasks are ignored.
     fn store_status(&mut self, id: TaskId, mut status: TaskStatus) {
+        if !self.state.tracks_data() {
+            status.drop_tracking();
+        }
         let Some(task) = self.state.tasks.get_mut(&id) else {
             return;
         };
@@ -139,6 +145,7 @@ impl Step<'_> {
         task.version = self.version;
         let (service, node) = (task.service.clone(), task.node);
         self.touch_task(id, &service, node);
+        self.add_anonymous(id);
         if self.state.tasks[&id].status.phase == crate::Phase::Removed {
             self.state.touched.capacity_freed = true;
             self.restart_dependents_once(&service);
@@ -163,48 +170,18 @@ impl Step<'_> {
             self.touch_bridges(name);
         }
     }
-
-    /// Records that the data of a removed volume was deleted. If a stack still declares the volume, it starts empty.
-    fn remove_volume_data(&mut self, node: NodeId, name: &VolumeName) {
-        let state = &mut *self.state;
-        let removed = state.volumes.get_mut(name);
-        let Some(volume) = removed.filter(|volume| volume.removing && volume.is_on(node)) else {
-            return;
-        };
-        volume.further_nodes.remove(&node);
-        if volume.node == Some(node) {
-            volume
-                .further_nodes
-                .retain(|other| state.nodes.contains_key(other));
-            volume.node = volume.further_nodes.pop_first();
-        }
-        if volume.node.is_some() {
-            volume.version = self.version;
-            state.touched.nodes.insert(node);
-            return self.touch_volume(name);
-        }
-        let stack = state
-            .stacks
-            .get(&volume.stack)
-            .filter(|stack| !stack.removing);
-        volume.removing =
-            !stack.is_some_and(|stack| stack.volumes.values().any(|spec| spec.name == *name));
-        volume.version = self.version;
-        self.state.touched.nodes.insert(node);
-        self.state.touched.capacity_freed = true;
-        self.touch_volume(name);
-        // Tasks that replace running ones may have waited for the deletion.
-        let services = self.state.services();
-        let users =
-            services.filter(|(_, service)| service.spec.volumes.values().any(|used| used == name));
-        let users: Vec<_> = users.map(|(key, _)| key).collect();
-        self.state.touched.services.extend(users);
-    }
 }
 
 impl TaskStatus {
+    /// Drops the fields that managers before [`crate::ClusterVersion::DATA`] do not read.
+    pub(crate) fn drop_tracking(&mut self) {
+        (self.volumes, self.warning) = Default::default();
+    }
+
     /// Cuts texts that come from containers to their limit.
     pub fn shorten(&mut self) {
+        self.volumes.truncate(limits::REPORTED_VOLUMES);
+        self.warning.iter_mut().for_each(cut);
         if let Some(problem) = &mut self.problem {
             cut(&mut problem.message);
         }

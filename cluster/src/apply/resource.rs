@@ -17,6 +17,7 @@ impl Step<'_> {
             ResourceAction::RemoveVolume(name) => self.remove_volume(&name),
             ResourceAction::CreateFile { key, file } => self.create_file(key, file),
             ResourceAction::RemoveFile(key) => self.remove_file(&key),
+            ResourceAction::Data(action) => self.change_data(action),
         }
     }
 
@@ -72,17 +73,7 @@ impl Step<'_> {
             None => {}
         }
         self.standalone();
-        let stack = StackName::standalone();
-        let (version, created_at) = (self.version, self.at);
-        let volume = Volume {
-            spec,
-            stack,
-            node: None,
-            further_nodes: Default::default(),
-            removing: false,
-            created_at,
-            version,
-        };
+        let volume = Volume::new(spec, StackName::standalone(), self.at, self.version);
         self.state.volumes.insert(name.clone(), volume);
         self.touch_volume(&name);
         Ok(())
@@ -140,13 +131,9 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn remove_volume(&mut self, name: &VolumeName) -> Result<(), Refusal> {
-        let Some(volume) = self.state.volumes.get(name) else {
-            return Err(Refusal::NotFound {
-                object: format!("volume `{name}`"),
-            });
-        };
-        if volume.removing {
+    pub(super) fn remove_volume(&mut self, name: &VolumeName) -> Result<(), Refusal> {
+        self.refuse_moving(name)?;
+        if self.volume(name)?.removing {
             return Ok(());
         }
         refuse_while_used(
@@ -200,6 +187,21 @@ impl State {
     /// Returns the services that mount a volume, except those that are being removed.
     #[must_use]
     pub fn users_of_volume(&self, name: &VolumeName) -> Vec<ServiceKey> {
+        if let Some(owner) = self
+            .volumes
+            .get(name)
+            .and_then(|volume| volume.tracking.owner.as_ref())
+        {
+            let has_slot = self
+                .service(&owner.service)
+                .is_some_and(|service| service.wants_slot(owner.slot));
+            let mut tasks = self.tasks_in_slot(&owner.service, owner.slot);
+            let uses = |task: &crate::Task| {
+                task.volume_renewals == owner.generation
+                    && (!task.has_run() || task.status.volumes.contains(name))
+            };
+            return Vec::from_iter((has_slot && tasks.any(uses)).then(|| owner.service.clone()));
+        }
         let mounts = |service: &Service| {
             service
                 .specs()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::{
-    DesiredState, Gate, Refusal, RunAction, RunState, Service, ServiceKey, Stack, StackName,
+    DesiredState, Gate, Place, Refusal, RunAction, RunState, Service, ServiceKey, Stack, StackName,
     StopOptions, Task, VolumeName,
 };
 
@@ -23,6 +23,7 @@ impl Step<'_> {
             .iter()
             .filter(|(_, volume)| volumes && !volume.removing);
         let selected = candidates.filter(|(volume, value)| match only {
+            _ if value.tracking.owner.is_some() => value.stack == *name,
             Some(only) => only.contains(*volume) && !value.stack.is_standalone(),
             None => value.stack == *name,
         });
@@ -49,6 +50,18 @@ impl Step<'_> {
             });
         }
         self.refuse_volumes_in_use(name, &volumes)?;
+        volumes
+            .iter()
+            .try_for_each(|volume| self.refuse_moving(volume))?;
+        if removes_data {
+            // The files of a host stay. Only a cluster must remember which node has them.
+            let is_single = self.state.cluster.is_none();
+            self.forget_homes(|stack, home| {
+                stack == name
+                    && (matches!(home.place, Place::Copy(_))
+                        || is_single && home.place.is_on_host())
+            });
+        }
         let forgets = self.end_history(name, removes_data);
         // Volumes can outlive their stack. An empty stack is created for their removal, so that watchers see its end.
         let stack = self

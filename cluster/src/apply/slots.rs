@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::apply::decision::{find_service, find_task, service_mut};
 use crate::apply::{Step, check_version, conflict};
 use crate::view::host_port_slot;
-use crate::{ApplyStack, NodeId, Refusal, Service, ServiceKey, ServiceSpec, TaskId, Version};
+use crate::{NodeId, Refusal, ServiceKey, TaskId, Version};
 
 impl Step<'_> {
     pub(super) fn assign_slots(
@@ -53,29 +53,5 @@ impl Step<'_> {
             self.mark_task_changed(id);
         }
         Ok(())
-    }
-
-    /// Marks the tasks that must move to the only node that can run the service. Returns whether there are any.
-    pub(super) fn move_home(&mut self, key: &ServiceKey, home: NodeId) -> bool {
-        self.change_tasks(key, |task| {
-            task.node != home && !std::mem::replace(&mut task.outdated, true)
-        })
-    }
-
-    /// Returns the node that a service is bound to by the host paths that it mounts. Paths relative to the file are on
-    /// the node where `orc up` ran; other paths stay where they are.
-    pub(super) fn home_of(
-        &self,
-        old: Option<&Service>,
-        spec: &ServiceSpec,
-        request: &ApplyStack,
-    ) -> Option<NodeId> {
-        let old = old.and_then(|old| old.home);
-        let old = old.filter(|home| self.state.nodes.contains_key(home));
-        match spec.relative_paths && !request.no_recreate {
-            true => request.origin.or(old),
-            false => old,
-        }
-        .filter(|_| spec.keeps_paths())
     }
 }

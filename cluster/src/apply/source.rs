@@ -14,16 +14,7 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         let mut source = match (self.state.sources.get(&name), &action) {
             (Some(source), _) => source.clone(),
-            (None, SourceAction::Follow(_)) if self.state.sources.len() >= limits::SOURCES => {
-                return Err(conflict(format!(
-                    "there are {} sources, which is the limit",
-                    limits::SOURCES
-                )));
-            }
-            (None, SourceAction::Follow(_)) => Source {
-                first_name: name.clone(),
-                ..Source::default()
-            },
+            (None, SourceAction::Follow(_)) => self.new_source(&name)?,
             (None, _) => {
                 return Err(Refusal::NotFound {
                     object: format!("source `{name}`"),
@@ -74,6 +65,28 @@ impl Step<'_> {
             self.events.insert(Event::Source(name));
         }
         Ok(())
+    }
+
+    fn new_source(&self, name: &str) -> Result<Source, Refusal> {
+        let mut sources = self.state.sources.iter();
+        if sources.len() >= limits::SOURCES {
+            return Err(conflict(format!(
+                "there are {} sources, which is the limit",
+                limits::SOURCES
+            )));
+        }
+        match sources.find(|(_, other)| self.state.tracks_data() && other.first_name == name) {
+            Some((other, _)) => Err(conflict_with_hint(
+                format!(
+                    "the working directory `{name}` belongs to source `{other}`, which had this name"
+                ),
+                "choose another name with `--name`",
+            )),
+            None => Ok(Source {
+                first_name: name.to_owned(),
+                ..Source::default()
+            }),
+        }
     }
 
     /// Stores a source under another name, or removes it.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::{
     ApplyStack, Former, NetworkName, Refusal, RunState, Service, ServiceKey, ServiceSpec, Stack,
-    Task, Volume, VolumeName,
+    Task,
 };
 
 impl Step<'_> {
@@ -14,7 +14,9 @@ impl Step<'_> {
         for spec in request.spec.services.values_mut() {
             self.state.resolve_files(spec)?;
         }
+        self.keep_copies(&mut request);
         super::conflict::check_stack(self.state, &request)?;
+        self.check_homes(&request)?;
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
         let rollout = self.rollout_before(&name);
@@ -78,7 +80,7 @@ impl Step<'_> {
         if !old.is_some_and(|old| old.spec.is_global()) {
             new.skipped.clear();
         }
-        new.home = self.home_of(old, spec, request);
+        new.home = self.home_of(key, old, spec, request);
         let home = new.home;
         let restored = old.is_some_and(|old| old.former.is_some()) && new.former.is_none();
         let replaced = old.is_some_and(|old| {
@@ -86,7 +88,12 @@ impl Step<'_> {
                 && !restored
                 && !self.has_no_tasks(key)
         });
-        new.volume_renewals += u64::from(replaced && request.renew_volumes);
+        if request.renew_volumes && replaced {
+            new.volume_renewals = self
+                .state
+                .unused_generation(key, None)
+                .max(new.volume_renewals + 1);
+        }
         if let Some(old) = old.filter(|old| replaced && old.former.is_none() && !old.removing) {
             let former = Former::of(old);
             // If the new spec restores the version that still runs, its tasks are up to date already.
@@ -104,6 +111,9 @@ impl Step<'_> {
         let mut changed = old != Some(&new);
         if changed {
             self.store_service(key, new);
+        }
+        if request.renew_volumes && (replaced || self.has_no_tasks(key)) {
+            self.remove_anonymous(key, None);
         }
         changed |= home.is_some_and(|home| self.move_home(key, home));
         if request.starts(&key.service) {
@@ -211,57 +221,6 @@ impl Step<'_> {
                 .flat_map(|stack| stack.networks.values());
             let users = names.flat_map(|spec| state.lookup.services_of_network(&spec.name));
             state.touched.services.extend(users.cloned());
-        }
-        changed
-    }
-
-    fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
-        let name = &request.spec.name;
-        let Some(stack) = self.state.stacks.get_mut(name) else {
-            return false;
-        };
-        let staying = stack.services.values().filter(|service| !service.removing);
-        let used: BTreeSet<&VolumeName> = staying
-            .flat_map(Service::specs)
-            .flat_map(|spec| spec.volumes.values())
-            .collect();
-        let mut volumes = request.spec.volumes.clone();
-        for (key, spec) in &stack.volumes {
-            if used.contains(&spec.name) && !volumes.values().any(|other| other.name == spec.name) {
-                volumes.insert(key.clone(), spec.clone());
-            }
-        }
-        let mut changed = stack.volumes != volumes;
-        stack.volumes.clone_from(&volumes);
-        for spec in volumes.into_values().filter(|spec| !spec.compose.external) {
-            let old = self.state.volumes.get(&spec.name);
-            // Two projects may declare the same volume. It belongs to the first.
-            if old.is_some_and(|old| old.stack != *name && !old.removing) {
-                continue;
-            }
-            // A volume whose data is being deleted is created again afterwards.
-            let removing = old.is_some_and(|old| old.removing && old.node.is_some());
-            let new = Volume {
-                stack: name.clone(),
-                node: old.and_then(|old| old.node),
-                further_nodes: old.map(|old| old.further_nodes.clone()).unwrap_or_default(),
-                removing,
-                created_at: old.map_or(self.at, |old| old.created_at),
-                version: old.map_or(self.version, |old| old.version),
-                spec,
-            };
-            if old != Some(&new) {
-                let volume = new.spec.name.clone();
-                self.state.volumes.insert(
-                    volume.clone(),
-                    Volume {
-                        version: self.version,
-                        ..new
-                    },
-                );
-                self.touch_volume(&volume);
-                changed = true;
-            }
         }
         changed
     }

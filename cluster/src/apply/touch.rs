@@ -103,12 +103,27 @@ impl Step<'_> {
         if let Some(volume) = self.state.volumes.get(name) {
             self.state.touched.nodes.extend(volume.node);
             self.state.touched.nodes.extend(&volume.further_nodes);
+            self.state.touched.nodes.extend(&volume.tracking.discarded);
             if volume.spec.is_remote() {
                 self.state.touched.nodes.extend(self.state.nodes.keys());
             }
             self.state.touched.stacks.insert(volume.stack.clone());
         }
         self.events.insert(Event::Volume(name.clone()));
+    }
+
+    /// Makes the scheduler check all services of a stack.
+    pub(super) fn touch_services_of(&mut self, name: &StackName) {
+        let services = self
+            .state
+            .stacks
+            .get(name)
+            .into_iter()
+            .flat_map(|stack| stack.services.keys());
+        self.state
+            .touched
+            .services
+            .extend(services.map(|service| ServiceKey::new(name, service)));
     }
 
     pub(super) fn touch_stack(&mut self, name: &StackName) {

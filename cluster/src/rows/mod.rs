@@ -119,6 +119,7 @@ enum Key {
     Network(NetworkName),
     Volume(VolumeName),
     File(String),
+    Homes(StackName),
 }
 
 #[derive(Serialize, Deserialize)]

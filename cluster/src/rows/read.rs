@@ -100,6 +100,7 @@ impl Reader {
             Key::Node(id) => _ = state.nodes.unrecorded().insert(id, from_slice(value)?),
             Key::Network(name) => _ = state.networks.unrecorded().insert(name, from_slice(value)?),
             Key::Volume(name) => _ = state.volumes.unrecorded().insert(name, from_slice(value)?),
+            Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
             Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
             Key::Service(key) => {
                 let service = self.read_with_specs(value)?;

@@ -47,6 +47,7 @@ impl KnownRows {
         writer.write_table(&mut state.networks, Key::Network);
         writer.write_table(&mut state.volumes, Key::Volume);
         writer.write_table(&mut state.files, Key::File);
+        writer.write_table(&mut state.homes, Key::Homes);
         state
             .stacks
             .take_changes(all, |name, stack| writer.write_stack(name, stack));

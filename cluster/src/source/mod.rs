@@ -30,7 +30,7 @@ pub struct Source {
     pub settings: SourceSettings,
     /// The last change of the options.
     pub version: Version,
-    /// The name that it was added with. A stack that was named after the source keeps this name.
+    /// The name that it was added with. Its working directory, and a stack that was named after it, keep this name.
     pub first_name: String,
     /// The newest commit that the engine has read.
     pub commit: Option<Commit>,

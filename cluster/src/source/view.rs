@@ -105,7 +105,7 @@ pub struct FollowedView {
     pub suspension: Option<Suspension>,
     /// The answer to a manual change, unless users may change it.
     pub refusal: Option<Refusal>,
-    /// The warnings of `orc up` about it, which the engine fills in.
+    /// The warnings about its data. The engine adds those of `orc up`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -152,12 +152,17 @@ impl State {
         let history = self.histories.get(name).filter(|_| stack.is_owned);
         let services = history.and_then(|history| Some(history.services(history.newest()?)));
         let (mut images, mut replicas) = (BTreeMap::new(), (0, 0));
+        let mut warnings = Vec::new();
         for (service, spec, id) in services.into_iter().flatten() {
             if let (Some(image), Some(id), None) = (&spec.compose.image, id, &spec.compose.build) {
                 images.insert(service.clone(), (image.clone(), id.to_owned()));
             }
             let key = ServiceKey::new(name, service);
             if let Some(service) = self.service(&key) {
+                warnings.extend(self.tasks_of(&key).flat_map(|task| {
+                    task.warnings()
+                        .map(|text| format!("{}: {text}", task.container_name()))
+                }));
                 let tasks = self.tasks_to_start(&key, service);
                 replicas.0 += tasks.filter(|task| task.is_ready_or_completed()).count();
                 replicas.1 += service.started_slots().count();
@@ -177,7 +182,7 @@ impl State {
             is_outdated: stack.is_outdated,
             suspension: source.suspension_of(stack).cloned(),
             refusal: None,
-            warnings: Vec::new(),
+            warnings,
         }
     }
 

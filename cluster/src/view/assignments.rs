@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::view::{Assignments, AssignmentsDelta, NodeAddresses, ServiceEndpoints, TaskEndpoint};
 use crate::{
     DesiredState, Endpoint, Network, NetworkName, NodeId, NodeState, Service, ServiceKey,
-    ServiceSpec, State, Task, Version, Volume,
+    ServiceSpec, State, Task, Tracking, Version, Volume,
 };
 
 impl State {
@@ -82,8 +82,10 @@ impl State {
                 .values()
                 .any(|used| *used == volume.spec.name)
         };
-        let is_assigned =
-            volume.is_on(node) || volume.spec.is_remote() && self.tasks_on(node).any(uses);
+        let is_discarded = volume.tracking.discarded.contains(&node);
+        let is_assigned = is_discarded
+            || volume.is_on(node)
+            || volume.spec.is_remote() && self.tasks_on(node).any(uses);
         is_assigned.then(|| Volume {
             spec: volume.spec.clone(),
             stack: volume.stack.clone(),
@@ -94,6 +96,11 @@ impl State {
                 .copied()
                 .collect(),
             version: Version::default(),
+            removing: volume.removing || is_discarded,
+            tracking: Tracking {
+                is_restored: volume.tracking.is_restored && volume.node == Some(node),
+                ..Tracking::default()
+            },
             ..*volume
         })
     }

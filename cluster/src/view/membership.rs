@@ -75,6 +75,15 @@ pub struct Move {
     pub reason: String,
 }
 
+/// The plan of `orc volume move`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumePlan {
+    /// The volumes that must move together, because their services need the same node.
+    pub volumes: std::collections::BTreeSet<VolumeName>,
+    /// The nodes and the id.
+    pub moving: crate::VolumeMove,
+}
+
 fn waiting(task: &Task, waits: &Waits) -> Option<String> {
     let blocked = waits
         .of(&task.service)
@@ -93,7 +102,8 @@ impl State {
         let mut volumes = task.spec.volumes.values();
         let has_data = volumes.any(|name| {
             let volume = self.volumes.get(name);
-            volume.is_some_and(|volume| volume.node == Some(task.node) && !volume.spec.is_remote())
+            volume
+                .is_some_and(|volume| volume.node == Some(task.node) && volume.spec.has_one_home())
         });
         let mut blocked = waits.of(&task.service).iter();
         let is_stuck = blocked.any(|entry| entry.task == Some(task.id) && entry.wait.permanent);
@@ -128,7 +138,7 @@ impl State {
         let cluster = self.cluster.as_ref()?;
         let volumes = |node: &Node| {
             let here = self.volumes.iter();
-            here.filter(|(_, volume)| volume.node == Some(node.id))
+            here.filter(|(_, volume)| volume.is_on(node.id))
                 .map(|(name, _)| name.clone())
                 .collect()
         };

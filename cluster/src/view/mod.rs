@@ -20,7 +20,7 @@ use crate::{
 
 pub use assignments::{WrongVersion, host_names};
 pub use group::{GroupView, MemberView};
-pub use membership::{CertificatesView, ClusterView, Move, NodeView};
+pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
 pub use resources::{FileView, Member, NetworkView, Resources, VolumeView};
 pub use session::Report;

@@ -1,9 +1,12 @@
 //! Networks and volumes as `orc network` and `orc volume` show them.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Addresses, Network, NetworkName, Service, ServiceKey, State, StoredFile, TaskId, Volume,
+    Addresses, Home, Network, NetworkName, NodeId, Service, ServiceKey, StackName, State,
+    StoredFile, TaskId, Volume,
 };
 
 /// All networks and volumes, by name, with the services that use them.
@@ -11,11 +14,17 @@ use crate::{
 pub struct Resources {
     /// The networks with their subnets.
     pub networks: Vec<NetworkView>,
-    /// The named volumes.
+    /// The volumes.
     pub volumes: Vec<VolumeView>,
     /// The secrets and configs that were created by hand.
     #[serde(default)]
     pub files: Vec<FileView>,
+    /// The homes of other mounts, by stack.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<StackName, Vec<Home>>,
+    /// The names of the nodes with data; empty on a single machine.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub node_names: BTreeMap<NodeId, String>,
 }
 
 /// A secret or config and its users.
@@ -70,7 +79,23 @@ impl State {
             containers: self.members(name),
         };
         let volumes = self.volumes.iter();
+        let nodes = self
+            .volumes
+            .values()
+            .flat_map(Volume::nodes)
+            .chain(self.homes.values().flatten().map(|home| home.node));
+        let named = |node| {
+            Some((
+                node,
+                self.cluster
+                    .as_ref()
+                    .and(self.name_of_node(node))?
+                    .to_owned(),
+            ))
+        };
         Resources {
+            homes: BTreeMap::clone(&self.homes),
+            node_names: nodes.filter_map(named).collect(),
             networks: self.networks.iter().map(network).collect(),
             volumes: volumes
                 .map(|(name, volume)| VolumeView {

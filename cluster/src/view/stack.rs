@@ -39,7 +39,7 @@ impl State {
             volumes: self
                 .volumes
                 .iter()
-                .filter(|(_, volume)| volume.stack == *name)
+                .filter(|(_, volume)| volume.stack == *name && volume.is_in_stack_view())
                 .map(|(name, volume)| (name.clone(), volume.clone()))
                 .collect(),
             config_files: stack.config_files.clone(),

@@ -1,8 +1,10 @@
-//! Turns a loaded project into a request, with the files of the commit that its containers need. No path of the
-//! repository stays in the request, so neither the commit nor the stack's directory affects a service's hash.
+//! Turns a loaded project into a request, with the files of the commit that its containers need. A
+//! service's hash depends on their content, and not on the commit.
 
+mod adopt;
 mod build;
 mod bundle;
+mod layout;
 mod mounts;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,7 @@ use cluster::compose_spec::{Code, Diagnostic, Files, Loaded, Project};
 
 use super::files::CommitFiles;
 use super::inputs::Recorder;
+use super::storage::Storage;
 use build::Build;
 use mounts::Mounts;
 
@@ -37,6 +40,7 @@ pub(super) struct Prepared {
 struct Origin<'a> {
     files: &'a Recorder<'a>,
     loaded: &'a Loaded,
+    storage: &'a Storage,
 }
 
 impl Origin<'_> {
@@ -52,8 +56,16 @@ pub(super) fn prepare(
     files: &Recorder<'_>,
     loaded: &Loaded,
     project: &Project,
+    storage: &Storage,
 ) -> Result<Prepared, String> {
-    let (origin, mut project) = (Origin { files, loaded }, project.clone());
+    let (origin, mut project) = (
+        Origin {
+            files,
+            loaded,
+            storage,
+        },
+        project.clone(),
+    );
     check_secrets(origin, &project)?;
     let mounts = Mounts::replace(origin, &mut project)?;
     let builds = build::replace(origin, &mut project)?;
@@ -103,7 +115,7 @@ fn check_secrets(origin: Origin<'_>, project: &Project) -> Result<(), String> {
 impl Prepared {
     /// Gives the engine the images that the request refers to.
     pub(super) async fn provide(&mut self, client: &mut Client) -> Outcome {
-        self.mounts.check_volumes(client).await?;
+        self.release_unchanged(client).await?;
         self.mounts
             .check_missing(&self.request.put.spec.name.0, client)
             .await?;

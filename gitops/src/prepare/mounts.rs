@@ -1,4 +1,5 @@
-//! Replaces relative bind mounts: committed files become bundles, and directories for data become named volumes.
+//! Replaces relative bind mounts: they become paths in the working directory of the source. Committed files that no
+//! container can change need none, and run on any node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,12 +8,13 @@ use std::path::{Path, PathBuf};
 use client::Client;
 use client::failure::{Context, Failure, Outcome};
 use cluster::Bundle;
-use cluster::compose_spec::{Files, Mount, MountKind, Project};
+use cluster::compose_spec::{Files, Mount, MountKind, Project, VolumeOptions};
 use tokio::sync::mpsc;
 
 use super::Origin;
 use super::bundle::{Content, pack};
-use crate::files::{CommitFiles, Kind};
+use super::layout::{Layout, Location};
+use crate::files::CommitFiles;
 use crate::limits::MOUNTED_BYTES;
 use crate::sha256;
 
@@ -24,8 +26,8 @@ pub(super) struct Mounts {
     /// The digests of the parts of each mounted path.
     parts: BTreeMap<Content, Vec<String>>,
     bytes: u64,
-    /// Mounted directories with files, by the name of the volume that they were while they had none.
-    directories: BTreeMap<String, String>,
+    /// The mounted paths, by service and target.
+    pub(super) paths: BTreeMap<(String, String), PathBuf>,
     /// Mounted paths that the commit lacks, by service and target.
     missing: BTreeMap<(String, String), String>,
 }
@@ -57,124 +59,133 @@ impl Mounts {
             _ => None,
         };
         let mut mounts = Self::default();
+        for (name, service) in &project.services {
+            mounts.paths.extend(
+                service.volumes.iter().filter_map(|mount| {
+                    Some(((name.clone(), mount.target.clone()), path_of(mount)?))
+                }),
+            );
+        }
+        let (files, layout) = (
+            origin.files.commit(),
+            Layout::new(origin, project, &mounts.paths),
+        );
         for (name, service) in &mut project.services {
-            let files = origin.files.commit();
             let is_directory = |mount: &&Mount| {
                 path_of(mount).map_or(mount.kind != MountKind::Bind, |path| !files.is_file(&path))
             };
             let targets = service.volumes.iter().filter(is_directory);
             let targets: Vec<_> = targets.map(|mount| PathBuf::from(&mount.target)).collect();
             for (index, mount) in service.volumes.iter_mut().enumerate() {
-                let Some(path) = path_of(mount) else {
-                    continue;
-                };
+                let Some(path) = path_of(mount) else { continue };
                 origin.files.depend_on(&path);
-                let shown = relative(&path, files.root());
-                let parts = mounts.add(files, &path, mount, &targets).map_err(|error| {
+                let replaced = layout.locate(name, mount, &path).and_then(|location| {
+                    mounts.replace_one(files, name, mount, location, &targets)
+                });
+                replaced.map_err(|error| {
                     origin.files.note(&error);
-                    let message = format!("service `{name}` cannot mount `{shown}`: {error}");
+                    let message = format!(
+                        "service `{name}` cannot mount `{}`: {error}",
+                        relative(&path, root)
+                    );
                     origin.error(&["services", name, "volumes", &index.to_string()], message)
                 })?;
-                let key = volume_key(&relative(&path, &origin.loaded.project_directory));
-                (mount.bind, mount.volume) = (None, None);
-                if let Some(parts) = parts {
-                    (mount.kind, mount.source) = (MountKind::Bind, None);
-                    let target = mount.target.clone();
-                    mounts
-                        .bundles
-                        .push((name.clone(), Bundle { target, parts }));
-                    let volume = (format!("{}_{key}", project.name), shown);
-                    mounts
-                        .directories
-                        .extend(files.is_dir(&path).then_some(volume));
-                } else {
-                    if !files.exists(&path) {
-                        let place = (name.clone(), mount.target.clone());
-                        mounts.missing.insert(place, shown);
-                    }
-                    (mount.kind, mount.source) = (MountKind::Volume, Some(key.clone()));
-                    project.volumes.entry(key).or_default();
+                match mount.source.clone() {
+                    Some(key) if key == Bundle::WORKING_DIRECTORY => drop(
+                        project
+                            .volumes
+                            .insert(key, origin.storage.directory.compose.clone()),
+                    ),
+                    Some(key) => drop(project.volumes.entry(key).or_default()),
+                    None => {}
                 }
             }
         }
         Ok(mounts)
     }
 
-    /// Returns the parts of the bundle for a path, or `None` if the path is meant for data. `targets` are the
-    /// directories that the service mounts.
-    fn add(
+    /// Points a mount to its location, and adds its bundle. `targets` are the directories that the service mounts.
+    fn replace_one(
         &mut self,
         files: &CommitFiles,
-        path: &Path,
-        mount: &Mount,
+        service: &str,
+        mount: &mut Mount,
+        location: Location,
         targets: &[PathBuf],
-    ) -> io::Result<Option<Vec<String>>> {
-        if path.iter().any(|part| part == "~") {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                "`~` leads outside the repository; write an absolute path",
-            ));
-        }
-        let must_exist = mount
-            .bind
-            .as_ref()
-            .is_some_and(|bind| bind.create_host_path == Some(false));
-        let (top, entry) = match files.find(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => {
-                return Ok(None);
+    ) -> io::Result<()> {
+        let key = (service.to_owned(), mount.target.clone());
+        let path = self.paths[&key].clone();
+        (mount.kind, mount.source, mount.bind, mount.volume) = (MountKind::Bind, None, None, None);
+        let mut copy = None;
+        match location {
+            Location::Bundle => {}
+            Location::Copy(id) => copy = Some(id),
+            Location::Volume(volume) => {
+                (mount.kind, mount.source) = (MountKind::Volume, Some(volume));
+                return Ok(());
             }
-            found => found?,
-        };
-        if !entry.is_file()
-            && files
-                .below(&top)
-                .all(|(path, entry)| entry.kind == Kind::Directory || path.ends_with(".gitkeep"))
-        {
-            return Ok(None);
+            Location::WorkingDirectory(inner) => {
+                let subpath = Some(Path::new(Bundle::ROOT).join(inner).display().to_string());
+                (mount.kind, mount.source) = (
+                    MountKind::Volume,
+                    Some(Bundle::WORKING_DIRECTORY.to_owned()),
+                );
+                mount.volume = Some(VolumeOptions {
+                    nocopy: true,
+                    subpath,
+                    ..VolumeOptions::default()
+                });
+            }
         }
-        let bytes: u64 = files.below(&top).map(|(_, entry)| entry.size).sum();
         let inner = targets
             .iter()
             .filter_map(|target| target.strip_prefix(&mount.target).ok());
-        let missing = inner.filter(|inner| mount.read_only && !files.exists(&path.join(inner)));
-        let mount_points = missing.map(Path::to_owned).collect();
-        let content = Content { top, mount_points };
-        if !self.parts.contains_key(&content) {
-            self.bytes += bytes;
-            if self.bytes > MOUNTED_BYTES {
-                let (size, limit) = (self.bytes.div_ceil(1 << 20), MOUNTED_BYTES >> 20);
-                return Err(io::Error::new(
-                    io::ErrorKind::FileTooLarge,
-                    format!(
-                        "with it, the stack mounts {size} MiB of files; the limit is {limit} MiB"
-                    ),
-                ));
-            }
-            let digests = self.parts.entry(content.clone()).or_default();
-            pack(files, &content, &mut |part| {
-                digests.push(sha256(&part));
-                Ok(())
-            })?;
-        }
-        Ok(self.parts.get(&content).cloned())
-    }
-
-    /// Refuses files that would hide the data in a volume.
-    pub(super) async fn check_volumes(&self, client: &mut Client) -> Outcome {
-        if self.directories.is_empty() {
-            return Ok(());
-        }
-        for view in client.resources().await?.volumes {
-            let name = &view.volume.spec.name.0;
-            if let Some(path) = self.directories.get(name).filter(|_| !view.volume.removing) {
-                return Err(Failure::new(format!("cannot mount the files in `{path}`: the directory is already the data volume `{name}`"))
-                    .hint("remove the files from the repository, or move them to another directory"));
-            }
-        }
+        let mount_points = inner.filter(|inner| {
+            (mount.read_only || inner.as_os_str().is_empty()) && !files.exists(&path.join(inner))
+        });
+        let content = Content {
+            top: files.resolve(&path)?,
+            mount_points: mount_points.map(Path::to_owned).collect(),
+        };
+        let is_empty = !files.exists(&path);
+        let mut bundle = Bundle {
+            target: mount.target.clone(),
+            parts: self.add(files, content)?,
+            copy: None,
+            is_empty,
+        };
+        bundle.copy = copy.filter(|id| *id != bundle.id());
+        self.missing
+            .extend(is_empty.then(|| (key, relative(&path, files.root()))));
+        self.bundles.push((service.to_owned(), bundle));
         Ok(())
     }
 
-    /// Refuses an empty volume in the place of files that a running service mounts. They were probably renamed.
+    /// Returns the digests of the parts of a bundle.
+    fn add(&mut self, files: &CommitFiles, content: Content) -> io::Result<Vec<String>> {
+        if let Some(parts) = self.parts.get(&content) {
+            return Ok(parts.clone());
+        }
+        self.bytes += files
+            .below(&content.top)
+            .map(|(_, entry)| entry.size)
+            .sum::<u64>();
+        if self.bytes > MOUNTED_BYTES {
+            let (size, limit) = (self.bytes.div_ceil(1 << 20), MOUNTED_BYTES >> 20);
+            return Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                format!("with it, the stack mounts {size} MiB of files; the limit is {limit} MiB"),
+            ));
+        }
+        let digests = self.parts.entry(content.clone()).or_default();
+        pack(files, &content, &mut |part| {
+            digests.push(sha256(&part));
+            Ok(())
+        })?;
+        Ok(digests.clone())
+    }
+
+    /// Refuses an empty directory in the place of files that a running service mounts. They were probably renamed.
     pub(super) async fn check_missing(&self, stack: &str, client: &mut Client) -> Outcome {
         if self.missing.is_empty() {
             return Ok(());
@@ -189,13 +200,14 @@ impl Mounts {
                 .spec
                 .bundles
                 .iter()
+                .filter(|bundle| !bundle.is_empty)
                 .map(|bundle| (name.clone(), bundle.target.clone()));
             if let Some(path) = places.find_map(|place| self.missing.get(&place)) {
                 return Err(Failure::new(format!(
                     "service `{name}` cannot mount `{path}`: the commit lacks it"
                 ))
                 .hint(format!(
-                    "correct the path, or commit `{path}/.gitkeep` for an empty volume"
+                    "correct the path, or commit `{path}/.gitkeep` for an empty directory"
                 )));
             }
         }
@@ -227,18 +239,5 @@ pub(super) fn relative(path: &Path, base: &Path) -> String {
     match way.as_os_str().is_empty() {
         true => ".".to_owned(),
         false => way.display().to_string(),
-    }
-}
-
-/// Returns the key of the volume for a directory: `dir.data.db` for `data/db`. Different paths get different keys. Users
-/// would lose their data if this function changed.
-pub(super) fn volume_key(path: &str) -> String {
-    const MAX_CHARS: usize = 64;
-    let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-_/".contains(*c);
-    let plain: String = path.chars().filter(is_plain).take(MAX_CHARS).collect();
-    let name = plain.trim_matches('/').replace('/', ".");
-    match plain == path {
-        true => format!("dir.{name}"),
-        false => format!("dir-{}.{name}", &sha256(path.as_bytes())[..8]),
     }
 }

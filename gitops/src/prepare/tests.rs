@@ -7,6 +7,25 @@ use super::*;
 
 /// Prepares a stack with the service `web`. All files are in `directory`.
 fn spec(directory: &str, web: &str, files: &[(&str, &str)]) -> Result<StackSpec, String> {
+    spec_with(&storage(), directory, web, files)
+}
+
+fn storage() -> Storage {
+    Storage::of(
+        &Default::default(),
+        &cluster::Source {
+            first_name: "infra".into(),
+            ..Default::default()
+        },
+    )
+}
+
+fn spec_with(
+    storage: &Storage,
+    directory: &str,
+    web: &str,
+    files: &[(&str, &str)],
+) -> Result<StackSpec, String> {
     let compose = format!("name: shop\nservices:\n  web:\n    image: a\n    {web}\n");
     let files = [files, &[("compose.yaml", &compose)]].concat();
     let paths: Vec<String> = files
@@ -28,7 +47,7 @@ fn spec(directory: &str, web: &str, files: &[(&str, &str)]) -> Result<StackSpec,
         .project
         .as_ref()
         .ok_or_else(|| located(&loaded.diagnostics[0], &loaded, commit.root()))?;
-    Ok(prepare(&Recorder::new(&commit), &loaded, project)?
+    Ok(prepare(&Recorder::new(&commit), &loaded, project, storage)?
         .request
         .put
         .spec)
@@ -37,9 +56,9 @@ fn spec(directory: &str, web: &str, files: &[(&str, &str)]) -> Result<StackSpec,
 #[test]
 fn a_spec_depends_on_contents_and_not_on_their_directory() {
     for web in [
-        "volumes: ['./c:/c', './data:/data']",
+        "volumes: ['./c:/c:ro']",
         "volumes: ['./c/f:/f:ro']",
-        "volumes: ['conf:/v']\nvolumes: {conf: {driver_opts: {type: none, o: bind, device: ./c}}}",
+        "volumes: ['conf:/v:ro']\nvolumes: {conf: {driver_opts: {type: none, o: bind, device: ./c}}}",
         "env_file: c/f",
         "label_file: c/f",
         "build: c",
@@ -68,16 +87,51 @@ fn a_spec_depends_on_contents_and_not_on_their_directory() {
 }
 
 #[test]
-fn directories_without_files_become_volumes() {
-    let web = "volumes: ['./data/db:/a', './kept:/b', '../data.db:/c', '/srv:/d']";
-    let spec = spec("app", web, &[("kept/.gitkeep", "")]).unwrap();
-    let mounts = spec.services["web"].compose.volumes.iter();
-    let sources: Vec<_> = mounts.flat_map(|mount| &mount.source).collect();
-    assert_eq!(
-        sources,
-        ["dir.data.db", "dir.kept", "dir-27064dd9.datadb", "/srv"]
+fn only_files_that_nobody_writes_are_outside_the_working_directory() {
+    let check = |storage: &Storage, mounts: &str, expect: &str| {
+        let files = [("kept/.gitkeep", ""), ("c/f", ""), ("link", "-> c")];
+        let text = spec_with(storage, "app", &format!("volumes: [{mounts}]"), &files).map_or_else(
+            |error| error,
+            |spec| {
+                let web = &spec.services["web"];
+                let places = web.compose.volumes.iter().map(|mount| {
+                    web.place_of(mount)
+                        .map_or("bundle".into(), |place| place.to_string())
+                });
+                places.collect::<Vec<_>>().join(" ")
+            },
+        );
+        assert!(text.ends_with(expect), "{mounts}: {text}");
+    };
+    for (mounts, expect) in [
+        (
+            "'./c:/a:ro', './data:/b', '/srv:/c'",
+            "bundle git.infra/app/data /srv",
+        ),
+        (
+            "'./c:/a:ro', './link/db:/b'",
+            "git.infra/app/c git.infra/app/c/db",
+        ),
+        ("'./c/f:/a:ro', '..:/b'", "git.infra/app/c/f git.infra/"),
+        ("'./kept:/a:ro'", "git.infra/app/kept"),
+    ] {
+        check(&storage(), mounts, expect);
+    }
+    let mut old = storage();
+    old.volumes
+        .extend(["shop_dir.data.db", "shop_dir-27064dd9.datadb"].map(String::from));
+    old.copies
+        .insert(["shop", "web", "/c"].map(String::from), "1f".into());
+    check(
+        &old,
+        "'./data/db:/a', '../data.db:/b', './c:/c'",
+        "shop_dir.data.db shop_dir-27064dd9.datadb copy:1f",
     );
-    assert_eq!(spec.volumes["dir.kept"].name.0, "shop_dir.kept");
+    check(
+        &old,
+        "'./data/db:/a', './data:/b:ro'",
+        "`app/data/db` is the separate volume `shop_dir.data.db`; mount that path by itself",
+    );
 }
 
 #[test]

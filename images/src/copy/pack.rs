@@ -228,11 +228,11 @@ impl<W: Write> Packer<'_, W> {
 }
 
 /// Opens a file for reading that was opened with `O_PATH`.
-fn reopen(file: &OwnedFd) -> io::Result<File> {
+pub(crate) fn reopen(file: &OwnedFd) -> io::Result<File> {
     File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
-pub(super) fn stat(at: &OwnedFd, name: &str) -> rustix::io::Result<Statx> {
+pub(crate) fn stat(at: &OwnedFd, name: &str) -> rustix::io::Result<Statx> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW;
     rustix::fs::statx(
         at,

@@ -1,7 +1,6 @@
-//! Data of an archive entry that does not fit into its header: the fields of pax headers, and the parts of sparse files.
+//! Data of an archive entry that does not fit into its header: the fields of pax headers.
 
 use super::pax;
-use super::tarball::bad;
 use crate::{Result, limits};
 
 /// Fields from extended headers for the next entry.
@@ -12,6 +11,8 @@ pub(super) struct Extended {
     pub(super) long_path: Option<Vec<u8>>,
     pub(super) long_link: Option<Vec<u8>>,
     pub(super) size: Option<u64>,
+    /// The size of a sparse file with its holes.
+    pub(super) real_size: Option<u64>,
     pub(super) uid: Option<u64>,
     pub(super) gid: Option<u64>,
     pub(super) mtime: Option<(i64, u32)>,
@@ -22,7 +23,8 @@ pub(super) struct Extended {
 
 impl Extended {
     /// Adds the fields of a pax header.
-    pub(super) fn read_pax(&mut self, data: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn read_pax(&mut self, data: &[u8], takes_sparse: bool) -> Result<(), &'static str> {
+        let mut sparse_name = None;
         for record in pax::records(data)? {
             let is_duplicate = match record.key {
                 b"path" => self.path.replace(record.value.to_vec()).is_some(),
@@ -34,6 +36,13 @@ impl Extended {
                     .mtime
                     .replace(pax::time(record.value).ok_or("an invalid time")?)
                     .is_some(),
+                b"GNU.sparse.major" | b"GNU.sparse.minor" if takes_sparse => false,
+                b"GNU.sparse.name" if takes_sparse => {
+                    sparse_name.replace(record.value.to_vec()).is_some()
+                }
+                b"GNU.sparse.realsize" if takes_sparse => {
+                    self.real_size.replace(pax::number(record.value)?).is_some()
+                }
                 key if key.starts_with(b"GNU.sparse.") => {
                     return Err("a sparse file in pax form is not supported");
                 }
@@ -48,6 +57,7 @@ impl Extended {
                 return Err("a pax header with a duplicate field");
             }
         }
+        self.path = sparse_name.or(self.path.take());
         if self
             .xattrs
             .iter()
@@ -57,25 +67,6 @@ impl Extended {
         {
             return Err("too many extended attributes");
         }
-        Ok(())
-    }
-}
-
-#[derive(Default)]
-pub(super) struct SparseMap {
-    pub(super) parts: Vec<(u64, u64)>,
-    pub(super) end: u64,
-    pub(super) stored: u64,
-}
-
-impl SparseMap {
-    pub(super) fn add(&mut self, part: &tar::GnuSparseHeader) -> Result<()> {
-        let offset = part.offset().map_err(|e| bad(e.to_string()))?;
-        let length = part.length().map_err(|e| bad(e.to_string()))?;
-        let end = offset.checked_add(length).filter(|_| offset >= self.end);
-        self.end = end.ok_or_else(|| bad("a sparse file whose parts overlap"))?;
-        self.stored += length;
-        self.parts.push((offset, length));
         Ok(())
     }
 }

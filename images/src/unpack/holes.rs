@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 const HOLE: usize = 4096;
 
 /// Copies `length` bytes to `offset`. Blocks of zeros become holes.
-pub(super) fn copy_with_holes(
+pub(crate) fn copy_with_holes(
     data: &mut dyn Read,
     file: &File,
     mut offset: u64,

@@ -10,6 +10,7 @@ use rustix::fs::{
 use super::path::LayerPath;
 use super::tarball::Entry;
 use super::tree::{Outcome, Tree};
+use crate::xattr;
 
 const CAPABILITY: &[u8] = b"security.capability";
 
@@ -28,11 +29,24 @@ impl Tree {
             Some(Gid::from_raw(entry.gid)),
         )
         .map_err(fail)?;
+        if self.is_exact {
+            // New files inherit the default ACL of their directory, and old ones may have lost an attribute.
+            for (name, _) in
+                xattr::read(fd, xattr::is_data).map_err(|error| self.io_error(path, error))?
+            {
+                rustix::fs::fremovexattr(fd, name).map_err(fail)?;
+            }
+        }
+        let is_kept = if self.is_exact {
+            xattr::is_data
+        } else {
+            is_kept
+        };
         rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode)).map_err(fail)?;
         for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_kept(name)) {
             match rustix::fs::fsetxattr(fd, name.as_slice(), value, XattrFlags::empty()) {
                 // Some file systems do not support ACLs. Only a missing capability would break a program.
-                Err(_) if name != CAPABILITY => {}
+                Err(_) if name != CAPABILITY && !self.is_exact => {}
                 other => other.map_err(fail)?,
             }
         }

@@ -10,12 +10,14 @@
 //! ```
 
 mod decode;
+mod exact;
 mod extended;
 mod holes;
 mod item;
 mod metadata;
 mod path;
 mod pax;
+mod sparse;
 pub(super) mod tarball;
 #[cfg(test)]
 mod tests;
@@ -30,6 +32,8 @@ use super::{Digest, Error, RejectedEntry, Result, digest::HashingReader, limits}
 
 use decode::Meter;
 pub(super) use decode::decoder;
+pub(crate) use exact::ExactTree;
+pub(crate) use holes::copy_with_holes;
 use item::Item;
 use tarball::Reader;
 use tree::Tree;

@@ -10,31 +10,31 @@ use std::io::{self, Read};
 use tar::{EntryType, Header};
 
 use super::decode::Meter;
-use super::extended::{Extended, SparseMap};
+use super::extended::Extended;
 use super::pax;
 use crate::digest::HashingReader;
 use crate::{Error, Result, limits};
 
-const BLOCK: u64 = 512;
+pub(super) const BLOCK: u64 = 512;
 
 /// An entry, including the fields of its extended headers.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) kind: EntryType,
     pub(crate) path: Vec<u8>,
     pub(crate) link: Vec<u8>,
     /// Size of the file in bytes, holes included.
-    pub(super) size: u64,
-    pub(super) mode: u32,
-    pub(super) uid: u32,
-    pub(super) gid: u32,
+    pub(crate) size: u64,
+    pub(crate) mode: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
     /// The number of a device node.
-    pub(super) device: u64,
+    pub(crate) device: u64,
     /// Seconds and nanoseconds since 1970.
-    pub(super) mtime: (i64, u32),
-    pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) mtime: (i64, u32),
+    pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     /// Offset and length of each part that the archive contains. `None` for a file without holes.
-    pub(super) sparse: Option<Vec<(u64, u64)>>,
+    pub(crate) sparse: Option<Vec<(u64, u64)>>,
 }
 
 impl Default for Entry {
@@ -60,6 +60,8 @@ pub(crate) struct Reader<R> {
     /// Number of unread bytes of the current entry's data, and of the padding after it.
     data: u64,
     padding: u64,
+    /// Whether the archive must have its end marker, and may have sparse files in the pax format.
+    is_volume: bool,
 }
 
 impl<R: Read> Reader<HashingReader<Meter<R>>> {
@@ -76,6 +78,14 @@ impl<R: Read> Reader<R> {
             inner,
             data: 0,
             padding: 0,
+            is_volume: false,
+        }
+    }
+
+    pub(crate) fn for_volume(inner: R) -> Self {
+        Self {
+            is_volume: true,
+            ..Self::new(inner)
         }
     }
 
@@ -117,7 +127,7 @@ impl<R: Read> Reader<R> {
                     if std::mem::replace(&mut extended.pax_seen, true) {
                         return Err(bad("two pax headers for one entry"));
                     }
-                    extended.read_pax(&data).map_err(bad)?;
+                    extended.read_pax(&data, self.is_volume).map_err(bad)?;
                 }
                 EntryType::XGlobalHeader => {
                     // `git archive` stores a comment here. Fields that change entries are rejected, because not all
@@ -132,13 +142,17 @@ impl<R: Read> Reader<R> {
                     }
                     extended.bytes = 0;
                 }
-                _ => return self.entry(&header, size, extended).map(Some),
+                _ => {
+                    let real_size = extended.real_size;
+                    let entry = self.entry(&header, size, extended)?;
+                    return self.with_pax_map(entry, real_size).map(Some);
+                }
             }
         }
     }
 
     /// Reads the rest of the stream, so that the digest covers it.
-    pub(super) fn drain(&mut self) -> Result<()> {
+    pub(crate) fn drain(&mut self) -> Result<()> {
         io::copy(&mut self.inner, &mut io::sink()).map_err(Error::io("cannot read the archive"))?;
         Ok(())
     }
@@ -237,7 +251,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a block. Returns `false` at the end of the stream.
-    fn block(&mut self, block: &mut [u8; BLOCK as usize]) -> Result<bool> {
+    pub(super) fn block(&mut self, block: &mut [u8; BLOCK as usize]) -> Result<bool> {
         let mut filled = 0;
         while filled < block.len() {
             match self
@@ -245,7 +259,7 @@ impl<R: Read> Reader<R> {
                 .read(&mut block[filled..])
                 .map_err(Error::io("cannot read the archive"))?
             {
-                0 if filled == 0 => return Ok(false),
+                0 if filled == 0 && !self.is_volume => return Ok(false),
                 0 => return Err(bad("the archive is incomplete")),
                 count => filled += count,
             }
@@ -269,47 +283,6 @@ impl<R: Read> Reader<R> {
             .read_to_end(&mut data)
             .map_err(Error::io("cannot read the archive"))?;
         Ok(data)
-    }
-
-    /// Reads the list of parts of a sparse file in GNU's old format, which is in the header and in the blocks after
-    /// it.
-    fn sparse_map(&mut self, header: &Header, stored: u64) -> Result<(Vec<(u64, u64)>, u64)> {
-        let gnu = header
-            .as_gnu()
-            .ok_or_else(|| bad("a sparse file in an archive that is not GNU's"))?;
-        let mut map = SparseMap::default();
-        for part in gnu.sparse.iter().filter(|part| !part.is_empty()) {
-            map.add(part)?;
-        }
-        let mut more = gnu.is_extended();
-        let mut blocks = 0;
-        while more {
-            blocks += BLOCK;
-            if blocks > limits::ENTRY_HEADER_BYTES {
-                let what = "headers of one entry".to_owned();
-                return Err(Error::Limit {
-                    what,
-                    limit: limits::ENTRY_HEADER_BYTES,
-                });
-            }
-            let mut read_extended = tar::GnuExtSparseHeader::new();
-            if !self.block(read_extended.as_mut_bytes())? {
-                return Err(bad("the archive is incomplete"));
-            }
-            for part in read_extended
-                .sparse()
-                .iter()
-                .filter(|part| !part.is_empty())
-            {
-                map.add(part)?;
-            }
-            more = read_extended.is_extended();
-        }
-        let size = gnu.real_size().map_err(|e| bad(e.to_string()))?;
-        if map.stored != stored || map.end > size {
-            return Err(bad("a sparse file whose parts do not add up"));
-        }
-        Ok((map.parts, size))
     }
 
     fn skip_data(&mut self) -> Result<()> {

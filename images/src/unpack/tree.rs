@@ -32,6 +32,8 @@ pub(super) struct Tree {
     bytes: u64,
     /// Hard links set owner and mode of their file, as in Docker. Layers are trusted to repeat those of the file.
     pub(super) links_have_metadata: bool,
+    /// Whether this is a volume, see [`super::ExactTree`].
+    pub(super) is_exact: bool,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, EntryError>;
@@ -62,6 +64,7 @@ impl Tree {
             dir_times: Vec::new(),
             bytes: 0,
             links_have_metadata: true,
+            is_exact: false,
         }
     }
 
@@ -128,7 +131,7 @@ impl Tree {
         rustix::fs::mkdirat(parent, name, Mode::RWXU).map_err(|e| self.entry_error(path, e))?;
         let dir = rustix::fs::openat(parent, name, flags, Mode::empty())
             .map_err(|e| self.entry_error(path, e))?;
-        if replaces_whiteout {
+        if replaces_whiteout && !self.is_exact {
             // The layer deletes the directory and creates it again, so the old content must stay hidden.
             self.set_opaque(&dir, path)?;
         }
@@ -137,7 +140,7 @@ impl Tree {
 
     fn file(&mut self, path: &LayerPath, entry: &Entry, data: &mut dyn Read) -> Outcome {
         self.bytes = self.bytes.saturating_add(entry.size);
-        if self.bytes > limits::LAYER_BYTES {
+        if self.bytes > limits::LAYER_BYTES && !self.is_exact {
             let what = "size of the layer's files".to_owned();
             return Err(EntryError::Failed(Error::Limit {
                 what,
@@ -265,7 +268,12 @@ impl Tree {
     }
 
     /// Removes the file or directory `name`, if it exists. Returns whether it was a whiteout.
-    fn remove(&mut self, parent: &OwnedFd, name: &OsStr, path: &LayerPath) -> Outcome<bool> {
+    pub(super) fn remove(
+        &mut self,
+        parent: &OwnedFd,
+        name: &OsStr,
+        path: &LayerPath,
+    ) -> Outcome<bool> {
         let stat = match rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             Err(Errno::NOENT) => return Ok(false),
@@ -355,7 +363,7 @@ impl Tree {
         }
     }
 
-    fn io_error(&self, path: &LayerPath, source: io::Error) -> EntryError {
+    pub(super) fn io_error(&self, path: &LayerPath, source: io::Error) -> EntryError {
         EntryError::Failed(Error::File {
             doing: "cannot unpack",
             path: self.display_path.join(path.as_path()),

@@ -79,7 +79,7 @@ pub fn detach(dir: &Path) -> io::Result<()> {
 
 /// Returns whether something is mounted at the directory. Reads proc_pid_mountinfo(5), because accessing the
 /// directory itself would block if a file server is down.
-fn is_mounted(dir: &Path) -> io::Result<bool> {
+pub(super) fn is_mounted(dir: &Path) -> io::Result<bool> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name()) else {
         return Ok(false);
     };

@@ -2,9 +2,14 @@
 
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 
+use rustix::fs::XattrFlags;
 use tempfile::TempDir;
 
+use super::fill::is_unused;
 use super::*;
+
+mod checkout;
+mod transfer;
 
 fn set_up() -> (TempDir, Volumes, PathBuf) {
     let dir = tempfile::tempdir().unwrap();

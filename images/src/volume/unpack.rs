@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::{DATA, REMOVED_PREFIX, Volume, Volumes};
+use super::{DATA, Volume, Volumes};
 use crate::unpack::unpack_over;
 use crate::{Error, Result};
 
@@ -18,11 +18,7 @@ impl Volumes {
     /// The name or the archive is invalid, or an I/O error.
     pub fn unpack(&self, name: &str, archive: impl Read) -> Result<Volume> {
         let dir = self.dir_of(name)?;
-        // `Volumes::open` removes directories with this prefix after a crash.
-        let new = tempfile::Builder::new()
-            .prefix(REMOVED_PREFIX)
-            .tempdir_in(&self.dir)
-            .map_err(Error::file("cannot create a directory in", &self.dir))?;
+        let new = self.temporary()?;
         let data = new.path().join(DATA);
         let into = fs::create_dir(&data).and_then(|()| File::open(&data));
         let into = into.map_err(Error::file("cannot create", &data))?;

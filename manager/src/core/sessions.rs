@@ -16,6 +16,8 @@ pub(super) struct Sessions {
     /// The nodes with durable reports that were not acknowledged yet.
     unacknowledged: BTreeSet<NodeId>,
     publisher: Publisher,
+    /// The cluster version at the last assignments.
+    version: Option<cluster::ClusterVersion>,
     /// The changes that the publisher has not seen yet.
     events: Vec<Event>,
     /// When the collected changes of endpoints must be sent.
@@ -108,6 +110,16 @@ impl Sessions {
         now: Timestamp,
         out: &mut Vec<Output>,
     ) {
+        if self
+            .version
+            .replace(state.cluster_version)
+            .is_some_and(|old| old != state.cluster_version)
+        {
+            // The old version has dropped the fields that it lacks, so the agents must report them again.
+            self.by_node
+                .keys()
+                .for_each(|node| self.publisher.subscribe(*node, 0));
+        }
         let touched = std::mem::take(&mut state.touched.nodes);
         let mut updates = self
             .publisher

@@ -56,7 +56,7 @@ pub(crate) struct RmArgs {
     /// Stop the containers first
     #[arg(short, long)]
     stop: bool,
-    /// Accepted for compatibility; anonymous volumes are always removed
+    /// Also remove their anonymous volumes, with the data
     #[arg(short, long)]
     volumes: bool,
     /// Services, or replicas such as `web-2` [default: all]
@@ -103,7 +103,11 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
         let question = format!("remove the containers of `{}`? [y/N] ", names.join("`, `"));
         Ok(args.force || confirmed(&question)?)
     };
-    target.remove_stopped(args.stop, confirm, output).await
+    target.remove_stopped(args.stop, confirm, output).await?;
+    match args.volumes {
+        true => target.remove_anonymous(target.slots()).await,
+        false => Ok(()),
+    }
 }
 
 /// Asks a question; only `y` and `yes` count as consent.

@@ -15,8 +15,29 @@ use crate::global::Global;
 use crate::output::Output;
 
 /// Moves the tasks of a node away.
-pub(super) async fn drain(client: &mut Client, node: &Node, all: bool, output: &Output) -> Outcome {
+pub(super) async fn drain(
+    client: &mut Client,
+    node: &Node,
+    all: bool,
+    with_volumes: bool,
+    output: &Output,
+) -> Outcome {
     let name = node.name();
+    let mut failures = Vec::new();
+    if with_volumes {
+        // No new volume may appear there meanwhile.
+        client
+            .set_membership(
+                &MembershipAction::Drain {
+                    node: node.id,
+                    all: false,
+                },
+                &format!("cannot drain node {name}"),
+            )
+            .await?;
+        failures = client::ops::volume::move_all(client, node.id, output).await?;
+        failures.iter().for_each(|failure| output.failure(failure));
+    }
     let tasks = client
         .tasks(|task| task.node == node.id && task.final_exit().is_none())
         .await?;
@@ -38,7 +59,7 @@ pub(super) async fn drain(client: &mut Client, node: &Node, all: bool, output: &
         &format!("`orc node activate {name}` ends this"),
         output,
     );
-    Ok(())
+    failures.is_empty().then_some(()).ok_or(Failure::Exit(1))
 }
 
 /// Spreads the tasks over the nodes again.

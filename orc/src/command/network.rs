@@ -16,8 +16,6 @@ use client::docker::network::{details, driver, row};
 use client::failure::{Failure, Outcome};
 use client::watch::StackWatch;
 
-pub(super) use client::docker::rfc3339;
-
 /// Commands for networks.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -232,7 +230,7 @@ fn as_resource(view: &NetworkView) -> Resource<'_> {
     Resource {
         name: name(view),
         driver: driver(view),
-        labels: resource::labels(&view.network.spec.compose.labels, &view.network.stack),
+        labels: client::docker::labels(&view.network.spec.compose.labels, &view.network.stack),
         users: &view.users,
         created_at: view.network.created_at,
     }

@@ -7,13 +7,12 @@ use client::cluster::{Availability, MembershipAction, Node, NodeState, Role, Tim
 use serde_json::{Value, json};
 
 use super::join::show_done;
-use super::network::rfc3339;
-use super::resource::joined;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use client::Client;
+use client::docker::{joined, rfc3339};
 use client::failure::Outcome;
 use client::membership::{find_node, short_address};
 use client::task_text::span;
@@ -53,6 +52,9 @@ pub(crate) enum Command {
         /// Stop the tasks that cannot move, until the node is activated
         #[arg(long)]
         all: bool,
+        /// Move the volumes of the node, too; their services stop for a moment
+        #[arg(long)]
+        with_volumes: bool,
         /// Name or id of the node
         node: String,
     },
@@ -143,8 +145,19 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             show_done(node.name(), "cordoned", "it gets no new tasks", output);
             Ok(())
         }
-        Command::Drain { all, node } => {
-            super::moves::drain(&mut client, &find_node(&cluster, node)?.node, *all, output).await
+        Command::Drain {
+            all,
+            with_volumes,
+            node,
+        } => {
+            super::moves::drain(
+                &mut client,
+                &find_node(&cluster, node)?.node,
+                *all,
+                *with_volumes,
+                output,
+            )
+            .await
         }
         Command::Activate { node } => {
             let node = &find_node(&cluster, node)?.node;

@@ -9,8 +9,6 @@ use client::Client;
 use client::failure::{Failure, Outcome};
 use client::watch::StackWatch;
 
-pub(super) use client::docker::{joined, labels};
-
 /// The properties of a network or volume that filters use.
 pub(super) struct Resource<'a> {
     pub(super) name: &'a str,

@@ -1,21 +1,20 @@
 //! `orc volume`: volumes of all stacks, and those that users create by hand.
 
-use std::path::Path;
+mod data;
+pub(super) mod list;
 
 use client::cluster::view::VolumeView;
 use client::cluster::{ResourceAction, VolumeName, VolumeSpec, compose_spec};
-use serde_json::{Value, json};
 
 use super::lifecycle::confirmed;
-use super::network::rfc3339;
-use super::resource::{self, Filter, Resource};
+use super::resource::{self, Filter};
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
-use crate::output::table::Table;
 use client::Client;
 use client::failure::{Failure, Outcome};
 use client::watch::StackWatch;
+use list::{as_resource, details, labels, list, name};
 
 /// Docker's label for volumes that were created without a name.
 const ANONYMOUS: &str = "com.docker.volume.anonymous";
@@ -43,6 +42,9 @@ pub(crate) enum Command {
         /// Only print names
         #[arg(short, long)]
         quiet: bool,
+        /// List the writable bind mounts instead, with the places of their data
+        #[arg(long, conflicts_with_all = ["quiet", "filter"])]
+        paths: bool,
         /// Only show matching volumes: `name=`, `driver=`, `label=` or `dangling=true`
         #[arg(short, long, value_name = "KEY=VALUE", value_parser = Filter::parse)]
         filter: Vec<Filter>,
@@ -62,6 +64,9 @@ pub(crate) enum Command {
     /// Remove volumes that no service uses, with their data
     #[command(alias = "remove")]
     Rm {
+        /// Only remove the copy on this node
+        #[arg(long, conflicts_with = "force")]
+        node: Option<String>,
         /// Do not fail if a volume does not exist
         #[arg(short, long)]
         force: bool,
@@ -81,6 +86,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "KEY=VALUE", value_parser = Filter::parse_prune)]
         filter: Vec<Filter>,
     },
+    #[command(flatten)]
+    Data(data::Command),
 }
 
 /// Runs the subcommand.
@@ -103,27 +110,39 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         }
         Command::Ls {
             quiet,
+            paths,
             filter,
             format,
         } => {
-            let mut volumes = client.resources().await?.volumes;
-            volumes.retain(|view| resource::passes(filter, &as_resource(view)));
-            list(&volumes, *quiet, format, client.data_dir(), output)
+            let mut resources = client.resources().await?;
+            if *paths {
+                let (table, objects) = list::paths(&resources, client.data_dir(), |_| true);
+                return format.listing(&objects, &table, output);
+            }
+            resources
+                .volumes
+                .retain(|view| resource::passes(filter, &as_resource(view)));
+            list(&resources, *quiet, format, client.data_dir(), output)
         }
         Command::Inspect { format, volumes } => {
-            let all = client.resources().await?.volumes;
-            let (found, result) = resource::find("volume", volumes, &all, name, output);
-            let data_dir = client.data_dir();
-            format.details(
-                &found
-                    .iter()
-                    .map(|view| details(view, data_dir))
-                    .collect::<Vec<_>>(),
-                output,
-            )?;
-            result
+            let all = client.resources().await?;
+            let (found, result) = resource::find("volume", volumes, &all.volumes, name, output);
+            let objects = found
+                .iter()
+                .map(|view| details(view, &all, client.data_dir()));
+            format
+                .details(&objects.collect::<Vec<_>>(), output)
+                .and(result)
         }
-        Command::Rm { force, volumes } => {
+        Command::Data(command) => data::run(command, &mut client, output).await,
+        Command::Rm {
+            node,
+            force,
+            volumes,
+        } => {
+            if let Some(node) = client.named_node(node.as_deref()).await? {
+                return data::discard(&mut client, volumes, node, output).await;
+            }
             let mut names = volumes.clone();
             if *force {
                 let all = client.resources().await?.volumes;
@@ -181,7 +200,7 @@ async fn prune(
     let mut unused = client.resources().await?.volumes;
     unused.retain(|view| view.users.is_empty() && !view.volume.removing);
     unused.retain(|view| resource::passes(filter, &as_resource(view)));
-    let named = |view: &VolumeView| !view.volume.spec.compose.labels.contains_key(ANONYMOUS);
+    let named = |view: &VolumeView| !labels(view).contains_key(ANONYMOUS);
     let kept = unused
         .iter()
         .filter(|view| !all && named(view))
@@ -210,91 +229,4 @@ async fn remove(client: &mut Client, names: &[String], output: &Output) -> Outco
             .is_some_and(|view| view.volumes.contains_key(&VolumeName(name.to_owned())))
     };
     resource::remove(client, names, (action, is_there), output).await
-}
-
-fn name(view: &VolumeView) -> &str {
-    &view.volume.spec.name.0
-}
-
-fn as_resource(view: &VolumeView) -> Resource<'_> {
-    Resource {
-        name: name(view),
-        driver: driver(view),
-        labels: resource::labels(&view.volume.spec.compose.labels, &view.volume.stack),
-        users: &view.users,
-        created_at: view.volume.created_at,
-    }
-}
-
-fn driver(view: &VolumeView) -> &str {
-    view.volume
-        .spec
-        .compose
-        .driver
-        .as_deref()
-        .unwrap_or("local")
-}
-
-/// Prints volumes as `docker volume ls` does.
-pub(super) fn list(
-    volumes: &[VolumeView],
-    quiet: bool,
-    format: &Form,
-    data_dir: &Path,
-    output: &Output,
-) -> Outcome {
-    if quiet {
-        volumes
-            .iter()
-            .for_each(|view| output.line(&view.volume.spec.name.0));
-        return Ok(());
-    }
-    let mut table = Table::new(&["DRIVER", "VOLUME NAME"]);
-    for view in volumes {
-        table.row([driver(view).to_owned(), view.volume.spec.name.0.clone()]);
-    }
-    format.listing(
-        &volumes
-            .iter()
-            .map(|view| row(view, data_dir))
-            .collect::<Vec<_>>(),
-        &table,
-        output,
-    )
-}
-
-/// Returns a volume with the fields of `docker volume ls`.
-fn row(view: &VolumeView, data_dir: &Path) -> Value {
-    let volume = &view.volume;
-    let labels = resource::labels(&volume.spec.compose.labels, &volume.stack);
-    json!({
-        "Availability": "N/A", "Driver": driver(view), "Group": "N/A", "Labels": resource::joined(&labels),
-        "Links": "N/A", "Mountpoint": mountpoint(view, data_dir), "Name": volume.spec.name.0, "Scope": "local",
-        "Size": "N/A", "Status": "N/A",
-    })
-}
-
-/// Returns a volume with the fields of `docker volume inspect`.
-fn details(view: &VolumeView, data_dir: &Path) -> Value {
-    let volume = &view.volume;
-    json!({
-        "CreatedAt": rfc3339(volume.created_at), "Driver": driver(view),
-        "Labels": resource::labels(&volume.spec.compose.labels, &volume.stack),
-        "Mountpoint": mountpoint(view, data_dir), "Name": volume.spec.name.0,
-        "Options": volume.spec.compose.driver_opts, "Scope": "local",
-    })
-}
-
-/// Returns the directory of a volume's data; empty before a container has used it.
-fn mountpoint(view: &VolumeView, data_dir: &Path) -> String {
-    let name = &view.volume.spec.name.0;
-    match view.volume.node {
-        Some(_) => data_dir
-            .join("volumes")
-            .join(name)
-            .join("_data")
-            .display()
-            .to_string(),
-        None => String::new(),
-    }
 }

@@ -28,22 +28,22 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let stack = project::stack(global, output)?;
     let mut client = Client::connect(&global.dirs()?).await?;
     let view = client.stack(&stack.name).await?;
-    let mut volumes = client.resources().await?.volumes;
+    let mut resources = client.resources().await?;
     let services = pick::services(&stack, view.as_ref(), &args.services)?;
     let used: BTreeSet<_> = services
         .iter()
         .flat_map(|(_, service)| service.spec.volumes.values())
         .collect();
-    volumes.retain(|view| {
+    resources.volumes.retain(|view| {
         let name = &view.volume.spec.name;
         if args.services.is_empty() {
-            view.volume.stack.0 == stack.name
+            view.volume.stack.0 == stack.name && view.volume.tracking.owner.is_none()
         } else {
             used.contains(name)
         }
     });
-    volume::list(
-        &volumes,
+    volume::list::list(
+        &resources,
         args.quiet,
         &args.format,
         client.data_dir(),

@@ -1,6 +1,14 @@
 //! Writes to standard output and standard error. No other module does.
 
 use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static HAS_ARCHIVE: AtomicBool = AtomicBool::new(false);
+
+/// Keeps progress away from standard output, where it would damage an archive.
+pub(crate) fn reserve_stdout() {
+    HAS_ARCHIVE.store(true, Ordering::Relaxed);
+}
 
 /// Writes data to standard output and flushes it. If the reader has closed the pipe, as `head` does, the process exits.
 pub(crate) fn stdout(bytes: &[u8]) {
@@ -19,8 +27,8 @@ pub(crate) fn status(text: &str) {
     match wanted
         .is_ok_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes"))
     {
-        true => stdout(text.as_bytes()),
-        false => stderr(text),
+        true if !HAS_ARCHIVE.load(Ordering::Relaxed) => stdout(text.as_bytes()),
+        _ => stderr(text),
     }
 }
 

@@ -63,6 +63,13 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
         services.extend(leaving.map(|task| task.service.clone()));
     }
     if touched.nodes_changed {
+        stacks.extend(
+            state
+                .stacks
+                .iter()
+                .filter(|(_, stack)| stack.removing)
+                .map(|(name, _)| name.clone()),
+        );
         services.extend(state.global_services().cloned());
     }
     if is_due || touched.capacity_freed {
@@ -93,6 +100,17 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
     reap::networks(&mut round, &touched.networks);
     reap::volumes(&mut round, &touched.volumes);
     reap::stacks(&mut round, &stacks);
+    if is_due
+        || touched.nodes_changed
+        || touched.volumes.iter().any(|name| {
+            state
+                .volumes
+                .get(name)
+                .is_some_and(|volume| volume.tracking.moving.is_some())
+        })
+    {
+        reap::moves(&mut round);
+    }
     stacks.extend(round.blocked.keys().map(|key| key.stack.clone()));
     rollout::finish(&mut round, |stack| is_due || stacks.contains(stack));
     Decision {

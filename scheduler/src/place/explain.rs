@@ -70,9 +70,10 @@ fn describe(group: &[&Reason]) -> String {
         Reason::Cordoned => format!("{count} cordoned"),
         Reason::Drained => format!("{count} being drained"),
         Reason::Address(address) => format!("{count} without address {address}"),
-        Reason::Elsewhere(Cause::Volume(name)) => {
+        Reason::Elsewhere(Cause::Volume(name) | Cause::Anonymous(name)) => {
             format!("{count} without the data of volume `{name}`")
         }
+        Reason::Elsewhere(Cause::Home(place)) => format!("{count} without the data in `{place}`"),
         Reason::Elsewhere(Cause::Paths) => format!("{count} without the paths that it mounts"),
         Reason::Elsewhere(Cause::Container(name)) => format!("{count} without container `{name}`"),
         Reason::Elsewhere(Cause::Service(name)) => format!("{count} without `{name}`"),

@@ -118,6 +118,14 @@ impl Requirements {
         requirements
     }
 
+    /// Returns the requirements for a node that would get the service's data.
+    pub(super) fn without_pins(self) -> Self {
+        Self {
+            pins: Vec::new(),
+            ..self
+        }
+    }
+
     /// Returns the nodes that the service is bound to; more than one cannot be satisfied.
     pub(crate) fn pins(&self) -> &[Pin] {
         &self.pins

@@ -10,6 +10,7 @@ mod rebalance;
 mod score;
 #[cfg(test)]
 mod tests;
+mod volume_move;
 
 use cluster::{Demand, NodeId, Service, ServiceKey, Task, TaskId};
 
@@ -19,8 +20,9 @@ use crate::wait::WaitReason;
 pub(crate) use filter::Selector;
 pub(crate) use load::Load;
 pub(crate) use needs::Needs;
-pub(crate) use pins::{Pin, blocker, data_pins, must_leave};
+pub(crate) use pins::{Pin, blocker, data_pins, must_leave, slot_pin};
 pub use rebalance::rebalance;
+pub use volume_move::plan_volume_move;
 
 /// The placement of one service's tasks. A round has one at a time, because it handles one service after the other.
 pub(crate) struct Placement<'a> {
@@ -69,11 +71,13 @@ pub(crate) fn choose(
     service: &Service,
     (slot, replaces): (u32, Option<TaskId>),
 ) -> Result<NodeId, WaitReason> {
-    let pins = placement(round, key, service)
+    let mut pins = placement(round, key, service)
         .0
         .requirements
         .pins()
         .to_vec();
+    let own = slot_pin(round, key, service, slot);
+    pins.extend(own.clone());
     if let Some(reason) = pins::blocker(round, &pins) {
         return Err(reason);
     }
@@ -105,7 +109,7 @@ pub(crate) fn choose(
         let reasons = nodes.filter_map(|node| ranking.check(load, node, requirements).err());
         explain::no_node(&Vec::from_iter(reasons), service.size().into())
     };
-    let result = best.ok_or_else(|| match only {
+    let result = best.ok_or_else(|| match only.or(own.as_ref().map(|pin| pin.node)) {
         Some(node) => explain(&mut state.nodes.get(&node).into_iter()),
         None => no_node
             .get_or_insert_with(|| explain(&mut state.nodes.values()))
@@ -114,7 +118,10 @@ pub(crate) fn choose(
     if let Some(old) = old {
         ranking.count(load, old.node, &Demand::of(&old.spec), 1);
     }
-    result
+    result.map_err(|reason| match own {
+        Some(pin) => pins::unfit(round, &pin, reason),
+        None => reason,
+    })
 }
 
 /// Returns whether a node can run another task of a service.

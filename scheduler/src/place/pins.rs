@@ -1,8 +1,8 @@
 //! Finds out which node a service is bound to: by its data, or by a service that it shares namespaces or paths with.
 
-use cluster::compose_spec::{Mount, MountKind};
 use cluster::{
-    Availability, NodeId, NodeState, Service, ServiceKey, ServiceSpec, State, Task, VolumeName,
+    Availability, NodeId, NodeState, PathKind, Place, Service, ServiceKey, ServiceSpec, State,
+    Task, VolumeName,
 };
 
 use crate::decide::Round;
@@ -22,6 +22,10 @@ pub(crate) enum Cause {
     Volume(VolumeName),
     /// The node has the paths that the service mounts.
     Paths,
+    /// The node has an anonymous volume of the slot.
+    Anonymous(VolumeName),
+    /// The node has the data at this place.
+    Home(Place),
     /// The node runs this container, which the service shares with.
     Container(String),
     /// The node runs this service, which the service shares with.
@@ -57,38 +61,23 @@ pub(super) fn group<'a>(
     group
 }
 
-/// Returns the services (`NAME`) and containers (`container:NAME`) whose namespaces or mounts a service uses.
-fn owners(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let compose = &spec.compose;
-    let modes = [&compose.network_mode, &compose.ipc, &compose.pid];
-    let modes = modes.into_iter().flatten().filter_map(|mode| {
-        let service = mode.strip_prefix("service:");
-        service.or_else(|| mode.starts_with("container:").then_some(mode))
-    });
-    let mounts = compose.volumes_from.iter().map(|source| {
-        let plain = source.strip_suffix(":ro");
-        plain
-            .or_else(|| source.strip_suffix(":rw"))
-            .unwrap_or(source)
-    });
-    modes.chain(mounts)
-}
-
 fn uses(spec: &ServiceSpec, service: &str) -> bool {
-    owners(spec).any(|owner| owner == service)
+    spec.owners().any(|owner| owner == service)
 }
 
-/// Returns whether two services mount the same path of the host, and one of them can write to it.
+/// Returns whether two services mount the same files of one node, and one of them can write to them.
 fn share_path(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let is_same = |a: &Mount, b: &Mount| {
-        a.kind == MountKind::Bind
-            && b.kind == MountKind::Bind
-            && a.source.is_some()
-            && a.source == b.source
-            && !(a.read_only && b.read_only)
-    };
-    let mut mounts = one.compose.volumes.iter();
-    mounts.any(|a| other.compose.volumes.iter().any(|b| is_same(a, b)))
+    fn places(spec: &ServiceSpec) -> impl Iterator<Item = (bool, Place)> {
+        let mounts =
+            spec.compose.volumes.iter().filter(|mount| {
+                matches!(spec.path_kind(mount), PathKind::Data | PathKind::Runtime)
+            });
+        mounts.filter_map(|mount| Some((!mount.read_only, spec.place_of(mount)?)))
+    }
+    let in_project = one.relative_paths && other.relative_paths;
+    places(one).any(|(a_writes, a)| {
+        places(other).any(|(b_writes, b)| (a_writes || b_writes) && a.meets(&b, in_project))
+    })
 }
 
 /// Returns whether two services use the same volume, which has its data on one node. The first of them to start decides
@@ -96,7 +85,7 @@ fn share_path(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 fn share_volume(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let is_local = |name: &VolumeName| {
         let volume = state.volumes.get(name);
-        volume.is_some_and(|volume| !volume.spec.is_remote())
+        volume.is_some_and(|volume| volume.spec.has_one_home())
     };
     let used_by_both = |name: &&VolumeName| other.volumes.values().any(|used| used == *name);
     let mut shared = one.volumes.values().filter(used_by_both);
@@ -124,16 +113,31 @@ pub(crate) fn must_leave(round: &Round<'_>, pins: &[Pin], task: &Task) -> bool {
 pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Vec<Pin> {
     let mut pins = Vec::new();
     let members = group.iter().filter(|(_, member)| !member.spec.is_global());
-    for (_, member) in members {
+    for (key, member) in members {
         let volumes = member.spec.volumes.values().filter_map(|name| {
             let node = round.allocations.volume_node(name)?;
             let cause = Cause::Volume(name.clone());
             Some(Pin { node, cause })
         });
         pins.extend(volumes);
+        let homes = round.state.homes_of(key, &member.spec).into_iter();
+        pins.extend(homes.map(|home| Pin {
+            node: home.node,
+            cause: Cause::Home(home.place.clone()),
+        }));
+        if group.len() > 1 {
+            pins.extend(
+                member
+                    .wanted_slots()
+                    .find_map(|slot| slot_pin(round, key, member, slot)),
+            );
+        }
         let cause = Cause::Paths;
         pins.extend(member.home.map(|node| Pin { node, cause }));
-        let containers = owners(&member.spec).filter_map(|owner| owner.strip_prefix("container:"));
+        let containers = member
+            .spec
+            .owners()
+            .filter_map(|owner| owner.strip_prefix("container:"));
         for name in containers {
             let mut tasks = round.state.tasks.values();
             let found = tasks.find(|task| is_usable(round, task) && task.container_name() == name);
@@ -145,6 +149,26 @@ pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Ve
         }
     }
     pins
+}
+
+/// Returns the node that has the anonymous volumes of a slot. The slot does not wait for a node that is lost.
+pub(crate) fn slot_pin(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    slot: u32,
+) -> Option<Pin> {
+    let volume = round
+        .state
+        .slot_home(key, service, slot)
+        .filter(|_| !service.spec.is_global())?;
+    let node = volume
+        .node
+        .filter(|node| !round.is_lost(*node) || volume.tracking.moving.is_some())?;
+    Some(Pin {
+        node,
+        cause: Cause::Anonymous(volume.spec.name.clone()),
+    })
 }
 
 /// Returns the node on which the other services of the group run already, if any.
@@ -181,6 +205,10 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
     let describe = |pin: &Pin| pin.cause.describe(round.name_of(pin.node));
     if let Some(other) = pins.iter().find(|pin| pin.node != first.node) {
         let text = format!("{}, but {}", describe(first), describe(other));
+        let text = match first.cause.volume().or(other.cause.volume()) {
+            Some(name) => format!("{text}; `orc volume move {name} NODE` brings them together"),
+            None => text,
+        };
         return Some(WaitReason::permanent(text));
     }
     let Some(node) = round.state.nodes.get(&first.node) else {
@@ -188,14 +216,16 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
             (Cause::Volume(name), "") => {
                 format!("the data of volume `{name}` is on a node that left the cluster")
             }
-            (Cause::Volume(_), _) => format!("{}, which left the cluster", describe(first)),
+            (Cause::Volume(_) | Cause::Home(_), _) => {
+                format!("{}, which left the cluster", describe(first))
+            }
             _ => "the paths that it mounts are on a node that left the cluster; run `orc up` again"
                 .to_owned(),
         };
-        return Some(WaitReason::permanent(text));
+        return Some(WaitReason::permanent(text + &first.cause.way_out()));
     };
     let state = match (node.state, node.member.availability) {
-        (NodeState::Down { .. }, _) => "down",
+        (NodeState::Down { .. }, _) => &format!("down{}", first.cause.way_out()),
         (NodeState::Suspect { .. }, _) => "suspect",
         (_, Availability::Cordoned) => "cordoned",
         (_, Availability::Drained) => "being drained",
@@ -206,12 +236,47 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
 }
 
 impl Cause {
-    fn describe(&self, node: &str) -> String {
+    /// Returns the volume that holds the data.
+    pub(crate) fn volume(&self) -> Option<&VolumeName> {
         match self {
-            Self::Volume(name) => format!("the data of volume `{name}` is on node `{node}`"),
+            Self::Volume(name) | Self::Anonymous(name) | Self::Home(Place::Checkout(name, _)) => {
+                Some(name)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the end of a message that says how to start without the data.
+    fn way_out(&self) -> String {
+        match self {
+            Self::Volume(name) => format!("; `orc volume forget {name}` starts without it"),
+            Self::Home(place @ Place::Host(_)) => {
+                format!("; `orc volume forget {place}` and `orc up` start without it")
+            }
+            Self::Home(place) => format!("; `orc volume forget {place}` starts without it"),
+            _ => String::new(),
+        }
+    }
+
+    pub(super) fn describe(&self, node: &str) -> String {
+        match self {
+            Self::Home(place) => format!("the data in `{place}` is on node `{node}`"),
+            Self::Volume(name) | Self::Anonymous(name) => {
+                format!("the data of volume `{name}` is on node `{node}`")
+            }
             Self::Paths => format!("the paths that it mounts are on node `{node}`"),
             Self::Container(name) => format!("container `{name}` is on node `{node}`"),
             Self::Service(name) => format!("`{name}` is on node `{node}`"),
         }
     }
+}
+
+/// Explains why only the node of a slot's anonymous volumes was considered.
+pub(super) fn unfit(round: &Round<'_>, pin: &Pin, mut reason: WaitReason) -> WaitReason {
+    reason.text = format!(
+        "{}: {}; `orc volume move` moves the data",
+        pin.cause.describe(round.name_of(pin.node)),
+        reason.text
+    );
+    reason
 }

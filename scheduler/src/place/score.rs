@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Demand, Node, NodeId, Service, ServiceKey, State};
+use cluster::{Bundle, Demand, Node, NodeId, Place, Service, ServiceKey, State};
 
 use super::filter::{self, Reason, Requirements, label};
 use super::load::{Load, Position};
@@ -47,7 +47,9 @@ impl<'a> Ranking<'a> {
             alike: preferences(service)
                 .map(|spread| (spread.to_owned(), BTreeMap::new()))
                 .collect(),
-            preferred: origin.filter(|_| service.spec.keeps_paths()),
+            preferred: origin
+                .filter(|_| state.keeps_paths(&service.spec))
+                .or_else(|| unclaimed_directory(state, service)),
             groups: BTreeMap::new(),
             last: None,
         };
@@ -202,4 +204,22 @@ fn preferences(service: &Service) -> impl Iterator<Item = &str> {
         .into_iter()
         .flat_map(|placement| &placement.preferences);
     all.filter_map(|preference| preference.spread.as_deref())
+}
+
+/// Returns a node with a working directory in which no mount has a home. A restored state has forgotten its services.
+fn unclaimed_directory(state: &State, service: &Service) -> Option<NodeId> {
+    let name = service.spec.volumes.get(Bundle::WORKING_DIRECTORY)?;
+    let whole = Place::Volume(name.clone());
+    let is_claimed = |node| {
+        state
+            .homes
+            .values()
+            .flatten()
+            .any(|home| home.node == node && whole.contains(&home.place))
+    };
+    state
+        .volumes
+        .get(name)?
+        .nodes()
+        .find(|node| state.nodes.contains_key(node) && !is_claimed(*node))
 }

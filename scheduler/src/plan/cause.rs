@@ -41,7 +41,7 @@ pub(super) fn of_replacement(state: &State, task: &Task, service: &Service) -> S
 pub(super) fn of_node(state: &State, key: &ServiceKey) -> Option<String> {
     let service = state.service(key)?;
     let home = state.nodes.get(&service.home?)?;
-    (state.cluster.is_some() && service.spec.relative_paths).then(|| {
+    (state.cluster.is_some() && service.spec.needs_project_files()).then(|| {
         let name = home.name();
         format!("stays on node `{name}`, which has its files; `configs` reach every node")
     })

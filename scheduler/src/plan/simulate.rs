@@ -33,8 +33,8 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
         }
     }
     for (name, volume) in state.volumes.iter().filter(|(_, volume)| volume.removing) {
-        let in_use = |task: &Task| task.spec.volumes.values().any(|used| used == name);
-        let nodes = volume.node.iter().chain(&volume.further_nodes).copied();
+        let in_use = |task: &Task| task.volumes().any(|used| used == name);
+        let nodes = volume.nodes();
         for node in nodes.filter(|node| state.is_up(*node) && !state.tasks_on(*node).any(in_use)) {
             news.entry(node).or_default().1.volumes.push(name.clone());
         }

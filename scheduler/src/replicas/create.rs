@@ -47,9 +47,15 @@ impl ServicePass<'_> {
                 .or(replaces)
                 .and_then(|id| round.state.tasks.get(&id));
             let node = match old.and_then(|old| old.moves_to) {
-                Some(node) if place::fits(round, self.key, self.service, node) => node,
+                Some(node)
+                    if place::slot_pin(round, self.key, self.service, slot).is_none()
+                        && place::fits(round, self.key, self.service, node) =>
+                {
+                    node
+                }
                 _ => place::choose(round, self.key, self.service, (slot, replaces))?,
             };
+            self.check_discarded(round, node)?;
             Ok((node, allocations))
         });
         let (node, allocations) = match placed {
@@ -63,7 +69,10 @@ impl ServicePass<'_> {
         place::commit(round, self.key, self.service, (node, replaces));
         let is_started = *self.service.run_of(slot) == RunState::Started;
         let blocker = if is_started { self.gate(round) } else { None };
-        let starts = is_started && blocker.is_none() && replaces.is_none();
+        let starts = is_started
+            && blocker.is_none()
+            && replaces.is_none()
+            && self.moving_volume(round, slot, node).is_none();
         if let Some(blocker) = blocker.filter(|_| replaces.is_none()) {
             self.add_wait(round, slot, None, round.now, blocker.start_reason());
         }

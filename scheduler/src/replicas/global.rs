@@ -33,6 +33,19 @@ pub(super) fn assign_slots(
             nodes.insert(task.slot, task.node);
         }
     }
+    // After `down`, each node gets the slot whose anonymous volumes it has.
+    let mut taken: BTreeSet<NodeId> = nodes.values().copied().collect();
+    for (owner, _) in state.anonymous_volumes(key, None) {
+        if !nodes.contains_key(&owner.slot) {
+            let home = state
+                .slot_home(key, service, owner.slot)
+                .and_then(|volume| volume.node);
+            nodes.extend(
+                home.filter(|node| state.nodes.contains_key(node) && taken.insert(*node))
+                    .map(|node| (owner.slot, node)),
+            );
+        }
+    }
     let selector = Selector::of(round, &service.spec);
     let mut needs = Needs::default();
     needs.add(state, key, service);
@@ -51,9 +64,8 @@ pub(super) fn assign_slots(
         .filter(|node| is_suitable(node))
         .map(|node| node.id)
         .collect();
-    let with_slot: BTreeSet<NodeId> = nodes.values().copied().collect();
     let free = (1..).filter(|slot| !nodes.contains_key(slot));
-    let new: Vec<_> = free.zip(suitable.difference(&with_slot).copied()).collect();
+    let new: Vec<_> = free.zip(suitable.difference(&taken).copied()).collect();
     nodes.extend(new);
     let last = nodes.keys().copied().max().unwrap_or(1);
     let is_used = |slot: &u32| nodes.get(slot).is_some_and(|node| suitable.contains(node));

@@ -1,6 +1,7 @@
 //! Decides which slots of a service get a task, and what each existing task should do.
 
 mod create;
+mod data;
 mod global;
 mod lost;
 mod place;
@@ -117,7 +118,7 @@ impl ServicePass<'_> {
             self.follow_removal(round, task, options);
             return false;
         }
-        if self.reconcile_place(round, task) {
+        if self.follow_volumes(round, task) || self.reconcile_place(round, task) {
             return false;
         }
         let current = self.service.is_current(task);

@@ -87,7 +87,9 @@ impl ServicePass<'_> {
             self.add_task_wait(round, task, WaitReason::transient("queued for a move"));
             return false;
         }
-        if place::fits(round, self.key, self.service, node) {
+        if place::slot_pin(round, self.key, self.service, task.slot).is_none()
+            && place::fits(round, self.key, self.service, node)
+        {
             set_outdated(round, task, true);
         } else {
             let stay = MembershipAction::MoveTasks(vec![(task.id, None)]);
@@ -101,6 +103,7 @@ impl ServicePass<'_> {
 /// would run again afterwards.
 pub(super) fn is_stopped_by_drain(round: &Round<'_>, task: &Task) -> bool {
     let node = round.state.nodes.get(&task.node);
-    let has_finished = task.desired == DesiredState::Run && task.final_exit().is_some();
-    node.is_some_and(|node| node.member.stops_tasks) && !has_finished && task.spec.one_off.is_none()
+    node.is_some_and(|node| node.member.stops_tasks)
+        && !task.has_finished()
+        && task.spec.one_off.is_none()
 }

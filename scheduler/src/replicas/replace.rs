@@ -118,12 +118,7 @@ impl ServicePass<'_> {
 
 /// Returns whether a task uses a volume that is being deleted (`orc down -v` followed by `orc up`).
 pub(super) fn uses_removed_volume(round: &Round<'_>, task: &Task) -> bool {
-    let mut volumes = task
-        .spec
-        .volumes
-        .values()
-        .filter_map(|name| round.state.volumes.get(name));
-    volumes.any(|volume| volume.removing)
+    round.state.volumes_of(task).any(|volume| volume.removing)
 }
 
 /// Returns the task's networks that must be recreated, which requires that all tasks leave them.

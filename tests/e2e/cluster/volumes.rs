@@ -30,7 +30,7 @@ fn a_task_waits_for_the_node_with_its_data() {
     cluster.power_off(2);
 
     let n1 = cluster.on(1);
-    let reason = "the data of volume `shop_data` is on node `n2`, which is down";
+    let reason = "the data of volume `shop_data` is on node `n2`, which is down; `orc volume forget shop_data` starts without it";
     eventually("the task names the node", || {
         n1.container("store")["Detail"] == reason
     });

@@ -61,7 +61,7 @@ fn a_changed_file_replaces_only_the_services_that_mount_it() {
                 .to_owned()
         })
     };
-    assert_eq!(pages(), ["mine", "one"]);
+    assert_eq!(pages(), ["mine", "mine"]);
 
     let replaced_by = |script: &str| {
         let mut services =
@@ -78,25 +78,38 @@ fn a_changed_file_replaces_only_the_services_that_mount_it() {
         .exits(1)
         .says("cannot mount `app/site`: the commit lacks it");
     assert_eq!(replaced_by("mv app/renamed app/site"), "");
+    push(
+        &machine,
+        &server,
+        "mv app moved && sed -i s/app/moved/ orc.yaml",
+    )
+    .exits(1)
+    .says("`git.infra/app/site`");
     assert_eq!(
-        replaced_by("mv app moved && sed -i s/app/moved/ orc.yaml"),
+        replaced_by("mv moved app && sed -i s/moved/app/ orc.yaml"),
         ""
     );
-    assert_eq!(
-        replaced_by("sed -i s/a=old/a=new/ moved/compose.yaml"),
-        "web"
-    );
-    assert_eq!(pages(), ["mine", "one"]);
-    assert_eq!(replaced_by("echo two > moved/site/page"), "web");
+    assert_eq!(replaced_by("sed -i s/a=old/a=new/ app/compose.yaml"), "web");
+    assert_eq!(pages(), ["mine", "mine"]);
+    assert_eq!(replaced_by("echo two > app/site/page"), "web");
     assert_eq!(pages(), ["two", "two"]);
+    machine
+        .run("git ls infra")
+        .says("a commit has replaced a file that a container wrote");
+    assert_eq!(
+        machine
+            .shell("cat \"$ORC_DATA_DIR\"/volumes/git.infra/_data/saved/*/content/app/site/page")
+            .ok(),
+        "mine"
+    );
     machine.orc(&["-p", "shop", "rollback"]).ok();
     assert_eq!(pages(), ["one", "one"]);
 
-    let too_large = push(&machine, &server, "truncate -s 65M moved/site/large");
+    let too_large = push(&machine, &server, "truncate -s 65M app/site/large");
     too_large
         .exits(1)
-        .says("moved/compose.yaml:2:")
-        .says("`moved/site`")
+        .says("app/compose.yaml:2:")
+        .says("`app/site`")
         .says("66 MiB of files; the limit is 64 MiB");
     end(&machine);
 }
@@ -121,13 +134,7 @@ services:
         )
         .ok();
     }
-    machine
-        .orc(&["-p", "shop", "volumes"])
-        .says("shop_dir.data");
-    push(&machine, &server, "touch data/seed")
-        .exits(1)
-        .says("`data`")
-        .says("data volume `shop_dir.data`");
+    push(&machine, &server, "touch data/seed").ok();
     assert_eq!(
         demo(&machine, "db", 1, &["cat", "/site/page", "/site/data/row"]).ok(),
         "10\nkept"
@@ -179,7 +186,7 @@ services:
     command: [demo, sleep]
     volumes: ['./site:/site', {type: image, source: shop-assets, target: /assets}]
     healthcheck: {test: [CMD, demo, cat, /site/ready], interval: 200ms, retries: 9999}
-    deploy: {replicas: 3, placement: {max_replicas_per_node: 1}, update_config: {parallelism: 3, monitor: 1ms}}
+    deploy: {labels: {orc.per-node: /site}, replicas: 3, placement: {max_replicas_per_node: 1}, update_config: {parallelism: 3, monitor: 1ms}}
 ";
     n1.file("source/site/ready", "").file(
         "source/image/Dockerfile",
@@ -218,5 +225,6 @@ services:
         .says("r2")
         .never_says("r3");
     n1.orc(&["git", "rm", "infra", "--down"]).ok();
+    n1.run("volume rm git.infra").ok();
     cluster.dissolves();
 }

@@ -107,6 +107,7 @@ fn a_push_updates_the_running_stack() {
 fn end(machine: &Machine) {
     machine.orc(&["git", "rm", "infra"]).ok();
     machine.orc(&["-p", "shop", "down", "-v"]).ok();
+    machine.run("volume rm -f git.infra").ok();
     machine.orc(&["engine", "stop"]).ok();
     machine.shows_nothing_left();
 }

@@ -62,6 +62,11 @@ impl Cluster {
         &self.machines[number - 1]
     }
 
+    /// Takes the last machine out. It stays connected.
+    pub(crate) fn take_last(&mut self) -> Machine {
+        self.machines.pop().expect("a machine")
+    }
+
     /// Serves images of real programs to all machines. Returns whether they can be created.
     pub(crate) fn serve_images(&self) -> bool {
         self.machines.iter().all(Machine::serve_images)

@@ -52,7 +52,7 @@ services:
     environment: {POSTGRES_PASSWORD: word}
     volumes: ['data:/var/lib/postgresql/data']
     healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s, start_period: 1m}
-  job: {image: orc/demo, command: [demo, count], environment: {STEP: 'NUMBER'}}
+  job: {image: orc/demo, command: [demo, count], environment: {STEP: 'NUMBER'}, volumes: [/scratch]}
 volumes: {data: {}}
 ";
 
@@ -133,4 +133,46 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
 fn add_two_entries(manager: &Machine) {
     manager.run("cluster token worker").ok();
     manager.run("cluster token revoke --all").ok();
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_followed_stack_keeps_its_volumes_and_writable_copies() {
+    use crate::data::{demo, stack};
+    let machine = Machine::new("upgrade-followed");
+    machine.install(Some(&program_of(FORMAT_2)));
+    let server = GitServer::local(&machine);
+    machine.file("source/c/conf", "1").file("source/c/old", "");
+    server.push(
+        &stack(&[("app", "volumes: ['./c:/c', './data:/d', /a]")]),
+        "Start",
+    );
+    machine.orc(&["git", "add", &server.url]).ok();
+    for path in ["c", "d", "a"] {
+        demo(&machine, "app", &format!("write /{path}/state {path}")).ok();
+    }
+    let before = machine.pids_of("demo sleep");
+    machine.install(None);
+    let check = |commands: &str, expect: &str| {
+        for command in commands.split("; ") {
+            machine.run(command).exits(0).never_says("replaced a file");
+        }
+        let found = ["cat /c/state /d/state /a/state /c/conf", "ls /c"]
+            .map(|line| demo(&machine, "app", line).ok().replace('\n', ""));
+        assert_eq!(found.join(" "), expect, "{commands}");
+    };
+    check("engine restart; git sync", "cda1 confoldstate");
+    assert_eq!(machine.pids_of("demo sleep"), before);
+    machine
+        .file("source/c/conf", "2")
+        .shell("rm source/c/old")
+        .ok();
+    server.commit("Change");
+    check("git sync", "cda2 confstate");
+    check("-p shop rollback", "cda1 confoldstate");
+    check(
+        "-p shop down --override; git resume infra; git sync",
+        "cda2 confstate",
+    );
+    crate::git::remove_all(&machine, &["shop"]);
 }

@@ -32,6 +32,7 @@ struct Known {
 #[derive(Default)]
 pub(crate) struct Checks {
     pub(crate) group: group::GroupChecks,
+    pub(crate) markers: crate::data::Markers,
     pub(crate) reasons: reasons::Reasons,
     /// Whether no container may start or exit, because only managers fail (I5).
     pub(crate) must_stay: bool,
@@ -61,6 +62,7 @@ impl World {
         let mut result = self.checks.group.manager(core, disk);
         if result.is_ok() && core.state().index > self.checks.version {
             let machines = self.agents.iter().map(|agent| &agent.machine);
+            self.checks.markers.observe(core.state(), self.now);
             let state = sabotage::corrupt_state(core.state(), self.setup.sabotage);
             result = self
                 .checks
@@ -80,8 +82,8 @@ impl World {
     pub(crate) fn check_machine(&mut self, host: usize) {
         for seen in std::mem::take(&mut self.agents[host].machine.seen) {
             let mut result = self.checks.check_observation(&seen);
-            if let Seen::Started(_) = seen {
-                result = result.and(
+            if let Seen::Started(task) = seen {
+                result = result.and(self.check_markers(host, task)).and(
                     self.checks
                         .machines(self.agents.iter().map(|agent| &agent.machine)),
                 );

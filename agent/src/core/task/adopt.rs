@@ -5,6 +5,7 @@ use runtime::{Found, FoundState};
 
 use super::health::Monitor;
 use super::record::{Origin, Record};
+use super::volumes::Files;
 use super::{Container, FinishedRun, Goal, LocalTask, NetnsState};
 use crate::core::sharing::JoinState;
 
@@ -12,6 +13,10 @@ impl LocalTask {
     /// Takes over a container that was found on the node.
     pub(crate) fn adopt(&mut self, found: Found, record: Option<Record>, now: Timestamp) {
         let origin = Origin::from_labels(&found.config.labels).ok();
+        let origin = origin.map(|origin| origin.with_mounts(&found.config.mounts));
+        if !matches!(found.state, FoundState::Created) {
+            self.files = Files::Current;
+        }
         let generation = origin.as_ref().map_or(0, |origin| origin.generation);
         self.record_saved = record.is_some();
         self.record = record.unwrap_or(Record {

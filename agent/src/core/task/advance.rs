@@ -5,7 +5,7 @@ use cluster::{StopOptions, Timestamp};
 use super::record::Record;
 use super::restart::RestartDecision;
 use super::stop::Stop;
-use super::{Container, Goal, LocalTask, Step, Todo};
+use super::{Container, Files, Goal, LocalTask, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::shared::RetryWait;
@@ -99,6 +99,7 @@ impl LocalTask {
             }
             Container::Absent | Container::Created => {
                 self.prepare(context)?;
+                self.check_out(Files::Current)?;
                 self.run_pre_start(context)?;
                 if is_requested {
                     self.start(first_start)
@@ -146,6 +147,7 @@ impl LocalTask {
         }
         self.stop = None;
         self.set_up_network(context)?;
+        self.check_out(Files::Current)?;
         match self.next_hook() {
             None => Ok(()),
             Some(next) => {

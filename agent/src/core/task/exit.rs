@@ -81,11 +81,17 @@ impl LocalTask {
 
     /// Returns the volumes with copies of bundles that the task has or will have.
     pub(crate) fn copies(&self) -> Vec<String> {
-        let mut names = match (&self.origin, &self.task) {
-            (Some(origin), _) => origin.copies.clone(),
-            (None, Some(task)) => translate::copies(task).map(|(name, _)| name).collect(),
-            (None, None) => Vec::new(),
-        };
+        let assigned = self
+            .task
+            .iter()
+            .flat_map(translate::copies)
+            .map(|(name, _)| name);
+        let mut names: Vec<_> = self
+            .origin
+            .iter()
+            .flat_map(|origin| origin.copies.clone())
+            .chain(assigned)
+            .collect();
         names.retain(|name| !self.removed_volumes.contains(name));
         names
     }
@@ -100,9 +106,8 @@ impl LocalTask {
         if self.netns != NetnsState::Absent {
             return Err(Some((Step::RemoveNetns, Action::RemoveNetns(self.id))));
         }
-        let origin = self.origin.as_ref().filter(|_| !context.has_successor);
-        let anonymous = origin.and_then(|origin| origin.anonymous.values().next());
-        if let Some(name) = anonymous.or(context.unused_copy.as_ref()).cloned() {
+        // Anonymous volumes stay until a manager asks for their removal.
+        if let Some(name) = context.unused_copy.clone() {
             return Err(Some((
                 Step::RemoveOwnVolume(name.clone()),
                 Action::RemoveVolume(name),

@@ -16,6 +16,7 @@ pub(super) mod record;
 pub(super) mod restart;
 mod status;
 pub(super) mod stop;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use health::Monitor;
 use pre_start::PreStart;
 use record::{Origin, Record};
 use stop::Stop;
+pub(super) use volumes::Files;
 
 /// A task on this node.
 #[derive(Clone, Debug)]
@@ -57,6 +59,10 @@ pub(crate) struct LocalTask {
     pub(super) own_volumes: Volumes,
     /// The task's own volumes that were removed already.
     pub(super) removed_volumes: Vec<String>,
+    /// The state of the tracked files in its mounts.
+    pub(super) files: Files,
+    /// See `TaskStatus::warning`.
+    pub(super) warning: Option<String>,
     pub(super) pre_start: PreStart,
     /// The resources that the container shares with others, once it exists.
     pub(super) join_state: Option<Box<JoinState>>,
@@ -111,6 +117,7 @@ pub(crate) enum Step {
     PullMounted(String),
     Fetch(String),
     OwnVolume(String),
+    CheckOut(Files),
     Netns,
     Attach,
     Dns,
@@ -161,6 +168,8 @@ impl LocalTask {
             blobs: BTreeMap::new(),
             own_volumes: Volumes::new(),
             removed_volumes: Vec::new(),
+            files: Files::Missing,
+            warning: None,
             pre_start: PreStart::default(),
             join_state: None,
             stale_config: None,

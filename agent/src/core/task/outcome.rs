@@ -40,6 +40,7 @@ impl LocalTask {
             (Step::OwnVolume(name), Outcome::Path(path)) => {
                 drop(self.own_volumes.insert(name, path))
             }
+            (Step::CheckOut(files), Outcome::Saved(paths)) => self.checked_out(files, &paths),
             (Step::Netns, Outcome::Path(path)) => self.netns = NetnsState::Made(path),
             (Step::Attach, _) => self.advance_netns(NetnsState::Attached),
             (Step::Dns, _) => self.advance_netns(NetnsState::Served),
@@ -59,9 +60,6 @@ impl LocalTask {
             (Step::RemoveNetns, _) => self.netns = NetnsState::Absent,
             (Step::RemoveOwnVolume(name), _) => {
                 self.own_volumes.remove(&name);
-                if let Some(origin) = &mut self.origin {
-                    origin.anonymous.retain(|_, own| *own != name);
-                }
                 self.removed_volumes.push(name);
             }
             (Step::DeleteRecord, _) => self.record_saved = false,

@@ -100,26 +100,7 @@ impl LocalTask {
             )));
         }
         self.fetch(task)?;
-        let mut copies = translate::copies(task);
-        if let Some((name, bundle)) = copies.find(|(name, _)| !self.own_volumes.contains_key(name))
-        {
-            let action = Action::CopyBundle(name.clone(), bundle.parts.clone());
-            return Err(Some((Step::OwnVolume(name), action)));
-        }
-        let mut own = self.origin.iter().flat_map(|origin| &origin.anonymous);
-        if let Some((target, name)) = own.find(|(_, name)| !self.own_volumes.contains_key(*name)) {
-            let (step, labels) = (
-                Step::OwnVolume(name.clone()),
-                translate::volume_labels(task, target),
-            );
-            return Err(Some((step, Action::EnsureVolume(name.clone(), labels))));
-        }
-        let named: Vec<_> = self
-            .origin
-            .iter()
-            .flat_map(|origin| origin.volumes.clone())
-            .collect();
-        self.wait_for(named.iter().map(|name| context.volumes.get(name)))
+        self.prepare_volumes(task, context)
     }
 
     fn fetch(&mut self, task: &Task) -> Todo {
@@ -217,7 +198,7 @@ impl LocalTask {
     }
 
     /// Waits until all of these are ready, and notes the first problem.
-    fn wait_for<'s, T: 's>(
+    pub(super) fn wait_for<'s, T: 's>(
         &mut self,
         objects: impl Iterator<Item = Option<&'s Shared<T>>>,
     ) -> Todo {

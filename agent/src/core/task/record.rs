@@ -73,9 +73,12 @@ pub struct Origin {
     pub volume_renewals: u64,
     /// Anonymous volumes, by their path in the container.
     pub anonymous: BTreeMap<String, String>,
-    /// The volumes that hold the slot's copies of bundles.
+    /// The volumes that hold the slot's unchanged copies of bundles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<String>,
+    /// The copies that the container can write to. They are kept like anonymous volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub writable_copies: Vec<String>,
     /// Named volumes.
     pub volumes: Vec<VolumeName>,
     /// Networks.
@@ -93,6 +96,21 @@ impl Origin {
             .get(ORIGIN_LABEL)
             .ok_or_else(|| format!("it has no label `{ORIGIN_LABEL}`"))?;
         serde_json::from_str(text).map_err(|error| format!("its label `{ORIGIN_LABEL}`: {error}"))
+    }
+
+    /// Finds the writable copies of a container of orc 0.1, which has listed them with the others.
+    pub(super) fn with_mounts(mut self, mounts: &[runtime::Mount]) -> Self {
+        let is_writable = |name: &mut String| {
+            mounts.iter().any(|mount| match &mount.source {
+                runtime::MountSource::Bind { path, .. } if !mount.read_only => {
+                    path.iter().any(|part| part == name.as_str())
+                }
+                _ => false,
+            })
+        };
+        self.writable_copies
+            .extend(self.copies.extract_if(.., is_writable));
+        self
     }
 
     /// Returns the text of the label.

@@ -50,6 +50,11 @@ impl LocalTask {
                 self.reported.generation
             },
             is_pulling: self.is_pulling(),
+            volumes: self.kept_volumes(),
+            warning: self
+                .warning
+                .clone()
+                .or_else(|| self.reported.warning.clone()),
             problem,
             stopped_generation: if self.is_fully_stopped(synced) {
                 Some(generation)

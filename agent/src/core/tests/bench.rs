@@ -91,6 +91,7 @@ impl Bench {
             foreign: false,
             exclusive: false,
             moves_to: None,
+            warning: None,
             created_at: Timestamp(START),
             ready_at: None,
             version: Version(1),

@@ -238,6 +238,7 @@ fn a_volume_is_created_for_its_first_user_and_deleted_on_request() {
         stack: cluster::StackName("shop".into()),
         node: None,
         further_nodes: Default::default(),
+        tracking: Default::default(),
         removing: false,
         created_at: cluster::Timestamp(0),
         version: cluster::Version(1),

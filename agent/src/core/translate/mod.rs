@@ -18,7 +18,9 @@ use images::ImageConfig;
 use runtime::{ContainerConfig, ExecConfig, HostNamespaces, Joined, PreStartCommand};
 
 pub(super) use files::files;
-pub(super) use mounts::{Devices, Volumes, copies, mounted_images, volume_labels};
+pub(super) use mounts::{
+    Devices, Volumes, checkouts, copies, mounted_images, volume_labels, writable_copies,
+};
 pub(super) use network::{endpoints, network_spec, protocol};
 
 use security::Security;
@@ -140,6 +142,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         volume_renewals: task.volume_renewals,
         anonymous: mounts::anonymous_volumes(task, config),
         copies: copies(task).map(|(name, _)| name).collect(),
+        writable_copies: writable_copies(task).map(|(name, _)| name).collect(),
         volumes: mounts::named_volumes(task),
         networks: networks(task),
     })

@@ -1,15 +1,16 @@
 //! Translates mounts: bind mounts, volumes, images and tmpfs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cluster::compose_spec::{BindOptions, Mount as ComposeMount, MountKind, TmpfsEntry};
-use cluster::{Bundle, Task, VolumeName};
+use cluster::{Bundle, PathKind, Place, Task, VolumeName};
 use images::ImageConfig;
 use images::volume::VolumeDevice;
 use runtime::{Mount, MountSource, Propagation, Recursive, Tmpfs};
 
 use super::Parts;
+use crate::core::action::TrackedMount;
 use crate::core::task::record::Origin;
 
 /// The paths of volumes, by name. This includes anonymous volumes.
@@ -77,37 +78,65 @@ pub(crate) fn volume_labels(task: &Task, target: &str) -> BTreeMap<String, Strin
         .unwrap_or_default()
 }
 
-/// Returns the name of an anonymous volume, such as `shop.web.1.1f0c...`. All tasks of a slot use
-/// the same name until a user asks for new volumes.
 fn anonymous_name(task: &Task, target: &str) -> String {
-    const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    let hash = target.bytes().fold(BASIS, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(PRIME)
-    });
-    let name = format!(
-        "{}.{}.{}.{hash:016x}",
-        task.service.stack, task.service.service, task.slot
-    );
-    match task.volume_renewals {
-        0 => name,
-        renewed => format!("{name}.{renewed}"),
-    }
+    cluster::anonymous_name(&task.service, task.slot, task.volume_renewals, target)
 }
 
-/// Returns the bundles of a task, each with the name of the volume that holds its copy.
-pub(crate) fn copies(task: &Task) -> impl Iterator<Item = (String, &Bundle)> {
+fn bundles(task: &Task) -> impl Iterator<Item = (&ComposeMount, &Bundle)> {
     let mounts = task.spec.compose.volumes.iter();
-    mounts.filter_map(|mount| copy_of(task, mount))
+    mounts.filter_map(|mount| Some((mount, task.spec.bundle_at(&mount.target)?)))
 }
 
-/// All tasks of a slot use the same copy until the content changes. A read-only mount never gets a modified copy.
-fn copy_of<'a>(task: &'a Task, mount: &ComposeMount) -> Option<(String, &'a Bundle)> {
+/// Returns the name of the volume with an unchanged copy of a bundle. All tasks of a slot share it.
+fn pristine_name(task: &Task, bundle: &Bundle) -> String {
+    anonymous_name(task, &format!("{}:{}:true", bundle.target, bundle.id()))
+}
+
+/// Returns the bundles of a task, each with the name of its unchanged copy.
+pub(crate) fn copies(task: &Task) -> impl Iterator<Item = (String, &Bundle)> {
+    bundles(task).map(|(_, bundle)| (pristine_name(task, bundle), bundle))
+}
+
+/// Returns the copies that a task can write to. Only stacks that orc 0.1 has followed have them.
+pub(crate) fn writable_copies(task: &Task) -> impl Iterator<Item = (String, &Bundle)> {
+    let writable = bundles(task).filter(|(mount, _)| !mount.read_only);
+    writable.filter_map(|(mount, bundle)| Some((copy_of(task, mount)?, bundle)))
+}
+
+/// Returns the name of the volume with the copy that is mounted.
+fn copy_of(task: &Task, mount: &ComposeMount) -> Option<String> {
     // `orc run -v` can mount something else at the same path.
     let is_bundle = mount.kind == MountKind::Bind && mount.source.is_none();
     let bundle = task.spec.bundle_at(&mount.target).filter(|_| is_bundle)?;
-    let key = format!("{}:{}:{}", mount.target, bundle.id(), mount.read_only);
-    Some((anonymous_name(task, &key), bundle))
+    Some(match mount.read_only {
+        true => pristine_name(task, bundle),
+        false => anonymous_name(
+            task,
+            &format!("{}:{}:false", mount.target, bundle.copy_id()),
+        ),
+    })
+}
+
+/// Returns the mounts in which tracked files are beside those of containers.
+pub(crate) fn checkouts(task: &Task) -> Vec<TrackedMount> {
+    let tracked = |(mount, bundle): (&ComposeMount, &Bundle)| {
+        let (volume, path, is_original) = match task.spec.place_of(mount)? {
+            Place::Checkout(volume, path) => (volume.0, path, false),
+            Place::Copy(id) => (copy_of(task, mount)?, String::new(), id == bundle.id()),
+            Place::Host(_) | Place::Volume(_) => return None,
+        };
+        let path = Path::new(Bundle::ROOT).join(path).components().collect();
+        let (source, parts) = (pristine_name(task, bundle), bundle.parts.clone());
+        Some(TrackedMount {
+            volume,
+            path,
+            source,
+            parts,
+            is_original,
+            is_writable: !mount.read_only,
+        })
+    };
+    bundles(task).filter_map(tracked).collect()
 }
 
 pub(super) fn trimmed(target: &str) -> &str {
@@ -165,7 +194,7 @@ pub(super) fn mounts(
 }
 
 fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountSource, String> {
-    if let Some((name, _)) = copy_of(task, mount) {
+    if let Some(name) = copy_of(task, mount) {
         return Ok(MountSource::Bind {
             path: path_of(parts.volumes, &name)?.join(Bundle::ROOT),
             create: false,
@@ -181,7 +210,8 @@ fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountS
                 .ok_or_else(|| format!("`{}` has no source", mount.target))?;
             Ok(MountSource::Bind {
                 path: PathBuf::from(path),
-                create: mount.creates_source() && !task.foreign,
+                create: mount.creates_source()
+                    && (!task.foreign || task.spec.path_kind(mount) == PathKind::PerNode),
                 propagation: propagation(mount.bind.as_ref())?,
                 recursive: recursive(mount.bind.as_ref())?,
             })

@@ -22,7 +22,7 @@ use super::wait::{self, WaitCondition};
 use crate::Client;
 use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Kind, Outcome};
 use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::watch::StackWatch;
@@ -137,7 +137,22 @@ impl Up {
             let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
-        let reply = client.apply(put, false).await?;
+        let reply = match client.apply(put, false).await {
+            Err(refused) if matches!(&refused, Failure::Problem(problem) if problem.kind == Kind::Conflict) =>
+            {
+                // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
+                let places = client
+                    .unwritten_places(put)
+                    .await
+                    .ok()
+                    .filter(|places| !places.is_empty())
+                    .ok_or(refused)?;
+                let mut put = put.clone();
+                put.without_data.extend(places);
+                client.apply(&put, false).await?
+            }
+            reply => reply?,
+        };
         self.watch.wait_for_version(reply.version).await?;
         orphans::warn(self.watch.view(), output);
         Ok(())
@@ -171,6 +186,11 @@ impl Up {
             let tasks = service
                 .into_iter()
                 .flat_map(|service| service.tasks.values());
+            for view in tasks.clone() {
+                view.task
+                    .warnings()
+                    .for_each(|text| output.warning(&format!("{}: {text}", view.container_name)));
+            }
             let mut exits = tasks.filter_map(|task| task.task.final_exit());
             if let Some(exit) = exits.find(|exit| exit.code != 0) {
                 let code = exit.code;

@@ -1,7 +1,7 @@
 //! Messages of `orc up` that only matter on a cluster.
 
-use cluster::ApplyStack;
 use cluster::view::{PublishedPort, StackView};
+use cluster::{ApplyStack, ServiceKey};
 
 use crate::Client;
 use crate::failure::Outcome;
@@ -19,12 +19,32 @@ pub(super) async fn mention_files(
     let mut names = super::selected_services(put);
     names.retain(|name| {
         let spec = put.spec.services.get(name);
-        spec.is_some_and(|spec| spec.relative_paths && !spec.is_global())
+        spec.is_some_and(|spec| spec.needs_project_files())
     });
     if names.is_empty() {
         return Ok(());
     }
     let node = client.describe().await?.name;
+    let resources = client.resources().await?;
+    for home in resources.homes.get(&put.spec.name).into_iter().flatten() {
+        let is_user = |key: &ServiceKey| key.stack == put.spec.name && key.service == home.service;
+        let has_data = home.is_written
+            || resources
+                .volumes
+                .iter()
+                .any(|view| view.volume.spec.has_one_home() && view.users.iter().any(is_user));
+        if let Some(other) = resources
+            .node_names
+            .get(&home.node)
+            .filter(|other| has_data && **other != node)
+            && names.remove(&home.service)
+        {
+            output.warning(&format!(
+                "`{}` stays with its data on node {other}, and mounts the files of that node",
+                home.service
+            ));
+        }
+    }
     names.retain(|name| !is_known(before, name, &node));
     if let Some(text) = files_text(names.iter().map(String::as_str), &node) {
         output.note(&text);

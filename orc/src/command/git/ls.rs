@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{find, suspend};
 use crate::command::ps::time;
+use crate::command::volume::list::paths;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
@@ -35,6 +36,7 @@ pub(super) async fn run(
     output: &Output,
 ) -> Outcome {
     let now = Timestamp(client::now_ms());
+    let mut data = None;
     let (table, objects) = match &args.source {
         None => {
             let views = sources.list().await?;
@@ -50,13 +52,21 @@ pub(super) async fn run(
             for problem in problems(&view, now) {
                 output.warning(&format!("source `{name}`: {problem}"));
             }
-            list_stacks(&view, now)
+            let (table, places) = paths(&client.resources().await?, client.data_dir(), |stack| {
+                view.stacks.contains_key(stack)
+            });
+            data = (!places.is_empty()).then_some(table);
+            list_stacks(&view, &places, now)
         }
     };
     match &args.format {
         Form::Json => output.line(&Value::from(objects).to_string()),
         Form::Template(template) => output.data(&template.render(&objects)?),
-        Form::Table => output.data(&table.render_within(output.width())),
+        Form::Table => {
+            output.data(&table.render_within(output.width()));
+            data.iter()
+                .for_each(|table| output.data(&format!("\n{}", table.render())));
+        }
     }
     Ok(())
 }
@@ -125,7 +135,7 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
     (table, objects)
 }
 
-fn list_stacks(view: &SourceView, now: Timestamp) -> (Table, Vec<Value>) {
+fn list_stacks(view: &SourceView, places: &[Value], now: Timestamp) -> (Table, Vec<Value>) {
     let mut table = Table::new(&["STACK", "COMMIT", "AGE", "STATE", "DETAIL"]);
     let mut objects = Vec::new();
     for (name, stack) in &view.stacks {
@@ -137,6 +147,7 @@ fn list_stacks(view: &SourceView, now: Timestamp) -> (Table, Vec<Value>) {
             "State": stack.state.to_string(),
             "Detail": detail(stack),
             "Warnings": stack.warnings,
+            "Data": Vec::from_iter(places.iter().filter(|place| place["Stack"] == name.0)),
             "Deadline": stack.deadline.map(time),
             "Suspension": stack.suspension.as_ref().map(suspension_object),
         }));

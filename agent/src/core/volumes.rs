@@ -1,0 +1,113 @@
+//! Creates the volumes that tasks need, and deletes those that a manager names. No other volume with data is ever deleted.
+
+use std::collections::BTreeSet;
+
+use cluster::{Task, Timestamp, VolumeName};
+
+use super::action::{Action, Output};
+use super::shared::{Operation, Step};
+use super::task::{Files, LocalTask};
+use super::{AgentCore, Key, Owner};
+
+impl AgentCore {
+    pub(super) fn reconcile_volume(
+        &mut self,
+        name: &VolumeName,
+        now: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        let assigned = self
+            .assigned
+            .as_ref()
+            .and_then(|assigned| assigned.volumes.get(name));
+        let is_assigned = assigned.is_some();
+        let removing = assigned.is_some_and(|volume| volume.removing);
+        let is_mounted =
+            |local: &LocalTask| !local.is_gone() && local.kept_volumes().contains(name);
+        // Stored assignments may be about an earlier copy of the volume.
+        let may_remove = removing && self.synced && !self.tasks.values().any(is_mounted);
+        let must_exist = assigned.is_some_and(|volume| {
+            volume.tracking.is_restored && volume.spec.compose.driver_opts.is_empty()
+        });
+        let Some(shared) = self.volumes.get_mut(name) else {
+            return;
+        };
+        let mut wake = None;
+        // A removed task can stay assigned for longer than its volume, and must not bring that back.
+        let is_wanted = |id| {
+            self.assigned
+                .as_ref()?
+                .tasks
+                .get(&id)
+                .filter(|task| task.is_wanted())
+        };
+        let is_needed = is_assigned || shared.users().iter().copied().find_map(is_wanted).is_some();
+        match shared.next(may_remove, !removing && is_needed, now) {
+            Step::Nothing => {}
+            Step::Wait(at) => wake = Some(at),
+            Step::Report => {
+                shared.mark_reported();
+                self.removed.volumes.push(name.clone());
+            }
+            Step::Do(operation) => {
+                let labels = assigned
+                    .map(|volume| volume.spec.compose.labels.clone())
+                    .unwrap_or_default();
+                let action = match operation {
+                    Operation::Create if must_exist => Action::FindVolume(name.0.clone()),
+                    Operation::Create => Action::EnsureVolume(name.0.clone(), labels),
+                    Operation::Remove => Action::RemoveVolume(name.0.clone()),
+                };
+                let id = self.begin(Owner::Volume(name.clone()), action, outputs);
+                if let Some(shared) = self.volumes.get_mut(name) {
+                    shared.begin(id, operation);
+                }
+            }
+        }
+        self.timers.set(&Key::Volume(name.clone()), wake);
+        let shared = self.volumes.get(name);
+        if !is_assigned && shared.is_some_and(|shared| shared.is_unused()) {
+            self.volumes.remove(name);
+        }
+    }
+
+    /// Handles the volumes of a task that is gone.
+    pub(super) fn release_volumes(&mut self, gone: &mut LocalTask) {
+        self.touched.volumes.extend(gone.kept_volumes());
+        let had_checked_out = std::mem::replace(&mut gone.files, Files::Missing) == Files::Current;
+        let Some(failed) = gone
+            .task
+            .as_ref()
+            .filter(|task| had_checked_out && !task.spec.bundles.is_empty())
+        else {
+            return;
+        };
+        // An older version that has outlived this one gets its files back.
+        let is_older = |task: &Task| {
+            task.service == failed.service
+                && task.created_at < failed.created_at
+                && task.spec.bundles != failed.spec.bundles
+        };
+        for local in self
+            .tasks
+            .values_mut()
+            .filter(|local| local.task.as_ref().is_some_and(is_older))
+        {
+            local.files = local.files.min(Files::Present);
+            self.touched.tasks.insert(local.id);
+        }
+    }
+
+    /// Returns the names of the volumes that the manager knows, or that hold no data.
+    #[must_use]
+    pub fn known_volumes(&self) -> BTreeSet<String> {
+        let assigned = self
+            .assigned
+            .iter()
+            .flat_map(|assigned| assigned.volumes.keys());
+        assigned
+            .map(|name| name.0.clone())
+            .chain(self.tasks.values().flat_map(LocalTask::copies))
+            .collect()
+    }
+}

@@ -1,0 +1,85 @@
+//! Checks whether other programs use the host ports that a stack will publish.
+
+use std::io;
+use std::net::{IpAddr, UdpSocket};
+
+use api::node::{CheckPortsReply, CheckPortsRequest, PortOwner};
+use overlay_net::Protocol;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Answer, NodeService};
+use crate::chain;
+use crate::limits::PORTS;
+
+impl NodeService {
+    pub(super) async fn taken_ports(
+        &self,
+        request: Request<CheckPortsRequest>,
+    ) -> Answer<CheckPortsReply> {
+        let ports = request.into_inner().ports;
+        if ports.len() > PORTS {
+            return Err(Status::invalid_argument(format!(
+                "more than {PORTS} ports at once"
+            )));
+        }
+        let mut taken = Vec::new();
+        for port in ports {
+            let number = u16::try_from(port.port)
+                .map_err(|_| Status::invalid_argument(format!("{} is not a port", port.port)))?;
+            let protocol = if port.protocol == "udp" {
+                Protocol::Udp
+            } else {
+                Protocol::Tcp
+            };
+            let ip = match port.host_ip.as_str() {
+                "" => None,
+                text => Some(text.parse().map_err(|_| {
+                    Status::invalid_argument(format!("`{text}` is not an address"))
+                })?),
+            };
+            if let Some(ip) = ip.filter(|ip| !has_address(*ip)) {
+                // Another node of the cluster may have the address.
+                if self.peers.exist() {
+                    continue;
+                }
+                let message =
+                    format!("cannot publish ports on {ip}: this host does not have the address");
+                let hint = "`ip address` lists those that it has; nothing was started";
+                return Err(api::refusal::status(
+                    Code::FailedPrecondition,
+                    &message,
+                    Some(hint),
+                ));
+            }
+            if number == 0 {
+                continue;
+            }
+            let owner = self.net.port_owner(protocol, ip, number).await;
+            let owner = owner.map_err(|error| Status::internal(chain(&error)))?;
+            // The engine's own ports are not conflicts.
+            if let Some(owner) = owner.filter(|owner| owner.pid != std::process::id()) {
+                taken.push(PortOwner {
+                    port: Some(port),
+                    pid: owner.pid,
+                    command: owner.command,
+                });
+            }
+        }
+        let firewall_warning = self
+            .net
+            .forwarding_blocker()
+            .await
+            .map_err(|error| Status::internal(chain(&error)))?;
+        Ok(Response::new(CheckPortsReply {
+            taken,
+            firewall_warning: firewall_warning.unwrap_or_default(),
+        }))
+    }
+}
+
+/// Returns whether ports can be published on an address: the host has it, or allows foreign ones
+/// (`ip_nonlocal_bind`).
+fn has_address(ip: IpAddr) -> bool {
+    let bound = UdpSocket::bind((ip, 0));
+    !bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}

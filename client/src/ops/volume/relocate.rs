@@ -1,0 +1,382 @@
+//! Moves volumes to another node: copies them while their services run, stops these, copies the rest, and starts them there.
+//!
+//! The old copy counts until the last step. If this process dies before, the scheduler starts the services with it again.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use api::control::PlanVolumeMoveRequest;
+use api::node::{ImagePullRequest, VolumePart, VolumeSendRequest};
+use cluster::limits::MOVE_LEASE_MS;
+use cluster::view::{ServiceView, VolumePlan};
+use cluster::{DataAction, MoveStep, NodeId, RunState, Task, Version, VolumeName};
+
+use super::stream::{Download, Meter, Upload};
+use super::{find, node_of, without_data};
+use crate::Client;
+use crate::failure::{Failure, Outcome};
+use crate::limits::{MOVE_PASSES, MOVE_START, SHORT_PASS};
+use crate::progress::Board;
+use crate::refusal::{incompatible_reply, refusal};
+use crate::report::Report;
+use crate::watch::StackWatch;
+
+/// Moves a volume, together with those that its services need on the same node. Without `to`, the scheduler chooses the node.
+/// Returns the moved volumes.
+pub async fn move_volume(
+    client: &mut Client,
+    name: &str,
+    from: Option<NodeId>,
+    to: Option<NodeId>,
+    output: &dyn Report,
+) -> Outcome<BTreeSet<VolumeName>> {
+    let from = node_of(find(&client.resources().await?, name)?, from, "--from")?
+        .ok_or_else(|| without_data(name))?;
+    if to == Some(from) {
+        output.note(&format!("volume `{name}` is on that node already"));
+        return Ok(BTreeSet::new());
+    }
+    let moved = async {
+        let request = PlanVolumeMoveRequest {
+            volume: name.to_owned(),
+            from: from.0,
+            to: to.map(|to| to.0),
+        };
+        let reply = client
+            .control
+            .plan_volume_move(request)
+            .await
+            .map_err(|status| refusal("cannot plan the move", &status))?;
+        let plan: VolumePlan = api::convert::from_json(&reply.get_ref().moves_json, "the move")
+            .map_err(|status| incompatible_reply(&status))?;
+        let board = Board::new(
+            output.progress(),
+            plan.volumes.iter().map(|name| name.0.as_str()),
+        );
+        let started = board
+            .during(
+                Move {
+                    client,
+                    plan: &plan,
+                }
+                .run(&board),
+            )
+            .await?;
+        Ok((plan.volumes, started))
+    };
+    let (volumes, started) = moved
+        .await
+        .map_err(|failure: Failure| failure.while_doing(&format!("cannot move volume `{name}`")))?;
+    started.map(|()| volumes).map_err(|failure| {
+        failure.while_doing(&format!(
+            "volume `{name}` has moved, but its services do not run"
+        ))
+    })
+}
+
+/// Moves all volumes away from a node, except those that only its own services on each node use. Returns the failures.
+pub async fn move_all(
+    client: &mut Client,
+    node: NodeId,
+    output: &dyn Report,
+) -> Outcome<Vec<Failure>> {
+    let (mut moved, mut failures) = (BTreeSet::new(), Vec::new());
+    let stacks = client.list(None).await?;
+    let is_global = |key: &cluster::ServiceKey| {
+        let stack = stacks.iter().find(|stack| stack.name == key.stack);
+        stack
+            .and_then(|stack| stack.services.get(&key.service))
+            .is_some_and(|service| service.spec.is_global())
+    };
+    for view in client.resources().await?.volumes {
+        let (volume, name) = (&view.volume, &view.volume.spec.name);
+        let is_per_node = view
+            .users
+            .iter()
+            .chain(volume.tracking.owner.as_ref().map(|owner| &owner.service))
+            .map(is_global)
+            .min()
+            == Some(true);
+        if volume.is_on(node)
+            && !volume.removing
+            && !volume.spec.is_remote()
+            && !is_per_node
+            && !moved.contains(name)
+        {
+            match move_volume(client, &name.0, Some(node), None, output).await {
+                Ok(volumes) => moved.extend(volumes),
+                Err(failure) => failures.push(failure),
+            }
+        }
+    }
+    Ok(failures)
+}
+
+struct Move<'a> {
+    client: &'a Client,
+    plan: &'a VolumePlan,
+}
+
+/// The transfer of one volume.
+struct Pipe<'a> {
+    download: Download,
+    upload: Upload,
+    meter: Meter<'a>,
+}
+
+impl Move<'_> {
+    /// Moves the volumes. The inner result says whether the services have started again.
+    async fn run(self, board: &Board) -> Outcome<Outcome> {
+        let (cluster, moving) = (self.client.clone().cluster().await?, self.plan.moving);
+        let name_of = |id| {
+            cluster
+                .nodes
+                .iter()
+                .find(|view| view.node.id == id)
+                .map_or("", |view| view.node.name())
+        };
+        let source = self
+            .client
+            .on_answering(moving.from, name_of(moving.from))
+            .await?;
+        let target = self
+            .client
+            .on_answering(moving.to, name_of(moving.to))
+            .await?;
+        let stays = |failure: Failure| {
+            failure.hint(format!(
+                "the data on node {} is whole, and stays in use",
+                name_of(moving.from)
+            ))
+        };
+        let mut pipes = Vec::new();
+        for VolumeName(name) in &self.plan.volumes {
+            let upload = Upload::open(
+                target.clone(),
+                VolumePart {
+                    name: name.clone(),
+                    move_id: moving.id,
+                    ..Default::default()
+                },
+            )
+            .await?;
+            pipes.push(Pipe {
+                download: Download::open(source.clone()).await?,
+                upload,
+                meter: Meter::new(board, name),
+            });
+        }
+        copy_images(target, &self.tasks().await?).await;
+        for _ in 0..MOVE_PASSES {
+            let start = Instant::now();
+            copy(&mut pipes, false).await.map_err(stays)?;
+            if start.elapsed() < SHORT_PASS {
+                break;
+            }
+        }
+        let (stopped_at, version) = (
+            Instant::now(),
+            self.take(MoveStep::Stop).await.map_err(stays)?,
+        );
+        let switched = tokio::select! {
+            switched = self.switch(&mut pipes, version) => switched,
+            failure = self.renew() => Err(failure),
+        };
+        if switched.is_err() {
+            // If this fails, too, the scheduler does the same.
+            let _ = self.take(MoveStep::Cancel).await;
+        }
+        let tasks = switched.map_err(stays)?;
+        let version = self
+            .take(MoveStep::Finish)
+            .await
+            .map_err(|failure| failure.hint("`orc volume ls` shows which copy is in use"))?;
+        let has_started = |service: &ServiceView, task: &Task| {
+            task.is_running()
+                || task.has_finished()
+                || *service.run_of(task.slot) != RunState::Started
+        };
+        let started = self.wait_for_successors(&tasks, version, has_started).await;
+        let pause = if tasks.is_empty() {
+            String::new()
+        } else {
+            format!(
+                ", services stopped for {:.1}s",
+                stopped_at.elapsed().as_secs_f64()
+            )
+        };
+        pipes.iter().for_each(|pipe| {
+            pipe.meter
+                .done(&format!("moved to {}", name_of(moving.to)), &pause)
+        });
+        Ok(started)
+    }
+
+    async fn take(&self, step: MoveStep) -> Outcome<u64> {
+        self.client
+            .clone()
+            .change_data(DataAction::Move(
+                self.plan.volumes.clone(),
+                self.plan.moving,
+                step,
+            ))
+            .await
+    }
+
+    /// Keeps the services stopped until that fails.
+    async fn renew(&self) -> Failure {
+        loop {
+            tokio::time::sleep(Duration::from_millis(MOVE_LEASE_MS / 5)).await;
+            if let Err(failure) = self.take(MoveStep::Renew).await {
+                return failure;
+            }
+        }
+    }
+
+    /// Returns the tasks that use the old copies.
+    async fn tasks(&self) -> Outcome<Vec<Task>> {
+        let uses = |task: &Task| {
+            task.node == self.plan.moving.from
+                && task.volumes().any(|name| self.plan.volumes.contains(name))
+        };
+        Ok(self
+            .client
+            .clone()
+            .tasks(uses)
+            .await?
+            .into_iter()
+            .map(|view| view.task)
+            .collect())
+    }
+
+    /// Does everything that needs stopped services. Returns their old tasks.
+    async fn switch(&self, pipes: &mut [Pipe<'_>], version: u64) -> Outcome<Vec<Task>> {
+        pipes
+            .iter_mut()
+            .for_each(|pipe| pipe.meter.add("stopping", 0));
+        let (tasks, mut copied) = (self.tasks().await?, Version(0));
+        self.wait(&tasks, version, |service, old| {
+            let task = service.tasks.get(&old.id).map(|view| &view.task);
+            copied = copied.max(task.unwrap_or(old).version);
+            Ok(task.is_none_or(Task::is_at_rest))
+        })
+        .await?;
+        copy(pipes, true).await?;
+        pipes
+            .iter_mut()
+            .for_each(|pipe| pipe.meter.add("starting", 0));
+        let version = self.take(MoveStep::Switch(copied)).await?;
+        // A container that joins another one cannot be created before that one runs.
+        let is_ready = |_: &ServiceView, task: &Task| {
+            task.is_prepared() || task.spec.owners().next().is_some()
+        };
+        self.wait_for_successors(&tasks, version, is_ready).await?;
+        Ok(tasks)
+    }
+
+    async fn wait_for_successors(
+        &self,
+        tasks: &[Task],
+        version: u64,
+        is_done: impl Fn(&ServiceView, &Task) -> bool,
+    ) -> Outcome {
+        let waiting = self.wait(tasks, version, |service, old| {
+            let next = service
+                .tasks
+                .values()
+                .map(|view| &view.task)
+                .find(|task| task.slot == old.slot && task.node == self.plan.moving.to);
+            let unplaced = service
+                .pending
+                .get(&old.slot)
+                .filter(|wait| wait.permanent)
+                .map(|wait| &wait.reason);
+            match next
+                .and_then(Task::problem)
+                .map(|problem| &problem.message)
+                .or(unplaced)
+            {
+                Some(reason) => Err(Failure::new(format!("{}: {reason}", old.container_name()))),
+                None => Ok(service.removing
+                    || old.slot > service.replicas
+                    || next.is_some_and(|next| is_done(service, next))),
+            }
+        });
+        let late = |_| {
+            Err(Failure::new(format!(
+                "the new containers need more than {}s",
+                MOVE_START.as_secs()
+            ))
+            .hint("see `orc why`"))
+        };
+        tokio::time::timeout(MOVE_START, waiting)
+            .await
+            .unwrap_or_else(late)
+    }
+
+    /// Waits until the service of each task meets a condition, or is gone.
+    async fn wait(
+        &self,
+        tasks: &[Task],
+        version: u64,
+        mut is_done: impl FnMut(&ServiceView, &Task) -> Outcome<bool>,
+    ) -> Outcome {
+        for tasks in tasks.chunk_by(|a, b| a.service.stack == b.service.stack) {
+            let mut watch =
+                StackWatch::open(&mut self.client.clone(), &tasks[0].service.stack.0).await?;
+            watch.wait_for_version(version).await?;
+            for task in tasks {
+                while let Some(service) = watch
+                    .view()
+                    .and_then(|view| view.services.get(&task.service.service))
+                    && !is_done(service, task)?
+                {
+                    watch.changed().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Copies the changes of all volumes.
+async fn copy(pipes: &mut [Pipe<'_>], is_last: bool) -> Outcome {
+    for Pipe {
+        download,
+        upload,
+        meter,
+    } in pipes
+    {
+        download
+            .request(VolumeSendRequest {
+                name: meter.name.to_owned(),
+                is_move: true,
+                is_last,
+            })
+            .await;
+        while let Some(data) = download.next().await? {
+            meter.add(if is_last { "verifying" } else { "copying" }, data.len());
+            upload.send(data).await?;
+        }
+        upload.confirmed().await?;
+    }
+    Ok(())
+}
+
+/// Gives the new node the images while the services still run. If that fails, their new tasks try again.
+async fn copy_images(mut target: Client, tasks: &[Task]) {
+    let images = tasks
+        .iter()
+        .filter_map(|task| Some(task.container()?.image.clone()));
+    for reference in images.collect::<BTreeSet<_>>() {
+        if let Ok(mut progress) = target
+            .pull(ImagePullRequest {
+                reference,
+                ..Default::default()
+            })
+            .await
+        {
+            while let Ok(Some(_)) = progress.message().await {}
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! The life of volumes: stacks declare them, agents report them, and users remove them.
+
+use std::collections::BTreeSet;
+
+use crate::apply::{Step, conflict_with_hint};
+use crate::{
+    ApplyStack, DataAction, FoundVolume, NodeId, Place, Refusal, Service, ServiceKey, SlotOwner,
+    StackName, Task, TaskId, Tracking, Volume, VolumeName, VolumeSpec,
+};
+
+impl Step<'_> {
+    pub(super) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
+        let name = &request.spec.name;
+        let Some(stack) = self.state.stacks.get_mut(name) else {
+            return false;
+        };
+        let staying = stack.services.values().filter(|service| !service.removing);
+        let used: BTreeSet<&VolumeName> = staying
+            .flat_map(Service::specs)
+            .flat_map(|spec| spec.volumes.values())
+            .collect();
+        let mut volumes = request.spec.volumes.clone();
+        for (key, spec) in &stack.volumes {
+            if used.contains(&spec.name) && !volumes.values().any(|other| other.name == spec.name) {
+                volumes.insert(key.clone(), spec.clone());
+            }
+        }
+        let mut changed = stack.volumes != volumes;
+        stack.volumes.clone_from(&volumes);
+        for spec in volumes.into_values().filter(|spec| !spec.compose.external) {
+            let old = self.state.volumes.get(&spec.name);
+            // A working directory outlives all stacks.
+            let owner = if spec.is_working_directory() {
+                &StackName::standalone()
+            } else {
+                name
+            };
+            // Two projects may declare the same volume. It belongs to the first.
+            if old.is_some_and(|old| {
+                old.stack != *owner && !old.removing && !old.tracking.is_undeclared
+            }) {
+                continue;
+            }
+            // A volume whose data is being deleted is created again afterwards.
+            let removing = old.is_some_and(|old| old.removing && old.node.is_some());
+            let new = Volume {
+                stack: owner.clone(),
+                tracking: Tracking {
+                    is_undeclared: false,
+                    ..old.map(|old| old.tracking.clone()).unwrap_or_default()
+                },
+                node: old.and_then(|old| old.node),
+                further_nodes: old.map(|old| old.further_nodes.clone()).unwrap_or_default(),
+                removing,
+                created_at: old.map_or(self.at, |old| old.created_at),
+                version: old.map_or(self.version, |old| old.version),
+                spec,
+            };
+            if old != Some(&new) {
+                let volume = new.spec.name.clone();
+                self.state.volumes.insert(
+                    volume.clone(),
+                    Volume {
+                        version: self.version,
+                        ..new
+                    },
+                );
+                self.touch_volume(&volume);
+                changed = true;
+            }
+        }
+        changed
+    }
+
+    pub(super) fn change_data(&mut self, action: DataAction) -> Result<(), Refusal> {
+        match action {
+            DataAction::Move(volumes, moving, step) => self.move_volumes(&volumes, moving, step)?,
+            DataAction::Add(name, node) => {
+                self.add_found(
+                    node,
+                    &FoundVolume {
+                        name: name.clone(),
+                        last_move: 0,
+                    },
+                );
+                self.change_volume(&name, |volume| volume.add_node(node));
+            }
+            DataAction::Discard(name, node) => self.discard(&name, node)?,
+            DataAction::Forget(place) => self.forget_place(&place)?,
+            DataAction::RemoveAnonymous(key, slot) => self.remove_anonymous(&key, slot),
+        }
+        Ok(())
+    }
+
+    pub(super) fn volume(&self, name: &VolumeName) -> Result<&Volume, Refusal> {
+        self.state
+            .volumes
+            .get(name)
+            .ok_or_else(|| Refusal::NotFound {
+                object: format!("volume `{name}`"),
+            })
+    }
+
+    /// Changes a volume. The scheduler checks the whole stacks of its services, because others may have to follow them.
+    pub(super) fn change_volume(&mut self, name: &VolumeName, change: impl FnOnce(&mut Volume)) {
+        self.touch_volume(name);
+        let Some(volume) = self.state.volumes.get_mut(name) else {
+            return;
+        };
+        change(volume);
+        volume.version = self.version;
+        let owner = volume
+            .tracking
+            .owner
+            .as_ref()
+            .map(|owner| vec![owner.service.clone()]);
+        let users = owner.unwrap_or_else(|| self.state.users_of_volume(name));
+        for stack in users
+            .into_iter()
+            .map(|key| key.stack)
+            .collect::<BTreeSet<_>>()
+        {
+            self.touch_services_of(&stack);
+        }
+        self.touch_volume(name);
+    }
+
+    /// Records a volume on the disk of a node.
+    pub(super) fn add_found(
+        &mut self,
+        node: NodeId,
+        FoundVolume { name, last_move }: &FoundVolume,
+    ) {
+        if !self.state.tracks_data() {
+            return;
+        }
+        let Some(known) = self.state.volumes.get(name) else {
+            let owner = SlotOwner::parse(name);
+            let stack = owner
+                .as_ref()
+                .map_or_else(StackName::standalone, |owner| owner.service.stack.clone());
+            self.state
+                .touched
+                .services
+                .extend(owner.iter().map(|owner| owner.service.clone()));
+            let spec = VolumeSpec {
+                name: name.clone(),
+                compose: Default::default(),
+            };
+            let tracking = Tracking {
+                is_undeclared: owner.is_none(),
+                owner,
+                last_move: *last_move,
+                ..Tracking::default()
+            };
+            let volume = Volume {
+                node: Some(node),
+                tracking,
+                ..Volume::new(spec, stack, self.at, self.version)
+            };
+            self.state.volumes.insert(name.clone(), volume);
+            return self.touch_volume(name);
+        };
+        let tracking = &known.tracking;
+        let is_expected = tracking.discarded.contains(&node)
+            || tracking
+                .moving
+                .is_some_and(|moving| [moving.from, moving.to].contains(&node));
+        // Nobody has asked to delete a copy that was unknown. The node reports it again in its next session.
+        if known.is_on(node) || is_expected || known.removing || known.spec.is_remote() {
+            return;
+        }
+        let has_moved = tracking.is_restored && *last_move > tracking.last_move;
+        if let Some(from) = known.node.filter(|_| has_moved) {
+            self.switch_node(name, from, node);
+            // If the old node still has a copy, it reports that in its next session.
+            return self.change_volume(name, |volume| volume.tracking.last_move = *last_move);
+        }
+        self.change_volume(name, |volume| volume.add_node(node));
+    }
+
+    /// Records the anonymous volumes in the status of a task.
+    pub(super) fn add_anonymous(&mut self, id: TaskId) {
+        let Some(task) = self.state.tasks.get(&id).filter(|task| task.holds_slot()) else {
+            return;
+        };
+        let is_own = |name: &&VolumeName| {
+            SlotOwner::parse(name).is_some_and(|owner| owner.service == task.service)
+        };
+        let (node, names) = (
+            task.node,
+            Vec::from_iter(task.status.volumes.iter().filter(is_own).cloned()),
+        );
+        for name in names {
+            self.add_found(node, &FoundVolume { name, last_move: 0 });
+        }
+    }
+
+    /// Keeps the anonymous volumes of a forgotten task for its slot, unless the user has asked for their removal.
+    pub(super) fn release_anonymous(&mut self, task: &Task) {
+        let is_renewed = self
+            .state
+            .service(&task.service)
+            .is_some_and(|service| task.volume_renewals < service.volume_renewals);
+        if is_renewed
+            || task
+                .spec
+                .one_off
+                .as_ref()
+                .is_some_and(|one_off| one_off.auto_remove)
+        {
+            return self.remove_unused(&task.service, Some(task.slot), |owner| {
+                owner.generation == task.volume_renewals
+            });
+        }
+        for name in task.status.volumes.iter().filter(|_| task.has_run()) {
+            let owner = self
+                .state
+                .volumes
+                .get_mut(name)
+                .and_then(|volume| volume.tracking.owner.as_mut());
+            if let Some(owner) = owner.filter(|owner| owner.service == task.service) {
+                owner.released = self.version;
+                self.touch_volume(name);
+            }
+        }
+    }
+
+    /// Removes the anonymous volumes that no remaining container has.
+    pub(super) fn remove_anonymous(&mut self, key: &ServiceKey, slot: Option<u32>) {
+        self.remove_unused(key, slot, |_| true);
+    }
+
+    fn remove_unused(
+        &mut self,
+        key: &ServiceKey,
+        slot: Option<u32>,
+        select: impl Fn(&SlotOwner) -> bool,
+    ) {
+        let volumes = self
+            .state
+            .anonymous_volumes(key, slot)
+            .filter(|(owner, _)| select(owner));
+        let names = volumes.map(|(_, volume)| volume.spec.name.clone());
+        for name in names.collect::<Vec<_>>() {
+            // This refuses those that are in use.
+            let _ = self.remove_volume(&name);
+        }
+    }
+
+    fn discard(&mut self, name: &VolumeName, node: NodeId) -> Result<(), Refusal> {
+        let (volume, shown) = (
+            self.volume(name)?,
+            self.state.name_of_node(node).unwrap_or_default(),
+        );
+        if !volume.is_on(node) {
+            return Err(Refusal::NotFound {
+                object: format!("a copy of volume `{name}` on node {shown}"),
+            });
+        }
+        let is_used = self
+            .state
+            .tasks_on(node)
+            .any(|task| task.volumes().any(|used| used == name));
+        let is_awaited = volume.node == Some(node)
+            && volume.spec.has_one_home()
+            && !self.state.users_of_volume(name).is_empty();
+        if is_used || is_awaited || volume.tracking.moving.is_some() {
+            return Err(conflict_with_hint(
+                format!("the copy on node {shown} is in use"),
+                "remove its containers first: `orc down`",
+            ));
+        }
+        let whole = Place::Volume(name.clone());
+        self.forget_homes(|_, home| home.node == node && whole.contains(&home.place));
+        self.change_volume(name, |volume| {
+            volume.further_nodes.remove(&node);
+            if volume.node == Some(node) {
+                volume.node = volume.further_nodes.pop_first();
+            }
+            volume.tracking.discarded.insert(node);
+        });
+        Ok(())
+    }
+
+    /// Prepares the volumes of a state that may be older than the disks of its nodes. It must not delete anything there.
+    pub(super) fn distrust_volumes(&mut self) {
+        let tracks_data = self.state.tracks_data();
+        let names = self.state.volumes.keys().filter(|_| tracks_data);
+        for name in names.cloned().collect::<Vec<_>>() {
+            self.change_volume(&name, |volume| {
+                let tracking = &mut volume.tracking;
+                tracking.is_restored = volume.node.is_some() && !volume.removing;
+                tracking.discarded.clear();
+                // If the move has succeeded, its copy must count as newer.
+                tracking.last_move -= u64::from(tracking.moving.take().is_some());
+                volume.removing = false;
+            });
+        }
+    }
+
+    /// Records that the data of a removed volume was deleted. If a stack still declares the volume, it starts empty.
+    pub(super) fn remove_volume_data(&mut self, node: NodeId, name: &VolumeName) {
+        if self
+            .volume(name)
+            .is_ok_and(|volume| volume.tracking.discarded.contains(&node))
+        {
+            return self.change_volume(name, |volume| _ = volume.tracking.discarded.remove(&node));
+        }
+        let tracks_data = self.state.tracks_data();
+        let state = &mut *self.state;
+        let removed = state.volumes.get_mut(name);
+        let Some(volume) = removed.filter(|volume| volume.removing && volume.is_on(node)) else {
+            return;
+        };
+        volume.further_nodes.remove(&node);
+        if volume.node.is_none() && tracks_data || volume.node == Some(node) {
+            volume
+                .further_nodes
+                .retain(|other| state.nodes.contains_key(other));
+            volume.node = volume.further_nodes.pop_first();
+        }
+        if volume.node.is_some() {
+            volume.version = self.version;
+            state.touched.nodes.insert(node);
+            return self.touch_volume(name);
+        }
+        volume.tracking.is_restored = false;
+        let stack = state
+            .stacks
+            .get(&volume.stack)
+            .filter(|stack| !stack.removing);
+        volume.removing =
+            !stack.is_some_and(|stack| stack.volumes.values().any(|spec| spec.name == *name));
+        volume.version = self.version;
+        self.state.touched.nodes.insert(node);
+        self.state.touched.capacity_freed = true;
+        self.touch_volume(name);
+        // Tasks that replace running ones may have waited for the deletion.
+        let services = self.state.services();
+        let users =
+            services.filter(|(_, service)| service.spec.volumes.values().any(|used| used == name));
+        let users: Vec<_> = users.map(|(key, _)| key).collect();
+        self.state.touched.services.extend(users);
+    }
+}

@@ -1,0 +1,118 @@
+//! The steps of `orc volume move`. No container starts between `Stop` and the end, so both copies stay equal, and the move can
+//! be cancelled at any step.
+
+use std::collections::BTreeSet;
+
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::limits::MOVE_LEASE_MS;
+use crate::{Home, MoveStep, NodeId, Place, Refusal, Task, Volume, VolumeMove, VolumeName};
+
+impl Step<'_> {
+    pub(super) fn move_volumes(
+        &mut self,
+        names: &BTreeSet<VolumeName>,
+        mut moving: VolumeMove,
+        step: MoveStep,
+    ) -> Result<(), Refusal> {
+        for name in names {
+            self.check_step(self.volume(name)?, moving, step)?;
+        }
+        moving.until = self.at.plus_ms(MOVE_LEASE_MS);
+        for name in names {
+            let discarded = match step {
+                MoveStep::Stop | MoveStep::Renew => None,
+                MoveStep::Switch(_) => {
+                    self.switch_node(name, moving.from, moving.to);
+                    None
+                }
+                MoveStep::Finish => Some(moving.from),
+                MoveStep::Cancel => {
+                    self.switch_node(name, moving.to, moving.from);
+                    Some(moving.to)
+                }
+            };
+            self.change_volume(name, |Volume { tracking, .. }| {
+                tracking.last_move = moving.id;
+                tracking.moving = discarded.is_none().then_some(moving);
+                tracking.discarded.extend(discarded);
+            });
+        }
+        Ok(())
+    }
+
+    fn check_step(
+        &self,
+        volume: &Volume,
+        moving: VolumeMove,
+        step: MoveStep,
+    ) -> Result<(), Refusal> {
+        let (name, tracking) = (&volume.spec.name, &volume.tracking);
+        let is_current = tracking.moving.is_some_and(|known| {
+            (known.id, known.from, known.to) == (moving.id, moving.from, moving.to)
+        });
+        let problem = match step {
+            MoveStep::Stop if tracking.moving.is_some() || tracking.last_move >= moving.id => {
+                "another command has moved it"
+            }
+            MoveStep::Stop
+                if volume.removing
+                    || volume.created_at > moving.until
+                    || !volume.is_on(moving.from) =>
+            {
+                "it was removed"
+            }
+            MoveStep::Stop
+                if volume.is_on(moving.to) || tracking.discarded.contains(&moving.to) =>
+            {
+                "the new node has another copy"
+            }
+            MoveStep::Stop => return Ok(()),
+            _ if !is_current => {
+                "its move was cancelled, because a node or the command did not answer"
+            }
+            MoveStep::Switch(copied) => {
+                let mut users = self
+                    .state
+                    .tasks_on(moving.from)
+                    .filter(|task| task.volumes().any(|used| used == name));
+                if users.all(|task: &Task| task.is_at_rest() && task.version <= copied) {
+                    return Ok(());
+                }
+                "another command has changed its containers"
+            }
+            MoveStep::Finish if !volume.is_on(moving.to) => "it was not copied",
+            MoveStep::Renew | MoveStep::Finish | MoveStep::Cancel => return Ok(()),
+        };
+        Err(conflict(format!("volume `{name}`: {problem}")))
+    }
+
+    /// Makes the copy of a volume on one node take the place of that on another.
+    pub(super) fn switch_node(&mut self, name: &VolumeName, from: NodeId, to: NodeId) {
+        self.change_volume(name, |volume| {
+            if volume.node.take_if(|node| *node == from).is_some()
+                || volume.further_nodes.remove(&from)
+            {
+                volume.add_node(to);
+            }
+        });
+        let whole = Place::Volume(name.clone());
+        let moves = |home: &Home| home.node == from && whole.contains(&home.place);
+        for (_, homes) in self.state.homes.select_mut(|homes| homes.iter().any(moves)) {
+            homes
+                .iter_mut()
+                .filter(|home| moves(home))
+                .for_each(|home| home.node = to);
+        }
+    }
+
+    /// Refuses to change a volume while it moves.
+    pub(super) fn refuse_moving(&self, name: &VolumeName) -> Result<(), Refusal> {
+        match self.volume(name)?.tracking.moving {
+            Some(_) => Err(conflict_with_hint(
+                format!("volume `{name}` is moving to another node"),
+                "try again in a moment",
+            )),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Anonymous volumes belong to a slot. Only the agent knows those that an image declares, so it reports them all.
+//!
+//! Each set of a slot's volumes has a generation, which is part of their names. A slot that starts without its data gets a new
+//! generation, so the old volumes stay beside the new ones.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    NodeId, Phase, Service, ServiceKey, StackName, State, Task, Version, Volume, VolumeName,
+    stable_hash,
+};
+
+/// The slot of an anonymous volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotOwner {
+    /// The service.
+    pub service: ServiceKey,
+    /// The slot.
+    pub slot: u32,
+    /// See [`Task::volume_renewals`].
+    pub generation: u64,
+    /// When the last task that has run with the volume was removed.
+    pub released: Version,
+}
+
+/// Returns the name of the anonymous volume at a path, such as `shop.web.1.1f0c...`.
+#[must_use]
+pub fn anonymous_name(service: &ServiceKey, slot: u32, generation: u64, target: &str) -> String {
+    let name = format!(
+        "{}.{}.{slot}.{:016x}",
+        service.stack,
+        service.service,
+        stable_hash(target.bytes())
+    );
+    match generation {
+        0 => name,
+        renewed => format!("{name}.{renewed}"),
+    }
+}
+
+impl SlotOwner {
+    /// Reads the result of [`anonymous_name`].
+    pub(crate) fn parse(name: &VolumeName) -> Option<Self> {
+        let is_hash = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
+        let (rest, generation) = match name.0.rsplit_once('.')? {
+            (rest, last) if is_hash(last) => (rest, 0),
+            (rest, last) => (
+                rest.rsplit_once('.').filter(|(_, hash)| is_hash(hash))?.0,
+                last.parse::<u32>().ok()?.into(),
+            ),
+        };
+        let (rest, slot) = rest.rsplit_once('.')?;
+        let (stack, service) = rest.split_once('.')?;
+        let service = ServiceKey::new(&StackName(stack.to_owned()), service);
+        Some(Self {
+            service,
+            slot: slot.parse().ok()?,
+            generation,
+            released: Version::default(),
+        })
+    }
+}
+
+impl State {
+    /// Returns the anonymous volumes of a service or of one slot, of all generations.
+    pub fn anonymous_volumes<'a>(
+        &'a self,
+        key: &ServiceKey,
+        slot: Option<u32>,
+    ) -> impl Iterator<Item = (&'a SlotOwner, &'a Volume)> {
+        let mut prefix = format!("{}.{}.", key.stack, key.service);
+        prefix.extend(slot.map(|slot| format!("{slot}.")));
+        let volumes = self.volumes.range(VolumeName(prefix.clone())..);
+        volumes
+            .take_while(move |(name, _)| name.0.starts_with(&prefix))
+            .filter_map(|(_, volume)| Some((volume.tracking.owner.as_ref()?, volume)))
+            .filter(move |(owner, _)| owner.service == *key)
+    }
+
+    /// Returns the newest task of a slot that has run, unless a user has renewed its volumes.
+    fn last_started(&self, key: &ServiceKey, service: &Service, slot: u32) -> Option<&Task> {
+        let tasks = self.tasks_in_slot(key, slot);
+        tasks
+            .filter(|task| task.has_run() && task.volume_renewals >= service.volume_renewals)
+            .max_by_key(|task| (task.is_wanted(), task.created_at))
+    }
+
+    /// Returns the anonymous volumes that the next task of a slot inherits: those that the slot has used last.
+    #[must_use]
+    pub fn slot_volumes(
+        &self,
+        key: &ServiceKey,
+        service: &Service,
+        slot: u32,
+    ) -> Vec<(&SlotOwner, &Volume)> {
+        let mut volumes: Vec<_> = self.anonymous_volumes(key, Some(slot)).collect();
+        let age = |owner: &SlotOwner| (owner.released, owner.generation);
+        volumes.retain(|(owner, _)| owner.generation >= service.volume_renewals);
+        let Some(last) = volumes.iter().map(|(owner, _)| age(owner)).max() else {
+            return volumes;
+        };
+        let task = self.last_started(key, service, slot);
+        volumes.retain(|(owner, volume)| {
+            !volume.removing
+                && task.map_or(age(owner) == last, |task| {
+                    task.status.volumes.contains(&volume.spec.name)
+                })
+        });
+        volumes
+    }
+
+    /// Returns an anonymous volume that ties a slot to its node.
+    #[must_use]
+    pub fn slot_home(&self, key: &ServiceKey, service: &Service, slot: u32) -> Option<&Volume> {
+        let mut volumes = self.slot_volumes(key, service, slot).into_iter();
+        volumes.find_map(|(owner, volume)| {
+            let is_at =
+                |target| anonymous_name(key, slot, owner.generation, target) == volume.spec.name.0;
+            (!service.spec.per_node_targets().any(is_at)).then_some(volume)
+        })
+    }
+
+    /// Returns the generation of the anonymous volumes for a new task.
+    pub(crate) fn volume_generation(
+        &self,
+        key: &ServiceKey,
+        service: &Service,
+        slot: u32,
+        node: NodeId,
+    ) -> u64 {
+        if !self.tracks_data() {
+            return service.volume_renewals;
+        }
+        let inherited = self
+            .slot_volumes(key, service, slot)
+            .first()
+            .map(|(owner, _)| owner.generation);
+        let running = self
+            .last_started(key, service, slot)
+            .map(|task| task.volume_renewals);
+        let wanted = inherited.or(running).unwrap_or(service.volume_renewals);
+        let mut volumes = self
+            .anonymous_volumes(key, Some(slot))
+            .filter(|(owner, _)| owner.generation == wanted)
+            .peekable();
+        match volumes.peek().is_none()
+            || volumes.any(|(_, volume)| !volume.removing && volume.node == Some(node))
+        {
+            true => wanted,
+            false => self.unused_generation(key, Some(slot)),
+        }
+    }
+
+    /// Returns a generation above those of all existing volumes.
+    pub(crate) fn unused_generation(&self, key: &ServiceKey, slot: Option<u32>) -> u64 {
+        let volumes = self.anonymous_volumes(key, slot);
+        volumes
+            .map(|(owner, _)| owner.generation + 1)
+            .max()
+            .unwrap_or(0)
+    }
+}
+
+impl Task {
+    /// Returns whether the container was ever started.
+    pub(crate) fn has_run(&self) -> bool {
+        let has_traces = |container: &crate::ContainerStatus| {
+            container.started_at.is_some() || container.exit.is_some()
+        };
+        self.status.phase == Phase::Started || self.container().is_some_and(has_traces)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_anonymous_volumes_have_an_owner() {
+        let parse = |name: &str| SlotOwner::parse(&VolumeName(name.to_owned()));
+        for (service, slot, generation) in [("web", 1, 0), ("a.2", 30, 0), ("web", 2, 7)] {
+            let key = ServiceKey::new(&StackName("shop".to_owned()), service);
+            let owner = parse(&anonymous_name(&key, slot, generation, "/data")).unwrap();
+            assert_eq!(
+                (owner.service, owner.slot, owner.generation),
+                (key, slot, generation)
+            );
+        }
+        for name in [
+            "shop_data",
+            "shop_dir.data.1.2",
+            "git.infra",
+            "a.1.0123456789abcdef",
+        ] {
+            assert_eq!(parse(name), None, "{name}");
+        }
+    }
+}

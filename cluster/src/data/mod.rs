@@ -1,0 +1,23 @@
+//! Where the data of services is. A task runs only on the node that has its data.
+//!
+//! A volume names its node itself. Other mounts have a [`Home`], which outlives their service and their stack.
+
+mod anonymous;
+mod home;
+mod paths;
+mod volume;
+
+pub use anonymous::{SlotOwner, anonymous_name};
+pub use home::{Home, Place, hidden_homes};
+pub use paths::PathKind;
+pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};
+
+use crate::{ClusterVersion, State};
+
+impl State {
+    /// Returns whether the state records anonymous volumes and homes.
+    #[must_use]
+    pub fn tracks_data(&self) -> bool {
+        self.cluster_version >= ClusterVersion::DATA
+    }
+}

@@ -1,0 +1,60 @@
+//! Lets a source take over mounts of `orc up` that contain nothing but committed files.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use client::Client;
+use client::failure::Outcome;
+use cluster::compose_spec::Files;
+use cluster::{Place, hidden_homes};
+
+use super::Prepared;
+use crate::files::CommitFiles;
+use crate::limits::MOUNTED_BYTES;
+
+impl Prepared {
+    /// Allows the request to replace paths of this host at which no container has written anything.
+    pub(super) async fn release_unchanged(&mut self, client: &mut Client) -> Outcome {
+        if self.mounts.paths.is_empty() {
+            return Ok(());
+        }
+        let (resources, put) = (client.resources().await?, &mut self.request.put);
+        let homes = resources
+            .homes
+            .get(&put.spec.name)
+            .map_or(&[][..], Vec::as_slice);
+        for home in hidden_homes(homes, &put.spec) {
+            if let (Place::Host(old), Some(new)) = (&home.place, self.mounts.paths.get(&(home.service.clone(), home.target.clone())))
+                && home.node == client.node_id().await?
+                // A service may write to an empty directory when it stops.
+                && tokio::task::block_in_place(|| count_committed(Path::new(old), new, &self.files)).is_ok_and(|count| count > 0)
+            {
+                put.without_data.insert(home.place.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Counts the files at a path of the host. Fails if one differs from the commit.
+fn count_committed(old: &Path, new: &Path, files: &CommitFiles) -> io::Result<usize> {
+    let (found, (_, entry)) = (fs::symlink_metadata(old)?, files.find(new)?);
+    if found.is_dir() {
+        let names = fs::read_dir(old)?.map(|entry| entry.map(|entry| entry.file_name()));
+        return names
+            .map(|name| {
+                name.and_then(|name| count_committed(&old.join(&name), &new.join(&name), files))
+            })
+            .sum();
+    }
+    match found.is_file()
+        && found.len() == entry.size
+        && fs::read(old)? == files.read(new, MOUNTED_BYTES as usize)?
+    {
+        true => Ok(usize::from(
+            !old.ends_with(".gitignore") && !old.ends_with(".gitkeep"),
+        )),
+        false => Err(io::ErrorKind::InvalidData.into()),
+    }
+}

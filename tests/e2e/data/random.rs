@@ -1,0 +1,240 @@
+//! Takes random steps in a cluster, and reads a marker in every kind of mount after each.
+//!
+//! `ORC_DATA_STEPS=200 ORC_DATA_SEED=7` takes more steps, and other ones.
+
+#![allow(clippy::print_stdout, reason = "the test runner captures the output")]
+
+use super::{mount_srv, power_on, stack};
+use crate::support::{Cluster, GitServer, Outcome, eventually, eventually_some};
+
+/// Each service of both stacks has one of these mounts at `/d`. `shop` comes from `up`, and `site` from a source.
+const MOUNTS: [(&str, &str); 5] = [
+    ("named", "data:/d"),
+    ("anonymous", "/d"),
+    ("relative", "./data/db:/d"),
+    ("tracked", "./conf:/d"),
+    ("absolute", "/srv/STACK:/d"),
+];
+const STACKS: [&str; 2] = ["shop", "site"];
+const UP: &str = "-f /srv/compose.yaml up -d";
+
+type Step = fn(&mut Scenario);
+
+const STEPS: [(&str, Step); 14] = [
+    ("up on any manager", |s| s.up()),
+    ("commit", |s| _ = s.commit("").ok()),
+    ("failed commit", |s| {
+        _ = s
+            .commit(", entrypoint: [demo, exit, '1'], command: [], restart: 'no'")
+            .exits(1)
+    }),
+    ("mistyped command", |s| {
+        s.write_files(", command: [nothing]");
+        s.run(UP).exits(1);
+        s.up();
+    }),
+    ("down", |s| s.all(&["-p shop down", UP])),
+    ("rollback", |s| {
+        s.up();
+        s.all(&["-p shop rollback"]);
+    }),
+    ("scale", |s| {
+        s.all(&[
+            "-p shop scale named=2 anonymous=0 relative=2",
+            "rebalance",
+            UP,
+        ])
+    }),
+    ("drain", |s| s.drain("")),
+    ("drain with volumes", |s| s.drain(" --with-volumes")),
+    ("move", |s| {
+        let volumes = s.run("volume ls -q -f name=s").ok().to_owned();
+        let (volume, node) = (s.choose(volumes.lines().count()), s.choose(3) + 1);
+        s.all(&[&format!(
+            "volume move {} n{node}",
+            volumes.lines().nth(volume).expect("a volume")
+        )]);
+    }),
+    ("export and import", |s| {
+        let file = s
+            .cluster
+            .on(1)
+            .work()
+            .join("data.tar")
+            .display()
+            .to_string();
+        s.all(&[
+            "-p shop down",
+            &format!("volume export shop_data -o {file}"),
+            "volume rm shop_data",
+            &format!("volume import shop_data {file}"),
+            UP,
+        ]);
+    }),
+    ("remove and add the source", |s| {
+        s.commit("").ok();
+        s.all(&["git rm infra"]);
+        s.run(&format!("-p site {UP}"))
+            .exits(1)
+            .says("would start without it");
+        s.all(&[&format!("git add --adopt --insecure {}", s.server.url)]);
+    }),
+    ("reboot", |s| {
+        // A node that is down for too long would lose its slots with anonymous volumes.
+        s.all(&[
+            "-p shop stop anonymous",
+            "-p site stop anonymous --override",
+        ]);
+        let node = s.choose(3) + 1;
+        s.cluster.power_off(node);
+        power_on(&s.cluster, node);
+        s.cluster.becomes_healthy(node, 3);
+        s.all(&[
+            "-p shop start anonymous",
+            "-p site start anonymous",
+            "git resume infra",
+        ]);
+        s.commit("").ok();
+    }),
+    ("kill an engine", |s| {
+        let node = s.choose(3) + 1;
+        s.cluster.on(node).kill_engine();
+        s.cluster.becomes_healthy(node, 3);
+    }),
+];
+
+struct Scenario<'a> {
+    cluster: Cluster,
+    server: GitServer<'a>,
+    /// The working copy of the repository.
+    source: std::path::PathBuf,
+    random: u64,
+}
+
+impl Scenario<'_> {
+    fn choose(&mut self, count: usize) -> usize {
+        self.random = self
+            .random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (self.random >> 33) as usize % count
+    }
+
+    /// Runs `orc` on any manager.
+    fn run(&mut self, line: &str) -> Outcome {
+        let node = self.choose(3) + 1;
+        self.cluster.on(node).run(line)
+    }
+
+    fn all(&mut self, lines: &[&str]) {
+        lines.iter().for_each(|line| _ = self.run(line).ok());
+    }
+
+    /// Returns a new version of a stack. It may have a further mount.
+    fn file(&mut self, name: &str, more: &str) -> String {
+        let added = ["", ", '/etc/passwd:/users'", ", '/srv:/host:ro'"][self.choose(3)];
+        let attributes = MOUNTS.map(|(_, mount)| {
+            format!(
+                "volumes: ['{mount}'{added}], labels: [v={}]{more}",
+                self.random
+            )
+        });
+        let services: Vec<_> = MOUNTS
+            .iter()
+            .zip(&attributes)
+            .map(|((service, _), text)| (*service, &**text))
+            .collect();
+        stack(&services)
+            .replace("shop", name)
+            .replace("STACK", name)
+    }
+
+    fn write_files(&mut self, more: &str) {
+        let file = self.file("shop", more);
+        (1..=3).for_each(|node| _ = self.cluster.on(node).compose(&file));
+    }
+
+    fn up(&mut self) {
+        self.write_files("");
+        self.all(&[UP]);
+    }
+
+    fn push(&mut self, more: &str) {
+        let file = self.file("site", more);
+        std::fs::write(self.source.join("conf/app.conf"), &file).expect("a directory");
+        self.server.push(&file, "Change");
+    }
+
+    fn commit(&mut self, more: &str) -> Outcome {
+        self.push(more);
+        self.run("git sync")
+    }
+
+    fn drain(&mut self, flags: &str) {
+        let node = self.choose(3) + 1;
+        let drained = self.run(&format!("node drain n{node}{flags}"));
+        if drained.code != 0 {
+            drained.says("has its own copy of volume `git.infra`");
+        }
+        self.all(&[&format!("node activate n{node}")]);
+    }
+
+    /// Checks the markers of the last step, and writes the next ones.
+    fn pass_markers(&self, step: u64) {
+        for (stack, (service, _)) in STACKS
+            .into_iter()
+            .flat_map(|stack| MOUNTS.map(|mount| (stack, mount)))
+        {
+            let demo = |line: &str| {
+                self.cluster
+                    .on(1)
+                    .run(&format!("-p {stack} exec -T {service} demo {line}"))
+            };
+            let has_run = |read: &Outcome| read.code == 0 || read.stderr.contains("/d/marker");
+            let read = eventually_some(&format!("{stack}/{service} runs"), || {
+                Some(demo("cat /d/marker")).filter(has_run)
+            });
+            assert_eq!(
+                read.stdout.trim().parse().ok(),
+                step.checked_sub(1),
+                "the marker of {stack}/{service}"
+            );
+            eventually("the marker is written", || {
+                demo(&format!("write /d/marker {step}")).code == 0
+            });
+        }
+    }
+}
+
+#[test]
+fn markers_survive_random_steps() {
+    let number = |name, default| {
+        std::env::var(name).map_or(default, |text| text.parse::<u64>().expect("a number"))
+    };
+    let mut cluster = Cluster::machines("data-steps", 4);
+    let outside = cluster.take_last();
+    cluster.create_with_managers(3, 0);
+    (1..=3).for_each(|node| mount_srv(&cluster, node));
+    let server = GitServer::new(outside.file("source/conf/app.conf", ""), "10.0.0.14:3000");
+    let mut scenario = Scenario {
+        cluster,
+        server,
+        source: outside.work().join("source"),
+        random: number("ORC_DATA_SEED", 1),
+    };
+    scenario.up();
+    scenario.push("");
+    scenario.all(&[&format!("git add --insecure {}", scenario.server.url)]);
+    scenario.pass_markers(0);
+    // Each step happens once before any is repeated.
+    let mut open = Vec::new();
+    for number in 1..=number("ORC_DATA_STEPS", STEPS.len() as u64) {
+        if open.is_empty() {
+            open.extend(STEPS);
+        }
+        let (name, step) = open.swap_remove(scenario.choose(open.len()));
+        println!("step {number}: {name}");
+        step(&mut scenario);
+        scenario.pass_markers(number);
+    }
+}
