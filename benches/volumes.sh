@@ -92,7 +92,7 @@ memory() {
         await all_ready
     done
     quiet on n1 /usr/bin/time -f '%M %e' -o used orc "${@:2}"
-    for node in n1 n2 n3; do peaks+=("$(on $node awk '/VmHWM/ { print int($2 / 1024) }' "/proc/$(pid_on $node)/status")"); done
+    for node in n1 n2 n3; do peaks+=("$(on $node cat "/proc/$(pid_on $node)/status" | awk '/VmHWM/ { print int($2 / 1024) }')"); done
     awk -v title="$1" -v peaks="${peaks[*]}" '{ printf "%-14s %5.1f s   command %d MiB, engines %s MiB\n", title, $2, $1 / 1024, peaks }' used
 }
 
