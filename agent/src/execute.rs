@@ -141,7 +141,9 @@ impl Tools {
             }
             Action::ServeDns(task) => of_net(net.serve_dns(&task.to_string()).await),
             Action::CreateContainer(config) => of_runtime(runtime.create(*config).await),
-            Action::Check(task) => of_runtime(runtime.check(&task.to_string()).await),
+            Action::Check(task, is_final) => {
+                of_runtime(runtime.check(&task.to_string(), is_final).await)
+            }
             Action::Start(task) => runtime
                 .start(&task.to_string())
                 .await

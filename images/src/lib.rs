@@ -52,7 +52,7 @@ pub use digest::Digest;
 pub use docker::DockerExport;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
-pub use libraries::libraries;
+pub use libraries::{libraries, loader};
 pub use login::{Login, log_in, log_out};
 pub use pull::blocking;
 pub use reference::Reference;

@@ -45,7 +45,8 @@ fn list(program: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Reads the loader's path from the beginning of a 64-bit, little-endian ELF file.
-fn loader(header: &[u8]) -> Option<&str> {
+#[must_use]
+pub fn loader(header: &[u8]) -> Option<&str> {
     let number = |offset: usize, length: usize| {
         let bytes = header.get(offset..)?.get(..length)?;
         Some(
@@ -56,7 +57,7 @@ fn loader(header: &[u8]) -> Option<&str> {
     };
     header.strip_prefix(b"\x7fELF\x02\x01")?;
     let (table, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
-    let mut segments = (0..count).map(|index| table + index * size);
+    let mut segments = (0..count).map(|index| table.saturating_add(index * size));
     let segment = segments.find(|at| number(*at, 4) == Some(SEGMENT_LOADER))?;
     let path = header.get(number(segment + 8, 8)?..)?;
     std::ffi::CStr::from_bytes_until_nul(path)

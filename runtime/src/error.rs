@@ -32,7 +32,7 @@ pub enum Error {
     /// The shim failed before it could execute the container's program, or did not report in time.
     #[error("container `{id}` did not start: {reason}")]
     Start { id: String, reason: String },
-    /// The host lacks something that a container needs.
+    /// The host or the image lacks something that a container needs.
     #[error("{reason}")]
     Host { reason: String },
     #[error("`{}` is damaged: {reason}", path.display())]

@@ -24,6 +24,7 @@ mod init;
 mod lease;
 pub mod limits;
 mod log;
+mod preview;
 mod process;
 mod protocol;
 mod runtime;

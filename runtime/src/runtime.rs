@@ -3,6 +3,7 @@
 mod adopt;
 mod create;
 mod exec;
+mod explain;
 mod host;
 mod inner;
 mod inspect;
@@ -82,13 +83,14 @@ impl Runtime {
         created
     }
 
-    /// Checks that host paths, devices and remote volumes are available, so that the container can start.
+    /// Checks that the container can start: its host paths, devices, remote volumes, mounts, user and program. Without
+    /// `has_final_mounts`, the mounted files may still change before the start.
     ///
     /// # Errors
     /// [`Error::Host`], or [`Error::Start`] if a volume cannot be mounted.
-    pub async fn check(&self, id: &str) -> Result<()> {
+    pub async fn check(&self, id: &str, has_final_mounts: bool) -> Result<()> {
         let (inner, id) = (self.inner.clone(), id.to_owned());
-        blocking(move || ready::check(&inner, &id)).await
+        blocking(move || ready::check(&inner, &id, has_final_mounts)).await
     }
 
     /// Starts the container's program. A container that ran before keeps its writable layer.

@@ -101,6 +101,22 @@ fn a_change_that_cannot_be_applied_fails_no_request() {
             "cannot use `/absent`",
         ),
         (format!("{WEB}    devices: [/dev/absent]\n"), "/dev/absent"),
+        (
+            WEB.replace("[demo,", "[dmeo,"),
+            "command `dmeo` is not in the image",
+        ),
+        (
+            format!("{WEB}    user: absent\n"),
+            "user `absent` is not in",
+        ),
+        (
+            format!("{WEB}    volumes: ['./compose.yaml:/tmp']\n"),
+            "on `/tmp`: it is a file, but the container has a directory there",
+        ),
+        (
+            format!("{WEB}    volumes: ['.:/app:ro', /app/absent]\n"),
+            "on `/app/absent`: it is missing in a read-only mount",
+        ),
         // This change requires a new network.
         (
             format!("{}{network}", image("127.0.0.1:1/box:1")),

@@ -38,7 +38,7 @@ const UNSTARTABLE: [(&str, &str); 21] = [
     ),
     ("extra_hosts: ['a:b']", "`b` is not an IP address"),
     ("platform: linux/mips", "but this host is `linux/"),
-    ("runtime: crun", "this host has no runtime `crun`"),
+    ("runtime: youki", "this host has no runtime `youki`"),
     ("gpus: all", "this host describes none in `/etc/cdi`"),
     ("volumes: ['./a:data']", "must begin with `/`"),
 ];

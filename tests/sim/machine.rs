@@ -203,8 +203,8 @@ impl Machine {
     ) -> Option<Result<Outcome, Failure>> {
         Some(match action {
             Action::CreateContainer(config) => self.create(config),
-            Action::Check(task) if self.containers.contains_key(task) => Ok(Outcome::Done),
-            Action::Check(task) => Err(no_such_container(*task)),
+            Action::Check(task, _) if self.containers.contains_key(task) => Ok(Outcome::Done),
+            Action::Check(task, _) => Err(no_such_container(*task)),
             Action::Start(task) => self.start(*task, now, rng),
             Action::Watch(task) => {
                 match self.containers.get(task).map(|container| &container.state) {

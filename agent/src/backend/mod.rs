@@ -44,8 +44,8 @@ pub(crate) trait Backend: Send + Sync {
     /// Creates a container with a writable layer. Can be repeated while the container is stopped.
     async fn create(&self, config: ContainerConfig) -> Result<()>;
 
-    /// Checks that a start of the container will find host paths, devices and remote volumes.
-    async fn check(&self, id: &str) -> Result<()>;
+    /// Checks that a start of the container will find what it needs on the host and in the image.
+    async fn check(&self, id: &str, has_final_mounts: bool) -> Result<()>;
 
     /// Starts the container's program, in the same writable layer if it has run before.
     async fn start(&self, id: &str) -> Result<Started>;

@@ -23,8 +23,8 @@ impl Backend for Runtime {
         Runtime::create(self, config).await
     }
 
-    async fn check(&self, id: &str) -> Result<()> {
-        Runtime::check(self, id).await
+    async fn check(&self, id: &str, has_final_mounts: bool) -> Result<()> {
+        Runtime::check(self, id, has_final_mounts).await
     }
 
     async fn start(&self, id: &str) -> Result<Started> {

@@ -144,8 +144,8 @@ pub enum Action {
     ServeDns(TaskId),
     /// Creates the task's container, or updates one that is not running.
     CreateContainer(Box<ContainerConfig>),
-    /// Checks that the host has everything that the task's container needs to start.
-    Check(TaskId),
+    /// Checks that the task's container can start. The flag says that nothing prepares its mounted files before that.
+    Check(TaskId, bool),
     /// Starts the container. Results in [`Outcome::Started`].
     Start(TaskId),
     /// Waits for the container to exit. Sends [`Input::MainProcessExited`] as soon as the main
@@ -271,7 +271,7 @@ impl fmt::Display for Action {
             }
             Action::ServeDns(task) => write!(f, "serve dns {task}"),
             Action::CreateContainer(config) => write!(f, "create {}", config.id),
-            Action::Check(task) => write!(f, "check {task}"),
+            Action::Check(task, _) => write!(f, "check {task}"),
             Action::Start(task) => write!(f, "start {task}"),
             Action::Watch(task) => write!(f, "watch {task}"),
             Action::Signal(task, signal) => write!(f, "signal {task} {signal}"),

@@ -8,7 +8,7 @@
 
 pub(crate) mod caps;
 mod file_caps;
-mod search;
+pub(crate) mod search;
 pub(crate) mod seccomp;
 mod syscalls;
 mod syscalls_32;

@@ -10,6 +10,16 @@ use crate::bundle::Failure;
 /// Returns the path of the command `args[at]`: the command itself if it contains a slash, otherwise the first
 /// executable of that name in `path`. Must run as the container's user, whose permissions matter.
 pub(super) fn find(args: &[String], at: usize, path: &str) -> Result<String, Failure> {
+    find_with(args, at, path, executable)
+}
+
+/// Like [`find`], with another test of each candidate.
+pub(crate) fn find_with(
+    args: &[String],
+    at: usize,
+    path: &str,
+    executable: impl Fn(&str) -> io::Result<()>,
+) -> Result<String, Failure> {
     let Some(name) = args.get(at).filter(|name| !name.is_empty()) else {
         return Err(Failure::command(
             127,

@@ -144,7 +144,7 @@ pub struct ContainerFiles {
     _guard: Option<tokio::sync::OwnedMutexGuard<()>>,
 }
 
-fn root_of(pid: u32) -> Result<OwnedFd> {
+pub(super) fn root_of(pid: u32) -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty())
         .map_err(Error::system("cannot open the container's root directory"))

@@ -209,7 +209,7 @@ fn clean_up_failed_start(inner: &Inner, entry: &Entry, launched: Option<Launched
                 entry.state.send_replace(FoundState::Created);
                 Error::Start {
                     id,
-                    reason: with_log_line(failure.reason, &log),
+                    reason: super::explain::plain_reason(failure.reason, &log),
                 }
             }
         },
@@ -225,7 +225,7 @@ fn clean_up_failed_start(inner: &Inner, entry: &Entry, launched: Option<Launched
     }
 }
 
-/// Adds the first line of the shim's log to the reason, because libcontainer's errors omit details that it logs.
+/// Adds the first line of the shim's log to the reason. It has the message of a panic.
 fn with_log_line(reason: String, log: &str) -> String {
     match log.lines().next() {
         Some(first) if !reason.contains(first) => format!("{reason} ({first})"),

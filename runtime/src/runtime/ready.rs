@@ -1,23 +1,52 @@
-//! Checks before a start that the host has what a container needs, so that an old container is not stopped in vain.
+//! Checks before a start that the host and the image have what a container needs, so that an old container is not stopped in vain.
 
 use std::fs;
 use std::io;
+use std::os::fd::OwnedFd;
 
+use super::inspect::root_of;
 use super::{Inner, create};
+use crate::bundle::Failure;
 use crate::config::{ContainerConfig, MountSource};
 use crate::device::Devices;
 use crate::error::{Error, Result};
+use crate::preview::Preview;
+use crate::shim::adapt_mounts;
+use crate::status::FoundState;
 
-/// Checks host paths and devices, and mounts remote volumes. Blocks.
-pub(super) fn check(inner: &Inner, id: &str) -> Result<()> {
-    let stored = create::stored(&inner.directories(id))?
-        .ok_or_else(|| Error::NotFound { id: id.to_owned() })?;
+/// Checks host paths, devices and the container's files, and mounts remote volumes. Blocks.
+pub(super) fn check(inner: &Inner, id: &str, has_final_mounts: bool) -> Result<()> {
+    let directories = inner.directories(id);
+    let stored =
+        create::stored(&directories)?.ok_or_else(|| Error::NotFound { id: id.to_owned() })?;
     let config = stored.config;
     check_host_paths(&config).map_err(|reason| Error::Host { reason })?;
-    Devices::of(&config).map_err(|failure| Error::Host {
+    let unfit = |failure: Failure| Error::Host {
         reason: failure.reason,
-    })?;
-    inner.volume_mounts.acquire(&config)
+    };
+    Devices::of(&config).map_err(unfit)?;
+    inner.volume_mounts.acquire(&config)?;
+    let check_files = |root: &OwnedFd| {
+        let config = adapt_mounts(&config, root)?;
+        Preview::new(&config, root, &directories, has_final_mounts).check_all()
+    };
+    let state = inner.find_entry(id)?.state.borrow().clone();
+    match state {
+        FoundState::Running(started) => check_files(&root_of(started.pid)?).map_err(unfit),
+        // Its own overlay is not used, because unmounting that would sync the whole disk.
+        FoundState::Created => {
+            let files = inner
+                .images
+                .open_files(&config.image, &format!("{id}-check"));
+            let files = files.map_err(|source| Error::Image {
+                id: id.to_owned(),
+                source: Box::new(source),
+            })?;
+            let root = files.tree.root().try_clone_to_owned();
+            check_files(&root.map_err(Error::system("cannot open the image"))?).map_err(unfit)
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_host_paths(config: &ContainerConfig) -> std::result::Result<(), String> {

@@ -18,12 +18,10 @@ use super::{Inner, join};
 use crate::config::{Mount, MountSource, Recursive};
 use crate::container_dirs::ContainerDirs;
 use crate::error::{Error, Result};
+use crate::preview::KERNEL_DIRECTORIES;
 use crate::shim::create_directories;
 use images::inside;
 use images::{snapshot, volume};
-
-/// Directories that the kernel provides while a container runs.
-const KERNEL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 
 /// Mounts the tree. It is unmounted when its last descriptor is closed. Blocks.
 pub(super) fn mount_tree(inner: &Inner, id: &str) -> Result<OwnedFd> {

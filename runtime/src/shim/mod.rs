@@ -17,6 +17,8 @@ mod serve;
 mod targets;
 
 pub(crate) use prepare::create_directories;
+pub(crate) use process_config::{check_process, path_variable};
+pub(crate) use targets::{adapt_mounts, resolve_links_outside};
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -31,6 +33,7 @@ use crate::cgroup::{self, Cgroup};
 use crate::container_dirs::{self, ContainerDirs};
 use crate::device::Devices;
 use crate::error::Error;
+use crate::preview::Preview;
 use crate::process::{ProcessId, now_ms};
 use crate::protocol::Request;
 use crate::status::{Exit, Started};
@@ -154,6 +157,7 @@ fn start(
         connection::take_initial_request().map_err(Error::system("cannot read standard input"))?;
     let root = prepare::mount_root(bundle)?;
     let config = targets::adapt_mounts(&bundle.config, &root)?;
+    Preview::new(&config, &root, directories, true).check_mounts()?;
     let bundle = &Bundle {
         config,
         ..bundle.clone()

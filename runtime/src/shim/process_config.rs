@@ -22,15 +22,13 @@ pub(super) fn main_process(
     root: &OwnedFd,
 ) -> Result<Process, Failure> {
     let config = &bundle.config;
-    let database = Database::read_with_mounts(root, &config.mounts);
-    let mut user = resolve(database, config.user.as_deref(), &config.groups)?;
+    let mut user = check_process(config, root)?;
     user.groups.extend(&devices.groups);
     let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
         .map_err(Failure::new)?;
     let args = spec::args(config, &bundle.libraries);
     let env = environment(config, &devices.env, &user, config.tty);
     check_size(&args, &env)?;
-    check_sysctls(config)?;
     let oom = config
         .resources
         .oom_score_adj
@@ -47,6 +45,20 @@ pub(super) fn main_process(
         user,
         caps,
     })
+}
+
+/// Checks the settings of the main process that depend on the image or the host. Returns its user.
+pub(crate) fn check_process(config: &ContainerConfig, root: &OwnedFd) -> Result<Ids, Failure> {
+    check_size(&config.args, &config.env)?;
+    check_sysctls(config)?;
+    let database = Database::read_with_mounts(root, &config.mounts);
+    resolve(database, config.user.as_deref(), &config.groups)
+}
+
+/// Returns the `PATH` of the main process.
+pub(crate) fn path_variable(config: &ContainerConfig) -> &str {
+    let found = config.env.iter().rfind(|(name, _)| name == "PATH");
+    found.map_or(DEFAULT_PATH, |(_, value)| value)
 }
 
 /// Returns the configuration for an `exec`: that of the main process, except for values that `exec` overrides.

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat};
 use rustix::io::Errno;
@@ -13,7 +14,7 @@ use crate::config::{ContainerConfig, MountSource};
 use crate::limits;
 
 /// Returns the configuration with adapted mounts. `root` is the image's top directory.
-pub(super) fn adapt_mounts(
+pub(crate) fn adapt_mounts(
     config: &ContainerConfig,
     root: &OwnedFd,
 ) -> Result<ContainerConfig, Failure> {
@@ -38,6 +39,15 @@ pub(super) fn adapt_mounts(
 
 /// Resolves all symbolic links of the image in a path, whose last parts may be missing.
 fn resolve_links(root: &OwnedFd, target: &str) -> io::Result<String> {
+    resolve_links_outside(root, target, |_| false)
+}
+
+/// Like [`resolve_links`], but ignores the links at paths that a mount will cover.
+pub(crate) fn resolve_links_outside(
+    root: &OwnedFd,
+    target: &str,
+    is_covered: impl Fn(&Path) -> bool,
+) -> io::Result<String> {
     let parts = |path: &str| path.split('/').rev().map(str::to_owned).collect::<Vec<_>>();
     let (mut remaining, mut resolved, mut links) = (parts(target), Vec::new(), 0);
     while let Some(part) = remaining.pop() {
@@ -49,7 +59,8 @@ fn resolve_links(root: &OwnedFd, target: &str) -> io::Result<String> {
             }
             _ => resolved.push(part),
         }
-        let Some(link) = read_link(root, &resolved.join("/"))? else {
+        let path = format!("/{}", resolved.join("/"));
+        let Some(link) = read_link(root, &path)?.filter(|_| !is_covered(path.as_ref())) else {
             continue;
         };
         links += 1;

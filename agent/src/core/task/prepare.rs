@@ -49,13 +49,21 @@ impl LocalTask {
         Ok(())
     }
 
-    /// Checks that the host has everything that the start for a generation needs.
+    /// Checks that the start for a generation will find everything that it needs.
     pub(crate) fn check(&self, generation: u64) -> Todo {
         if self.checked_generation >= generation {
-            Ok(())
-        } else {
-            Err(Some((Step::Check, Action::Check(self.id))))
+            return Ok(());
         }
+        let has_final_mounts = self.task.as_ref().is_some_and(|task| {
+            let compose = &task.spec.compose;
+            compose.depends_on.is_empty()
+                && compose.pre_start.is_empty()
+                && translate::checkouts(task).is_empty()
+        });
+        Err(Some((
+            Step::Check,
+            Action::Check(self.id, has_final_mounts),
+        )))
     }
 
     /// Prepares everything that the task's interfaces need, without creating them.
