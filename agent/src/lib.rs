@@ -132,11 +132,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let runtime: backend::Containers = Arc::new(containers.clone());
     let store = Store::open(&config.data_dir.join("agent.redb"))?;
     let credentials = credentials(&config);
-
     let (events, inbox) = run::channel();
     let tracker = pull_tracker::PullTracker::default();
-    let identity = config.member.as_ref().map(|member| &member.identity);
-    let peers = peers::Peers::new(identity.cloned());
+    let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
     let heartbeats = heartbeat::Heartbeats::start(&config, containers.clone(), &peers, &events)?;
     let volumes = images::volume::Volumes::open(&config.data_dir)?;
     let executor = Executor::new(execute::Tools {
@@ -166,10 +164,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         inbox,
         stopped: stopped.clone(),
     };
-    let builder = build::Builder::new(containers, &net, &tracker, &config);
     let node = NodeService {
         runtime,
-        builder,
+        builder: build::Builder::new(containers, &net, &tracker, &config),
         volumes,
         manager: manager.clone(),
         images,

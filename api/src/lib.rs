@@ -135,6 +135,7 @@ mod limited {
 
     use crate::control::control_server::ControlServer;
     use crate::dispatch::dispatch_server::DispatchServer;
+    use crate::managers::epoch_server::EpochServer;
     use crate::managers::recovery_server::RecoveryServer;
     use crate::managers::renewal_server::RenewalServer;
     use crate::managers::replication_server::ReplicationServer;
@@ -207,6 +208,13 @@ mod limited {
         crate::managers::roster_server::Roster
     );
     limited!(
+        epoch_client,
+        crate::managers::epoch_client::EpochClient<Channel>,
+        epoch_server,
+        EpochServer,
+        crate::managers::epoch_server::Epoch
+    );
+    limited!(
         recovery_client,
         crate::managers::recovery_client::RecoveryClient<Channel>,
         recovery_server,
@@ -216,7 +224,8 @@ mod limited {
 }
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
-    dispatch_server, membership_client, membership_server, node_client, node_server,
-    recovery_client, recovery_server, renewal_client, renewal_server, replication_client,
-    replication_server, roster_client, roster_server, sources_client, sources_server,
+    dispatch_server, epoch_client, epoch_server, membership_client, membership_server, node_client,
+    node_server, recovery_client, recovery_server, renewal_client, renewal_server,
+    replication_client, replication_server, roster_client, roster_server, sources_client,
+    sources_server,
 };

@@ -1,12 +1,12 @@
 //! Access to files for `compose-spec`.
 
 use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use compose_spec::LoadRequest;
-use rustix::fs::OFlags;
+pub use host_ops::file::read_at_most;
+use host_ops::file::read_regular;
 
 /// Files on this host; `-` is standard input, which can be read once.
 ///
@@ -60,40 +60,6 @@ impl compose_spec::Files for DiskFiles {
 
     fn real_path(&self, path: &Path) -> PathBuf {
         path.canonicalize().unwrap_or_else(|_| path.to_owned())
-    }
-}
-
-/// Reads a regular file of at most `limit` bytes and never blocks.
-pub(crate) fn read_regular(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-    let regular = |found: std::fs::Metadata| match found.is_file() {
-        true => Ok(()),
-        false => Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            "it is not a regular file",
-        )),
-    };
-    // Checks the type before opening, because opening some devices has side effects, and again afterwards, because the
-    // file may have been replaced.
-    regular(path.metadata()?)?;
-    // Some files of /proc are regular and still wait for data.
-    let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits();
-    let file = File::options()
-        .read(true)
-        .custom_flags(flags.cast_signed())
-        .open(path)?;
-    regular(file.metadata()?)?;
-    read_at_most(file, limit)
-}
-
-/// Reads a whole source. Fails with `FileTooLarge` if it has more than `limit` bytes.
-pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    // One more byte shows that the limit is exceeded.
-    source.take(limit as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > limit {
-        Err(io::ErrorKind::FileTooLarge.into())
-    } else {
-        Ok(bytes)
     }
 }
 

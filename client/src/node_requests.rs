@@ -28,6 +28,16 @@ impl Client {
         request
     }
 
+    /// Returns a small file of the node, unless it does not exist.
+    pub async fn read_host_file(&mut self, path: &str) -> Outcome<Option<Vec<u8>>> {
+        let request = self.request(api::node::HostFileRequest {
+            path: path.to_owned(),
+        });
+        let reply = self.node.read_host_file(request).await;
+        let reply = reply.map_err(|status| refusal("cannot read the file", &status))?;
+        Ok(reply.into_inner().content)
+    }
+
     /// Returns which of these host ports are in use, and problems of the host firewall.
     pub async fn check_ports(&mut self, ports: Vec<Port>) -> Outcome<CheckPortsReply> {
         let reply = self

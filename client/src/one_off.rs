@@ -100,9 +100,13 @@ pub fn of_running(
     overrides: &RunOverrides,
     output: &dyn Report,
 ) -> Outcome<ServiceSpec> {
+    let keys = running
+        .volumes
+        .keys()
+        .filter(|key| *key != cluster::Bundle::WORKING_DIRECTORY);
     let (image, volumes) = (
         json!(running.compose.image),
-        running.volumes.keys().map(|key| (key.clone(), Value::Null)),
+        keys.map(|key| (key.clone(), Value::Null)),
     );
     let text = format!(
         "{}    image: {image}\nvolumes: {}\n",

@@ -6,7 +6,7 @@ use api::limits::MAX_BLOB_BYTES;
 use api::node::Port;
 use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
 use cluster::{ApplyStack, FileDigests, FileKind, Refusal, StackName, StackSpec};
-use compose_spec::{Files, Loaded, Project};
+use compose_spec::{Files, Loaded, Project, Unset};
 use sha2::{Digest, Sha256};
 
 use crate::client::Client;
@@ -18,6 +18,7 @@ use crate::report::Report;
 pub struct StackRequest {
     pub put: ApplyStack,
     blobs: Vec<Vec<u8>>,
+    pub(crate) unset: Vec<Unset>,
 }
 
 impl StackRequest {
@@ -56,6 +57,7 @@ impl StackRequest {
         Ok(Self {
             put,
             blobs: contents.blobs,
+            unset: loaded.unset.clone(),
         })
     }
 
@@ -64,6 +66,7 @@ impl StackRequest {
         Self {
             put,
             blobs: Vec::new(),
+            unset: Vec::new(),
         }
     }
 
@@ -172,6 +175,7 @@ impl StackRequest {
         let volumes: Vec<_> = volumes
             .values()
             .filter(|spec| named(&spec.name.0, spec.compose.external))
+            .filter(|spec| !spec.is_working_directory())
             .collect();
         if networks.is_empty() && volumes.is_empty() {
             return Ok(());

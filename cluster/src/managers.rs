@@ -84,6 +84,19 @@ impl NodeId {
 }
 
 impl State {
+    /// Gives a state that was just recovered or restored an epoch and task ids that no other recovery has used. A backup
+    /// does not know of later recoveries, so only the clock can order them. Returns the epoch.
+    pub fn make_epoch_unique(&mut self, now: Timestamp, node: NodeId) -> u64 {
+        let Some(cluster) = &mut self.cluster else {
+            return 0;
+        };
+        let managers = &mut cluster.managers;
+        // The last digits separate nodes whose clocks are behind. The result is still exact as a number of JSON.
+        managers.epoch = now.0.max(managers.epoch / 1_000 + 1) * 1_000 + node.0 % 1_000;
+        self.task_count = self.task_count.max(managers.epoch);
+        managers.epoch
+    }
+
     /// Returns the managers of the cluster; `None` on a single machine.
     #[must_use]
     pub fn managers(&self) -> Option<&Managers> {

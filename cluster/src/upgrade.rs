@@ -19,7 +19,7 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(0, 1);
     /// Adds [`crate::Certificates`].
     pub const CERTIFICATES: Self = Self(0, 2);
-    /// Adds homes, anonymous volumes, working directories and moves of volumes.
+    /// Adds homes, anonymous volumes, working directories, moves of volumes, and the secret values of sources.
     pub const DATA: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
@@ -105,6 +105,7 @@ impl ChangeKind {
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::ApplyStack(request) if request.spec.has_checkouts() => ClusterVersion::DATA,
+            Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,
             Self::Membership(MembershipAction::Admit(candidate)) => {
                 candidate.import.needed_version()
             }

@@ -143,14 +143,14 @@ pub use diagnostic::source::{FileId, Sources, Span};
 pub use diagnostic::suggest::{nearest, unknown_name_hint};
 pub use diagnostic::{Code, Diagnostic, Severity};
 pub use format::json_schema::json_schema;
-pub use load::load;
+pub use load::{declared_name, load};
 pub use project::device_name::is_device_name;
 pub use project::graph::{Cycle, DependencyGraph};
 pub use project::signal::signal_number;
 pub use project::*;
 pub use read::discover::{NAME_HINT, is_project_name};
 pub use read::files::{Files, MemoryFiles};
-pub use request::{LoadRequest, Loaded, Variable};
+pub use request::{LoadRequest, Loaded, Unset, Variable};
 pub use support::{
     Requirement, Support, Target, attributes, check_support, support, support_markdown,
 };

@@ -45,6 +45,7 @@ pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
         loaded.document = None;
     }
     loaded.variables = std::mem::take(&mut loader.uses.variables);
+    loaded.unset = std::mem::take(&mut loader.uses.unset);
     let origins = std::mem::take(&mut loader.uses.origins);
     loaded.diagnostics = loader.report.finish();
     for finding in &mut loaded.diagnostics {
@@ -54,6 +55,19 @@ pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
     loaded.sources = loader.sources;
     hide_files_outside(&mut loaded, request, files);
     loaded
+}
+
+/// Returns the name that a project's files or variables give it; empty if they give none. Returns `None` if a file is invalid.
+#[must_use]
+pub fn declared_name(request: &LoadRequest, files: &dyn Files) -> Option<String> {
+    let mut loader = Loader::new(request, files);
+    let found = loader.discover()?;
+    let (scope, mut documents) = (Scope::of(&found), Vec::new());
+    for path in &found.files {
+        let read = loader.documents(path, "Compose file", None, loader.origin_of(&scope))?;
+        documents.extend(read.into_iter().map(|document| (path.clone(), document)));
+    }
+    loader.declared_name(&documents, &found)
 }
 
 /// Removes the content of files outside the project from messages: `include: [/etc/shadow]` must not print passwords.
@@ -119,11 +133,7 @@ fn run(loader: &mut Loader<'_>, loaded: &mut Loaded) -> Option<()> {
     loaded
         .project_directory
         .clone_from(&found.project_directory);
-    let mut scope = Scope {
-        base: found.project_directory.clone(),
-        environment: Rc::new(found.environment.clone()),
-        chain: Vec::new(),
-    };
+    let mut scope = Scope::of(&found);
     let mut documents: Vec<(PathBuf, Node)> = Vec::new();
     let mut unreadable = false;
     for path in &found.files {
@@ -205,6 +215,7 @@ fn canonicalize(loader: &mut Loader<'_>, tree: &mut Node) {
     finish::secret_targets(tree);
     if !loader.request.no_path_resolution || !loader.extended.is_empty() {
         loader.relative_sources = paths::relative_sources(tree, &loader.origins);
+        paths::absolute_value_files(tree).for_each(|path| loader.files.announce_absolute(&path));
         paths::resolve(tree, &PROJECT, &loader.origins);
         if let Some(volumes) = tree.get_mut("volumes") {
             for (_, entry) in volumes.entries_mut() {

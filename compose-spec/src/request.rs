@@ -84,6 +84,8 @@ pub struct Loaded {
     pub requirements: Vec<Requirement>,
     /// Errors that prevent containers from starting, and services that cannot run at the same time.
     pub unstartable: Vec<Diagnostic>,
+    /// The values that lack a variable, or an optional environment file.
+    pub unset: Vec<Unset>,
     /// The project before services were selected; `None` if no build refers to a service or network.
     pub(crate) unselected: Option<Project>,
     /// The merged files, used only for their locations.
@@ -101,6 +103,15 @@ pub struct Variable {
     pub default: Option<String>,
     /// The alternative of `${NAME:+...}`.
     pub alternative: Option<String>,
+}
+
+/// A value that was computed without a variable, because that is not set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unset {
+    /// The variable; empty for a missing environment file.
+    pub variable: String,
+    /// The keys that lead to the value in its file, such as `services`, `db`, `environment`, `PASSWORD`.
+    pub keys: Vec<String>,
 }
 
 impl Loaded {

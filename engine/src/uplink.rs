@@ -7,7 +7,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use api::managers::RosterRequest;
+use api::managers::epoch_server::Epoch;
+use api::managers::{ManagerAddress, RosterReply, RosterRequest};
 use api::relay::{self, EPOCH_HEADER, Request, Response};
 use api::tls::{self, Expected};
 use api::{Router, SharedIdentity};
@@ -216,6 +217,28 @@ impl Uplink {
             }
             is_current
         });
+    }
+}
+
+#[tonic::async_trait]
+impl Epoch for Uplink {
+    async fn get(
+        &self,
+        _: tonic::Request<RosterRequest>,
+    ) -> Result<tonic::Response<RosterReply>, Status> {
+        let roster = self.roster.borrow();
+        let managers = roster
+            .managers
+            .iter()
+            .map(|(name, address)| ManagerAddress {
+                name: name.clone(),
+                address: address.to_string(),
+            });
+        Ok(tonic::Response::new(RosterReply {
+            epoch: roster.epoch,
+            managers: managers.collect(),
+            ..RosterReply::default()
+        }))
     }
 }
 

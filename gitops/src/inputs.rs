@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use cluster::compose_spec::Files;
 
 use crate::files::CommitFiles;
+use crate::host::HostFiles;
 use crate::storage::Storage;
 
 /// A path, and the property that the loader has used.
@@ -17,6 +18,8 @@ enum Input {
     Content(PathBuf),
     /// Only whether it is a file or a directory, and where it leads.
     Kind(PathBuf),
+    /// The content of a file of the host.
+    Host(PathBuf),
     /// A path from the root of the repository that is mounted read-only: whether any container can write there.
     Shown(PathBuf),
     /// The same for a writable mount in the working directory. It only affects other mounts.
@@ -37,10 +40,16 @@ impl Inputs {
     }
 
     /// Returns a text that is the same for two commits if and only if the inputs are.
-    pub(crate) fn describe(&self, files: &CommitFiles, storage: &Storage) -> String {
+    pub(crate) fn describe(
+        &self,
+        files: &CommitFiles,
+        storage: &Storage,
+        host: &HostFiles,
+    ) -> String {
         let line = |input: &Input| {
             let (Input::Content(path)
             | Input::Kind(path)
+            | Input::Host(path)
             | Input::Shown(path)
             | Input::Written(path)) = input;
             let relative = |path: &Path| {
@@ -51,6 +60,7 @@ impl Inputs {
             };
             let value = match input {
                 Input::Content(_) => files.id(path).unwrap_or_default(),
+                Input::Host(_) => host.id(path),
                 Input::Shown(_) if storage.is_written(path) => "written".to_owned(),
                 Input::Shown(_) | Input::Written(_) => return String::new(),
                 Input::Kind(_) => {
@@ -67,14 +77,19 @@ impl Inputs {
 /// The files of a commit, which record each access.
 pub(crate) struct Recorder<'a> {
     commit: &'a CommitFiles,
+    host: &'a HostFiles,
+    /// The paths that mean files of the host.
+    absolute: RefCell<BTreeSet<PathBuf>>,
     inputs: RefCell<BTreeSet<Input>>,
     has_failed: Cell<bool>,
 }
 
 impl<'a> Recorder<'a> {
-    pub(crate) fn new(commit: &'a CommitFiles) -> Self {
+    pub(crate) fn new(commit: &'a CommitFiles, host: &'a HostFiles) -> Self {
         Self {
             commit,
+            host,
+            absolute: RefCell::default(),
             inputs: RefCell::default(),
             has_failed: Cell::new(false),
         }
@@ -118,6 +133,15 @@ impl<'a> Recorder<'a> {
         Inputs(self.inputs.into_inner().into_iter().collect())
     }
 
+    /// Returns the content of a file of the host, if the path means one.
+    fn on_host(&self, path: &Path) -> Option<io::Result<Vec<u8>>> {
+        self.absolute.borrow().get(path)?;
+        self.inputs
+            .borrow_mut()
+            .insert(Input::Host(path.to_owned()));
+        Some(self.host.read(path))
+    }
+
     fn look_at(&self, path: &Path) -> &CommitFiles {
         self.inputs
             .borrow_mut()
@@ -128,6 +152,9 @@ impl<'a> Recorder<'a> {
 
 impl Files for Recorder<'_> {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        if let Some(content) = self.on_host(path) {
+            return content;
+        }
         self.depend_on(path);
         self.commit
             .read(path, limit)
@@ -135,7 +162,17 @@ impl Files for Recorder<'_> {
     }
 
     fn is_file(&self, path: &Path) -> bool {
-        self.look_at(path).is_file(path)
+        match self.on_host(path) {
+            Some(read) => !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
+            None => self.look_at(path).is_file(path),
+        }
+    }
+
+    fn announce_absolute(&self, path: &Path) {
+        // `${PWD}` leads into the repository.
+        if !path.starts_with(self.commit.root()) {
+            self.absolute.borrow_mut().insert(path.to_owned());
+        }
     }
 
     fn is_dir(&self, path: &Path) -> bool {

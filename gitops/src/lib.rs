@@ -5,14 +5,17 @@
 //! [`Follower::run`] can be dropped at any moment, and started again on any manager.
 
 mod files;
+mod host;
 mod inputs;
 mod limits;
 mod load;
 mod manager;
+mod names;
 mod plan;
 mod prepare;
 mod remotes;
 mod service;
+mod shared;
 mod signature;
 mod snapshot;
 mod storage;

@@ -43,6 +43,10 @@ pub(crate) const MAX_LINKS: usize = 16;
 pub(crate) const LINK_BYTES: u64 = 4096;
 /// Bytes of all files that a stack mounts.
 pub(crate) const MOUNTED_BYTES: u64 = 64 << 20;
+/// Files of the host that one source reads.
+pub(crate) const HOST_FILES: usize = 1_000;
+/// The longest time for reading one of them.
+pub(crate) const HOST_FILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of the contexts of one build.
 pub(crate) const CONTEXT_BYTES: u64 = 4 << 30;
 /// The largest body of a webhook, which is GitHub's own limit.

@@ -6,12 +6,17 @@ use std::path::Path;
 use client::failure::Failure;
 use client::source::{self, StackLoader};
 use cluster::compose_spec::Target;
-use cluster::compose_spec::manifest::{Repository, StackEntry};
-use cluster::{Commit, Definition, RevisionNote, RevisionOrigin, RolloutPolicy, Source, StackName};
+use cluster::compose_spec::manifest::{Manifest, Repository, StackEntry};
+use cluster::{
+    Commit, Definition, ResourceAction, RevisionNote, RevisionOrigin, RolloutPolicy, Source,
+    SourceAction, StackName,
+};
 use ring::digest::{SHA256, digest};
 
 use crate::files::CommitFiles;
+use crate::host::HostFiles;
 use crate::inputs::{Inputs, Recorder};
+use crate::names::Names;
 use crate::prepare::{Prepared, prepare};
 use crate::storage::Storage;
 
@@ -37,14 +42,62 @@ pub(crate) struct CommitReader<'a> {
     pub(crate) files: CommitFiles,
     pub(crate) target: Target,
     pub(crate) storage: Storage,
+    pub(crate) names: Names,
+    pub(crate) host: HostFiles,
+}
+
+/// The result of reading a commit.
+pub(crate) struct Reading {
+    /// Creates the networks and volumes of `orc.yaml`.
+    pub(crate) shared: Vec<ResourceAction>,
+    /// Records the stacks.
+    pub(crate) action: SourceAction,
 }
 
 impl CommitReader<'_> {
-    /// Updates the known stacks. Returns their definitions and the value of `prune`, or the mistake that concerns them all.
-    pub(crate) fn read(
-        &self,
-        known: &mut KnownStacks,
-    ) -> Result<(BTreeMap<StackName, Definition>, bool), String> {
+    /// Updates the known stacks. Fails with a mistake that concerns them all.
+    pub(crate) fn read(&self, known: &mut KnownStacks) -> Result<Reading, String> {
+        let (manifest, shared) = self.manifest()?.unzip();
+        let prune = manifest.as_ref().is_some_and(|manifest| manifest.prune);
+        self.load_changed(manifest, known)?;
+        let checked = known.iter().try_for_each(|(name, stack)| {
+            match (&stack.prepared, &stack.definition.mistake) {
+                (Some(prepared), _) => {
+                    self.names
+                        .check_new(name, Some(&prepared.request.put.spec), known)
+                }
+                // The commit that corrects it would come too late to keep the old stack.
+                (_, Some(mistake)) => self
+                    .names
+                    .check_new(name, None, known)
+                    .map_err(|_| mistake.clone()),
+                _ => Ok(()),
+            }
+        });
+        // Otherwise the next commit would not load the new stack again.
+        checked.inspect_err(|_| known.clear())?;
+        let definitions = known
+            .iter()
+            .map(|(name, stack)| (name.clone(), stack.definition.clone()));
+        let mut action = self
+            .source
+            .read(self.commit.clone(), Ok((definitions.collect(), prune)));
+        if let SourceAction::Read {
+            stacks: Ok(read), ..
+        } = &mut action
+        {
+            // A stack with a mistake may not have reached its files.
+            read.host_files = self.host.to_record(
+                known
+                    .values()
+                    .any(|stack| stack.definition.mistake.is_some()),
+            );
+        }
+        let shared = shared.unwrap_or_default();
+        Ok(Reading { shared, action })
+    }
+
+    fn manifest(&self) -> Result<Option<(Manifest, Vec<ResourceAction>)>, String> {
         let path = &self.source.settings.path;
         let children = |directory: &Path| self.files.children(directory);
         let repository = Repository {
@@ -52,8 +105,32 @@ impl CommitReader<'_> {
             root: self.files.root(),
             children: &children,
         };
-        let manifest = source::manifest(&repository, path)?;
-        let prune = manifest.as_ref().is_some_and(|manifest| manifest.prune);
+        let name_of = |name: &str, entry: &StackEntry| {
+            let declared = || self.loader(&self.recorder()).declared_name(entry);
+            self.names.of_directory(name, entry, declared)
+        };
+        source::read_manifest(&repository, path, &name_of, self.source.settings.restricted)
+    }
+
+    pub(crate) fn recorder(&self) -> Recorder<'_> {
+        Recorder::new(&self.files, &self.host)
+    }
+
+    fn loader<'a>(&'a self, files: &'a Recorder<'_>) -> StackLoader<'a> {
+        StackLoader {
+            files,
+            root: self.files.root(),
+            settings: &self.source.settings,
+            target: self.target,
+        }
+    }
+
+    fn load_changed(
+        &self,
+        manifest: Option<Manifest>,
+        known: &mut KnownStacks,
+    ) -> Result<(), String> {
+        let path = &self.source.settings.path;
         let entries: Vec<(Option<StackName>, StackEntry)> = match manifest {
             Some(manifest) => manifest
                 .stacks
@@ -97,10 +174,7 @@ impl CommitReader<'_> {
             self.name,
             known.len()
         );
-        let definitions = known
-            .iter()
-            .map(|(name, stack)| (name.clone(), stack.definition.clone()));
-        Ok((definitions.collect(), prune))
+        Ok(())
     }
 
     /// Loads those stacks again that mount a path which a later one writes to.
@@ -123,7 +197,7 @@ impl CommitReader<'_> {
         listed: Option<StackName>,
         entry: StackEntry,
     ) -> Result<(StackName, Known), String> {
-        let files = Recorder::new(&self.files);
+        let files = self.recorder();
         let mut result = self.prepare(&files, listed.as_ref(), &entry);
         let mut defined = self
             .source
@@ -180,14 +254,9 @@ impl CommitReader<'_> {
         entry: &StackEntry,
     ) -> Result<Box<Prepared>, String> {
         let root = files.commit().root();
-        let loader = StackLoader {
-            files,
-            root,
-            settings: &self.source.settings,
-            target: self.target,
-        };
-        let (loaded, warnings) =
-            loader.load_with_warnings(name.map(|name| name.0.as_str()), entry)?;
+        let (loaded, warnings) = self
+            .loader(files)
+            .load_with_warnings(name.map(|name| name.0.as_str()), entry)?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
         let mut prepared = prepare(files, &loaded, project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
@@ -224,7 +293,7 @@ impl CommitReader<'_> {
             entry,
             &settings.env,
             settings.restricted,
-            inputs.describe(&self.files, &self.storage),
+            inputs.describe(&self.files, &self.storage, &self.host),
         );
         let sum = digest(&SHA256, &api::convert::to_json(&all));
         api::hex::encode(&sum.as_ref()[..16])

@@ -7,7 +7,7 @@ use cluster::{
 };
 
 use crate::Manager;
-use crate::load::{CommitReader, KnownStacks};
+use crate::load::{CommitReader, KnownStacks, Reading};
 
 /// Returns the plan for each stack of a commit, and for those that it lacks, with the loaded stacks.
 /// `state` must have the source. This blocks.
@@ -18,10 +18,12 @@ pub(crate) fn plan(
     now: Timestamp,
 ) -> Result<(Vec<StackPlan>, KnownStacks), String> {
     let mut known = KnownStacks::new();
-    let read = reader
-        .source
-        .read(reader.commit.clone(), Ok(reader.read(&mut known)?));
-    change_source(&mut state, reader.name, read, now).map_err(|refusal| refusal.to_string())?;
+    let Reading { shared, action } = reader.read(&mut known)?;
+    for kind in crate::shared::missing(&state, shared)? {
+        let created = manager.simulate(&state, Change { at: now, kind }, &mut StackPlan::default());
+        state = created.map_err(|refusal| format!("orc.yaml: {refusal}"))?;
+    }
+    change_source(&mut state, reader.name, action, now).map_err(|refusal| refusal.to_string())?;
     let real = state
         .source_view(reader.name, now)
         .map(|view| view.stacks)

@@ -1,5 +1,6 @@
 //! Performs the jobs of a sync. The state refuses the result of a job that is outdated.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use client::Client;
@@ -7,12 +8,13 @@ use client::failure::{Failure, Outcome};
 use client::ops::up::{MovedTags, Up};
 use client::report::Messages;
 use cluster::compose_spec::Target;
-use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, SyncStep};
+use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, State, SyncStep};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use crate::inputs::Recorder;
-use crate::load::{CommitReader, Known, KnownStacks};
+use crate::host::HostFiles;
+use crate::load::{CommitReader, Known, KnownStacks, Reading};
+use crate::names::{Names, directory_of};
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
 use crate::storage::Storage;
@@ -49,16 +51,16 @@ impl Follower {
         };
         let mut stacks = std::mem::take(&mut cache.stacks);
         stacks.retain(|_, stack| !retries || stack.definition.mistake.is_none());
-        let read = move |reader: &CommitReader<'_>| {
-            let definitions = reader.read(&mut stacks);
-            (
-                reader.source.read(reader.commit.clone(), definitions),
-                stacks,
-            )
-        };
-        let (action, mut stacks) = self
+        let read = move |reader: &CommitReader<'_>| (reader.read(&mut stacks), stacks);
+        let (reading, mut stacks) = self
             .with_reader(name, source.clone(), snapshot.clone(), read)
             .await?;
+        let action = match reading {
+            Ok(Reading { shared, action }) => self.create_shared(shared).await?.map(|()| action),
+            Err(mistake) => Err(mistake),
+        };
+        let action =
+            action.unwrap_or_else(|mistake| source.read(snapshot.commit.clone(), Err(mistake)));
         self.renew_warnings(name, &source, &mut stacks).await;
         *cache = Cache {
             snapshot: Some(snapshot),
@@ -115,8 +117,23 @@ impl Follower {
     /// Runs the checks of `orc up`. Returns all warnings about the stack, also after a failure.
     pub(crate) async fn check(&self, prepared: &Prepared) -> (Outcome<Up>, Vec<String>) {
         let messages = Messages::default();
-        let up =
-            async { Up::check(self.client().await?, &prepared.request, &messages).await }.await;
+        let up = async {
+            let mut up = Up::check(self.client().await?, &prepared.request, &messages).await?;
+            let put = &prepared.request.put;
+            let (stack, files) = (put.spec.name.clone(), put.config_files.clone());
+            let is_taken_over = self
+                .0
+                .sources
+                .read(move |state| is_taken_over(state, &stack, &files));
+            if is_taken_over
+                .await
+                .map_err(|status| Failure::new(status.message()))?
+            {
+                up.check_variables(&prepared.request).await?;
+            }
+            Ok(up)
+        };
+        let up = up.await;
         (
             up,
             [prepared.warnings.clone(), messages.into_texts()].concat(),
@@ -169,7 +186,7 @@ impl Follower {
             .collect();
         let load = move |reader: &CommitReader<'_>| {
             reader.storage.written.borrow_mut().extend(written);
-            reader.prepare(&Recorder::new(&reader.files), Some(&stack), &entry)
+            reader.prepare(&reader.recorder(), Some(&stack), &entry)
         };
         let loaded = self
             .with_reader(name, self.source(name).await?, snapshot, load)
@@ -204,7 +221,7 @@ impl Follower {
     pub(crate) async fn with_reader<T: Send + 'static>(
         &self,
         name: &str,
-        source: Source,
+        mut source: Source,
         snapshot: Snapshot,
         read: impl FnOnce(&CommitReader<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
@@ -215,11 +232,19 @@ impl Follower {
         } else {
             Target::Node
         };
-        let (storage, source) = self
-            .0
-            .sources
-            .read(move |state| (Storage::of(state, &source), source))
-            .await?;
+        for (variable, digest) in &source.settings.secret_env {
+            let value = String::from_utf8_lossy(&self.0.sources.blob(digest).await?).into_owned();
+            source.settings.env.insert(variable.clone(), value);
+        }
+        let follower = self.clone();
+        let look = move |state: &State| {
+            let (names, host) = (
+                Names::of(state, &name, &source),
+                HostFiles::of(state, &source, follower),
+            );
+            (Storage::of(state, &source), names, host, name, source)
+        };
+        let (storage, names, host, name, source) = self.0.sources.read(look).await?;
         let work = tokio::task::spawn_blocking(move || {
             let files = snapshot.open()?;
             Ok(read(&CommitReader {
@@ -229,6 +254,8 @@ impl Follower {
                 files,
                 target,
                 storage,
+                names,
+                host,
             }))
         });
         let result = work
@@ -247,7 +274,7 @@ impl Follower {
         source.ok_or_else(|| api::refusal::to_status(&Refusal::NotFound { object }))
     }
 
-    async fn client(&self) -> Outcome<Client> {
+    pub(crate) async fn client(&self) -> Outcome<Client> {
         let client = Client::running(&self.0.dirs).await?;
         client.ok_or_else(|| Failure::new("the engine is stopping"))
     }
@@ -262,4 +289,18 @@ impl Follower {
         lock(&self.0.caches).remove(name);
         lock(&self.0.warnings).retain(|(source, _), _| source != name);
     }
+}
+
+/// Returns whether a stack comes from `orc up`, from another source or from another directory. Its variables then come from
+/// other places than before.
+fn is_taken_over(state: &State, stack: &StackName, files: &[String]) -> bool {
+    let is_ours = state
+        .owner_of(stack)
+        .is_some_and(|(.., stack)| stack.applied.is_some() && stack.removal.is_none());
+    state.histories.get(stack).is_some_and(|history| {
+        let [old, new] = [&history.config_files, files]
+            .map(|files| files.first().map(|file| directory_of(file)));
+        // After `up --override`, the files are those of the user's disk.
+        !is_ours || old.is_some_and(Path::is_relative) && old != new
+    })
 }

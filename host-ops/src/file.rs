@@ -1,9 +1,11 @@
-//! Replaces files atomically. Concurrent calls for one path all succeed, and readers see one of the contents.
+//! Reads files with a limit, and replaces them atomically. Concurrent replacements all succeed, and readers see one of the contents.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+
+use rustix::fs::OFlags;
 
 const UNFINISHED: &str = ".unfinished";
 
@@ -45,5 +47,39 @@ pub fn remove_unfinished(directory: &Path) {
             // The next start tries again.
             let _ = fs::remove_file(entry.path());
         }
+    }
+}
+
+/// Reads a regular file of at most `limit` bytes and never blocks.
+pub fn read_regular(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+    let regular = |found: fs::Metadata| match found.is_file() {
+        true => Ok(()),
+        false => Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "it is not a regular file",
+        )),
+    };
+    // Checks the type before opening, because opening some devices has side effects, and again afterwards, because the
+    // file may have been replaced.
+    regular(path.metadata()?)?;
+    // Some files of /proc are regular and still wait for data.
+    let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits();
+    let file = File::options()
+        .read(true)
+        .custom_flags(flags.cast_signed())
+        .open(path)?;
+    regular(file.metadata()?)?;
+    read_at_most(file, limit)
+}
+
+/// Reads a whole source. Fails with `FileTooLarge` if it has more than `limit` bytes.
+pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    // One more byte shows that the limit is exceeded.
+    source.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        Err(io::ErrorKind::FileTooLarge.into())
+    } else {
+        Ok(bytes)
     }
 }

@@ -225,7 +225,7 @@ pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
     let services = state.services().map(|(_, service)| service.spec.clone());
     let tasks = state.task_specs().cloned();
     let sources = state.sources.values();
-    let credentials = sources.flat_map(|source| source.settings.credentials.digests());
+    let credentials = sources.flat_map(cluster::Source::digests);
     let histories = state.histories.values();
     let revisions = histories.flat_map(|history| history.specs.values().cloned());
     services

@@ -53,6 +53,10 @@ pub(crate) const SILENT_AFTER_TICKS: u64 = 20;
 pub(crate) const LOST_AFTER_MS: u64 = 10 * 60 * 1_000;
 /// Ticks for which a write may be pending before the leader hands over.
 pub(crate) const STALLED_AFTER_TICKS: u64 = 20;
+/// The time between two rounds in which the leader asks silent nodes for their epoch. It is far shorter than a lease.
+pub(crate) const EPOCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The nodes of one such round.
+pub(crate) const EPOCH_NODES: usize = 8;
 /// The time between two checks that another manager answers, and between two attempts to reach it.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for the answer of another manager, without the time for the data.

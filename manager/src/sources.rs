@@ -32,14 +32,12 @@ impl Sources {
     /// # Errors
     /// The state refused the change, or the manager does not lead.
     pub async fn change(&self, name: &str, action: SourceAction) -> Result<(), Status> {
-        let credentials = match &action {
-            SourceAction::Follow(settings) => settings.credentials.clone(),
-            _ => Default::default(),
-        };
+        let digests = action.digests();
         let requested_at = Instant::now();
         let (name, action) = (name.to_owned(), Box::new(action));
         self.submit(ChangeKind::SetSource { name, action }).await?;
-        self.1.used(credentials.digests(), requested_at);
+        self.1
+            .used(digests.iter().map(String::as_str), requested_at);
         Ok(())
     }
 

@@ -53,8 +53,8 @@ impl WholeState {
         Ok(Backup { state, blobs })
     }
 
-    /// Makes this manager the only one of its cluster.
-    pub async fn recover(&self) -> Result<(), Status> {
+    /// Makes this manager the only one of its cluster. Returns the new epoch.
+    pub async fn recover(&self) -> Result<u64, Status> {
         let (state, _) = self.newest().await?;
         self.restart_alone(
             state,
@@ -63,8 +63,8 @@ impl WholeState {
         .await
     }
 
-    /// Replaces the state with a backup. This machine becomes its only manager.
-    pub async fn restore(&self, backup: Backup, machine: Candidate) -> Result<(), Status> {
+    /// Replaces the state with a backup. This machine becomes its only manager. Returns the new epoch.
+    pub async fn restore(&self, backup: Backup, machine: Candidate) -> Result<u64, Status> {
         for content in backup.blobs {
             self.blobs.store_copy(content).await?;
         }
@@ -75,7 +75,7 @@ impl WholeState {
         .await
     }
 
-    async fn restart_alone(&self, mut state: State, action: ManagersAction) -> Result<(), Status> {
+    async fn restart_alone(&self, mut state: State, action: ManagersAction) -> Result<u64, Status> {
         let change = Change {
             at: self.clock.now(),
             kind: ChangeKind::Managers(action),
@@ -83,11 +83,14 @@ impl WholeState {
         state
             .apply(change)
             .map_err(|refusal| api::refusal::to_status(&refusal))?;
+        let epoch = state.make_epoch_unique(self.clock.now(), NodeId::of_member(self.number));
         let restart = Input::RestartAlone(Box::new(state));
         let _ = self.events.send(Event::Core(Box::new(restart))).await;
         // This request changes nothing. Its answer proves that the new state is on the disk.
         let kind = Box::new(ChangeKind::Managers(ManagersAction::Release(self.number)));
         let result = ask(&self.events, |answer| Event::Propose { kind, answer }).await?;
-        result.map(drop).map_err(|failure| failure_status(&failure))
+        result
+            .map(|_| epoch)
+            .map_err(|failure| failure_status(&failure))
     }
 }

@@ -272,6 +272,6 @@ fn pull_and_up_replace_containers_of_an_older_image() {
     assert_eq!(machine.container("web")["ID"], before["ID"]);
     machine.orc(&["up", "-d"]).ok();
     inside(&machine, "web", &["ls", "/second"]).ok();
-    machine.orc(&["-p", "from", "down", "-t", "1"]).ok();
+    machine.orc(&["-p", "from", "down", "-v", "-t", "1"]).ok();
     machine.leaves_nothing();
 }

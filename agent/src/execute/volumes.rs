@@ -101,12 +101,9 @@ impl Tools {
                     })?);
                 }
             }
-            saved.iter().for_each(|path| {
-                tracing::warn!(
-                    "a commit has replaced a file that a container wrote; it is kept as `{}`",
-                    path.display()
-                )
-            });
+            saved
+                .iter()
+                .for_each(|path| tracing::warn!("saved the file `{}`", path.display()));
             Ok(Outcome::Saved(saved))
         })
         .await

@@ -11,6 +11,7 @@ mod processes;
 mod registry;
 mod volumes;
 
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -19,13 +20,13 @@ use api::node::node_server::Node;
 use api::node::{
     BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckPortsReply,
     CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done, ExecInput,
-    ExecOutput, ImageBuildRequest, ImageBytes, ImageFromDockerRequest, ImageListReply,
-    ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest,
-    ImagePushRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
-    LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest,
-    OpenContextRequest, OpenedContext, PauseRequest, RunningPulls, SignalRequest, StatsReply,
-    StatsRequest, TaskRequest, TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest,
-    VolumeWrittenReply, WatchPullsRequest,
+    ExecOutput, HostFileReply, HostFileRequest, ImageBuildRequest, ImageBytes,
+    ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress, ImagePruneReply,
+    ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest, ImageResolveReply,
+    ImageResolveRequest, ImageSaveRequest, LogLine, LoginReply, LoginRequest, LogsRequest,
+    NewerFilesReply, NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest,
+    RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, VolumeChunk,
+    VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply, WatchPullsRequest,
 };
 use cluster::view::StackView;
 use futures_util::Stream;
@@ -316,6 +317,19 @@ impl Node for NodeService {
             self.clone(),
             request.into_inner(),
         )))
+    }
+
+    async fn read_host_file(&self, request: Request<HostFileRequest>) -> Answer<HostFileReply> {
+        let path = request.into_inner().path;
+        let read = move || host_ops::file::read_regular(path.as_ref(), api::limits::MAX_BLOB_BYTES);
+        let content = match tokio::task::spawn_blocking(read)
+            .await
+            .map_err(io::Error::from)?
+        {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(read.map_err(|error| Status::failed_precondition(error.to_string()))?),
+        };
+        Ok(Response::new(HostFileReply { content }))
     }
 
     async fn volume_written(&self, request: Request<VolumePath>) -> Answer<VolumeWrittenReply> {

@@ -722,6 +722,16 @@ pub struct VolumeWrittenReply {
     #[prost(bool, tag = "1")]
     pub is_written: bool,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostFileRequest {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostFileReply {
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub content: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
 /// Generated client implementations.
 pub mod node_client {
     #![allow(
@@ -1486,6 +1496,28 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeWritten"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a small file of the host, which a followed stack names for its variables or secrets.
+        pub async fn read_host_file(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HostFileRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostFileReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/ReadHostFile",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "ReadHostFile"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         pub async fn check_ports(
             &mut self,
@@ -1771,6 +1803,11 @@ pub mod node_server {
             tonic::Response<super::VolumeWrittenReply>,
             tonic::Status,
         >;
+        /// Returns a small file of the host, which a followed stack names for its variables or secrets.
+        async fn read_host_file(
+            &self,
+            request: tonic::Request<super::HostFileRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostFileReply>, tonic::Status>;
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         async fn check_ports(
             &self,
@@ -3172,6 +3209,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VolumeWrittenSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/ReadHostFile" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadHostFileSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::HostFileRequest>
+                    for ReadHostFileSvc<T> {
+                        type Response = super::HostFileReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HostFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::read_host_file(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadHostFileSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use cluster::SourceSettings;
-use compose_spec::manifest::{self, Manifest, Repository, StackEntry};
-use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Sources, Target};
+use cluster::{NetworkName, NetworkSpec, ResourceAction, SourceSettings, VolumeName, VolumeSpec};
+use compose_spec::manifest::{self, Manifest, NameOf, Repository, Shared, StackEntry};
+use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, Target};
 
 use super::restricted;
 use crate::project::{findings, mention_attributes_without_effect};
@@ -12,6 +12,17 @@ use crate::report::{Messages, Report};
 
 /// Reads the `orc.yaml` in a directory of a repository, if there is one.
 pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
+    let read = read_manifest(repository, path, &|name, _| name.to_owned(), false)?;
+    Ok(read.map(|(manifest, _)| manifest))
+}
+
+/// Like [`manifest`], with other names for discovered stacks. Also returns the actions that create its networks and volumes.
+pub fn read_manifest(
+    repository: &Repository<'_>,
+    path: &str,
+    name_of: NameOf<'_>,
+    is_restricted: bool,
+) -> Result<Option<(Manifest, Vec<ResourceAction>)>, String> {
     let directory = repository.root.join(path);
     if !repository.files.is_dir(&directory) {
         return Err(format!("directory `{path}` does not exist"));
@@ -23,8 +34,41 @@ pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manife
         return Ok(None);
     }
     let mut sources = Sources::default();
-    let result = repository.manifest(&directory, &mut sources).map(Some);
-    result.map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+    let read = repository.read(&directory, name_of, &mut sources);
+    read.and_then(|(manifest, shared)| Ok(Some((manifest, create_shared(shared, is_restricted)?))))
+        .map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+}
+
+fn create_shared(
+    shared: Shared,
+    is_restricted: bool,
+) -> Result<Vec<ResourceAction>, Vec<Diagnostic>> {
+    let check = |span: Span, object: String, gives_access: bool, valid: Result<(), String>| {
+        let allowed = match is_restricted && gives_access {
+            true => Err(format!("{object} {}", restricted::REASON)),
+            false => valid.map_err(|reason| format!("{object}: {reason}")),
+        };
+        allowed.map_err(|message| vec![Diagnostic::error(Code::Value, span, message)])
+    };
+    let mut actions = Vec::new();
+    for (name, (compose, span)) in shared.networks {
+        let (object, name) = (format!("network `{name}`"), NetworkName(name));
+        let spec = NetworkSpec { name, compose };
+        check(
+            span,
+            object,
+            !restricted::is_virtual(&spec.compose),
+            spec.options().map(drop),
+        )?;
+        actions.push(ResourceAction::CreateNetwork(Box::new(spec)));
+    }
+    for (name, (compose, span)) in shared.volumes {
+        let (object, name) = (format!("volume `{name}`"), VolumeName(name));
+        let spec = VolumeSpec { name, compose };
+        check(span, object, true, spec.device().map(drop))?;
+        actions.push(ResourceAction::CreateVolume(Box::new(spec)));
+    }
+    Ok(actions)
 }
 
 /// Loads the stacks of a source.
@@ -51,27 +95,7 @@ impl StackLoader<'_> {
         name: Option<&str>,
         entry: &StackEntry,
     ) -> Result<(Loaded, Vec<String>), String> {
-        let directory = self
-            .root
-            .join(&entry.path)
-            .components()
-            .as_path()
-            .to_owned();
-        let working_directory = [("PWD".to_owned(), directory.display().to_string())];
-        let request = LoadRequest {
-            files: entry.files.clone(),
-            project_name: name.map(str::to_owned),
-            env: working_directory
-                .into_iter()
-                .chain(entry.env.clone())
-                .chain(self.settings.env.clone())
-                .collect(),
-            env_files: entry.env_files.clone(),
-            profiles: entry.profiles.clone(),
-            target: self.target,
-            working_dir: directory,
-            ..LoadRequest::default()
-        };
+        let request = self.request(name, entry);
         let loaded = compose_spec::load(&request, self.files);
         // The loader also looks in parent directories, whose files belong to other stacks.
         let has_names = !entry.files.is_empty() || loaded.environment.contains_key("COMPOSE_FILE");
@@ -97,6 +121,37 @@ impl StackLoader<'_> {
         match &loaded.project {
             Some(project) if !project.services.is_empty() => Ok((loaded, messages.into_texts())),
             _ => Err("the Compose files have no enabled services".to_owned()),
+        }
+    }
+
+    /// Returns the name that a stack's files give it; empty if they give none, and `None` if they are invalid.
+    pub fn declared_name(&self, entry: &StackEntry) -> Option<String> {
+        compose_spec::declared_name(&self.request(None, entry), self.files)
+    }
+
+    fn request(&self, name: Option<&str>, entry: &StackEntry) -> LoadRequest {
+        let absolute = entry.env_files.iter().filter(|path| path.is_absolute());
+        absolute.for_each(|path| self.files.announce_absolute(path));
+        let directory = self
+            .root
+            .join(&entry.path)
+            .components()
+            .as_path()
+            .to_owned();
+        let working_directory = [("PWD".to_owned(), directory.display().to_string())];
+        LoadRequest {
+            files: entry.files.clone(),
+            project_name: name.map(str::to_owned),
+            env: working_directory
+                .into_iter()
+                .chain(entry.env.clone())
+                .chain(self.settings.env.clone())
+                .collect(),
+            env_files: entry.env_files.clone(),
+            profiles: entry.profiles.clone(),
+            target: self.target,
+            working_dir: directory,
+            ..LoadRequest::default()
         }
     }
 }

@@ -16,7 +16,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 pub use cluster::SourceView;
-pub use load::{StackLoader, located, manifest};
+pub use load::{StackLoader, located, manifest, read_manifest};
 pub use remote::*;
 pub use tags::is_moved;
 

@@ -2,7 +2,9 @@
 
 use std::path::{Component, Path};
 
-use compose_spec::{Build, Code, Diagnostic, Loaded, MountKind, SecurityOption, Service};
+use compose_spec::{Build, Code, Diagnostic, Loaded, MountKind, Network, SecurityOption, Service};
+
+pub(super) const REASON: &str = "can give access to the node, and the source is restricted";
 
 /// Capabilities that affect only the container. Files add them back after `cap_drop: [ALL]`.
 const HARMLESS_CAPABILITIES: [&str; 12] = [
@@ -50,8 +52,7 @@ pub(super) fn check(loaded: &Loaded, root: &Path, is_restricted: bool) -> Vec<Di
     }
     let mut refuse = |kind, name, attributes: &[(&str, bool)]| {
         let used = attributes.iter().filter(|(_, gives_access)| *gives_access);
-        let reason = "can give access to the node, and the source is restricted";
-        errors.extend(used.map(|(attribute, _)| error(kind, name, attribute, reason)));
+        errors.extend(used.map(|(attribute, _)| error(kind, name, attribute, REASON)));
     };
     for (name, service) in &project.services {
         refuse("service", name, &privileges(service));
@@ -77,17 +78,20 @@ pub(super) fn check(loaded: &Loaded, root: &Path, is_restricted: bool) -> Vec<Di
         );
     }
     for (key, network) in &project.networks {
-        let is_virtual = matches!(network.driver.as_deref(), None | Some("bridge" | "overlay"));
         refuse(
             "network",
             key,
             &[
                 ("name", network.name.as_deref() == Some("host")),
-                ("driver", !is_virtual),
+                ("driver", !is_virtual(network)),
             ],
         );
     }
     errors
+}
+
+pub(super) fn is_virtual(network: &Network) -> bool {
+    matches!(network.driver.as_deref(), None | Some("bridge" | "overlay"))
 }
 
 fn privileges(service: &Service) -> [(&'static str, bool); 7] {

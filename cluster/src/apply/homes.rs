@@ -138,7 +138,21 @@ impl Step<'_> {
                 volume.tracking.is_restored = false;
             });
         }
-        match self.forget_homes(|_, home| place.contains(&home.place)) || is_known {
+        // Other nodes may have unrelated data at the same path.
+        let homes = self
+            .state
+            .homes
+            .values()
+            .flatten()
+            .filter(|home| place.contains(&home.place));
+        let nodes = homes
+            .map(|home| home.node)
+            .filter(|node| *node != NodeId::EACH);
+        let lost: Vec<_> = nodes.filter(|node| !self.state.is_up(*node)).collect();
+        let is_meant = |home: &Home| {
+            place.contains(&home.place) && (lost.is_empty() || lost.contains(&home.node))
+        };
+        match self.forget_homes(|_, home| is_meant(home)) || is_known {
             true => Ok(()),
             false => Err(conflict_with_hint(
                 format!("no service has data at `{place}`"),
@@ -147,8 +161,9 @@ impl Step<'_> {
         }
     }
 
-    /// Makes services keep their writable copies when the committed files change.
-    pub(super) fn keep_copies(&self, request: &mut ApplyStack) {
+    /// Makes services keep their writable copies when the committed files change, and their data in a rollback.
+    pub(super) fn keep_places(&self, request: &mut ApplyStack) {
+        let is_rollback = request.note.origin == RevisionOrigin::Rollback;
         for home in self
             .state
             .homes
@@ -156,15 +171,17 @@ impl Step<'_> {
             .into_iter()
             .flatten()
         {
-            if let (Place::Copy(id), Some(spec)) =
-                (&home.place, request.spec.services.get_mut(&home.service))
-            {
-                let bundles = Arc::make_mut(spec).bundles.iter_mut();
-                for bundle in
-                    bundles.filter(|bundle| bundle.target == home.target && bundle.id() != *id)
-                {
-                    bundle.copy = Some(id.clone());
+            match (&home.place, request.spec.services.get_mut(&home.service)) {
+                (Place::Copy(id), Some(spec)) => {
+                    let bundles = Arc::make_mut(spec).bundles.iter_mut();
+                    for bundle in
+                        bundles.filter(|bundle| bundle.target == home.target && bundle.id() != *id)
+                    {
+                        bundle.copy = Some(id.clone());
+                    }
                 }
+                (_, Some(spec)) if is_rollback => Arc::make_mut(spec).follow_data(home),
+                _ => {}
             }
         }
     }
@@ -173,7 +190,7 @@ impl Step<'_> {
         let Some(homes) = self.state.homes.get(&request.spec.name) else {
             return Ok(());
         };
-        // A rollback returns to places that the stack has used before.
+        // `keep_places` has adapted a rollback.
         if request.note.origin == RevisionOrigin::Rollback {
             return Ok(());
         }

@@ -54,6 +54,7 @@ impl Step<'_> {
             .extend(standalone.map(|stack| (StackName::standalone(), stack)));
         state.stacks.extend(import.stacks);
         state.histories.extend(import.histories);
+        let tasks: Vec<_> = import.tasks.keys().copied().collect();
         state.tasks.extend(import.tasks);
         state.networks.extend(import.networks);
         state.volumes.extend(import.volumes);
@@ -65,6 +66,7 @@ impl Step<'_> {
         }
         state.lookup = Index::of(state);
         state.touched = Touched::everything(state);
+        tasks.into_iter().for_each(|id| self.add_anonymous(id));
     }
 }
 

@@ -22,7 +22,13 @@ impl Step<'_> {
             }
         };
         let drops_credentials = match &action {
-            SourceAction::Follow(new) => new.credentials != source.settings.credentials,
+            SourceAction::Follow(new) => {
+                new.credentials != source.settings.credentials
+                    || new.secret_env != source.settings.secret_env
+            }
+            SourceAction::Read {
+                stacks: Ok(read), ..
+            } => read.host_files != source.host_files,
             action => *action == SourceAction::Unfollow,
         };
         self.events
@@ -109,7 +115,9 @@ impl Step<'_> {
             changed,
             removed,
             prune,
+            host_files,
         } = stacks;
+        source.host_files = host_files;
         source
             .stacks
             .retain(|name, stack| stack.applied.is_some() || !removed.contains(name));

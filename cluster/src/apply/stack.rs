@@ -14,7 +14,7 @@ impl Step<'_> {
         for spec in request.spec.services.values_mut() {
             self.state.resolve_files(spec)?;
         }
-        self.keep_copies(&mut request);
+        self.keep_places(&mut request);
         super::conflict::check_stack(self.state, &request)?;
         self.check_homes(&request)?;
         let name = request.spec.name.clone();

@@ -166,7 +166,7 @@ impl Step<'_> {
             || tracking
                 .moving
                 .is_some_and(|moving| [moving.from, moving.to].contains(&node));
-        // Nobody has asked to delete a copy that was unknown. The node reports it again in its next session.
+        // No command has asked to delete a copy that was unknown. The node reports it again in its next session.
         if known.is_on(node) || is_expected || known.removing || known.spec.is_remote() {
             return;
         }
@@ -191,8 +191,20 @@ impl Step<'_> {
             task.node,
             Vec::from_iter(task.status.volumes.iter().filter(is_own).cloned()),
         );
+        let is_in_use = task.is_wanted() && task.has_run();
         for name in names {
-            self.add_found(node, &FoundVolume { name, last_move: 0 });
+            let found = FoundVolume { name, last_move: 0 };
+            self.add_found(node, &found);
+            // orc 0.1 has left copies with the same name on the earlier nodes of a slot.
+            let is_second = |volume: &Volume| {
+                volume.tracking.last_move == 0 && volume.further_nodes.contains(&node)
+            };
+            if is_in_use && self.volume(&found.name).is_ok_and(is_second) {
+                self.change_volume(&found.name, |volume| {
+                    volume.further_nodes.remove(&node);
+                    volume.further_nodes.extend(volume.node.replace(node));
+                });
+            }
         }
     }
 

@@ -5,19 +5,37 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::limits::MOVE_LEASE_MS;
-use crate::{Home, MoveStep, NodeId, Place, Refusal, Task, Volume, VolumeMove, VolumeName};
+use crate::{
+    Home, MoveStep, NodeId, NodeState, Place, Refusal, Task, Volume, VolumeMove, VolumeName,
+};
 
 impl Step<'_> {
     pub(super) fn move_volumes(
         &mut self,
         names: &BTreeSet<VolumeName>,
         mut moving: VolumeMove,
-        step: MoveStep,
+        mut step: MoveStep,
     ) -> Result<(), Refusal> {
         for name in names {
             self.check_step(self.volume(name)?, moving, step)?;
         }
         moving.until = self.at.plus_ms(MOVE_LEASE_MS);
+        let is_ready = |node| {
+            self.state
+                .nodes
+                .get(&node)
+                .is_some_and(|node| node.state == NodeState::Ready)
+        };
+        let has_switched = names.iter().all(|name| {
+            self.volume(name)
+                .is_ok_and(|volume| volume.is_on(moving.to))
+        });
+        // The old node may never return, and then the verified copy is the only one.
+        if step == MoveStep::Cancel && has_switched && is_ready(moving.to) && !is_ready(moving.from)
+        {
+            step = MoveStep::Finish;
+        }
+        let returned_at = (step == MoveStep::Cancel && has_switched).then_some(self.at);
         for name in names {
             let discarded = match step {
                 MoveStep::Stop | MoveStep::Renew => None,
@@ -32,7 +50,7 @@ impl Step<'_> {
                 }
             };
             self.change_volume(name, |Volume { tracking, .. }| {
-                tracking.last_move = moving.id;
+                (tracking.last_move, tracking.returned_at) = (moving.id, returned_at);
                 tracking.moving = discarded.is_none().then_some(moving);
                 tracking.discarded.extend(discarded);
             });

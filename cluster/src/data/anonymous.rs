@@ -99,7 +99,10 @@ impl State {
         let Some(last) = volumes.iter().map(|(owner, _)| age(owner)).max() else {
             return volumes;
         };
-        let task = self.last_started(key, service, slot);
+        // A version without anonymous volumes may be a mistake, and the next one needs them again.
+        let task = self
+            .last_started(key, service, slot)
+            .filter(|task| !task.status.volumes.is_empty());
         volumes.retain(|(owner, volume)| {
             !volume.removing
                 && task.map_or(age(owner) == last, |task| {

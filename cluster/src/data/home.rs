@@ -126,6 +126,35 @@ impl ServiceSpec {
         }
     }
 
+    /// Adapts an earlier spec whose mount has got another place since.
+    pub(crate) fn follow_data(&mut self, home: &Home) {
+        let Some(index) = self
+            .compose
+            .volumes
+            .iter()
+            .position(|mount| mount.target == home.target)
+        else {
+            return;
+        };
+        let old = self
+            .place_of(&self.compose.volumes[index])
+            .filter(|old| *old != home.place);
+        let mount = &mut self.compose.volumes[index];
+        match (old, &home.place) {
+            // The change was allowed only because the old path had no data left.
+            (Some(Place::Checkout(old, _)), Place::Checkout(new, path)) if old == *new => {
+                mount.volume.get_or_insert_default().subpath =
+                    Some(format!("{}/{path}", Bundle::ROOT));
+                self.hash = crate::hash::mix(&self.hash, &[path]);
+            }
+            // The user may have moved the files, or may want the old ones back.
+            (Some(Place::Host(_)), _) if home.is_written => {
+                mount.bind.get_or_insert_default().create_host_path = Some(false)
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the mounts whose files are on one node, with their places.
     pub fn places(&self) -> impl Iterator<Item = (&Mount, Place)> {
         let mounts = self
@@ -163,7 +192,8 @@ pub fn hidden_homes<'a>(homes: &'a [Home], new: &'a StackSpec) -> impl Iterator<
                     // The service may have been renamed.
                     false => {
                         place.is_some()
-                            && was_of_source != is_of_source
+                            && (was_of_source != is_of_source
+                                || matches!(home.place, Place::Copy(_)))
                             && !new.services.contains_key(&home.service)
                             && homes.iter().all(|other| other.service != *name)
                     }

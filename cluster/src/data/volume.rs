@@ -52,6 +52,8 @@ pub struct Tracking {
     pub last_move: u64,
     /// The move that keeps its services stopped.
     pub moving: Option<VolumeMove>,
+    /// When its last move was cancelled, if that had removed the old containers.
+    pub returned_at: Option<Timestamp>,
     /// The nodes that must delete their copy.
     pub discarded: BTreeSet<NodeId>,
 }

@@ -18,7 +18,7 @@ pub use settings::*;
 pub use sync::{SyncDecision, SyncStep};
 pub use view::{FollowedView, SourceView, SyncState};
 
-use crate::{RolloutPolicy, StackName, Timestamp, Version};
+use crate::{NodeId, RolloutPolicy, StackName, Timestamp, Version};
 
 /// Number of characters of a commit's id that are shown.
 const COMMIT_DIGITS: usize = 7;
@@ -40,6 +40,18 @@ pub struct Source {
     pub suspension: Option<Suspension>,
     /// The stacks that it defines, and those that it no longer defines but that still run.
     pub stacks: BTreeMap<StackName, Followed>,
+    /// The files of a manager that its stacks read, by their path.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_files: BTreeMap<String, HostFile>,
+}
+
+/// An environment file, secret or config outside of the repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostFile {
+    /// The manager that has it. Another one may have another file at that path.
+    pub node: NodeId,
+    /// The digest of the blob with its last content, which counts while that manager does not answer.
+    pub digest: String,
 }
 
 /// A commit of a repository, or a state of a directory.
@@ -149,6 +161,9 @@ pub struct Definitions {
     pub removed: BTreeSet<StackName>,
     /// Whether removed stacks are taken down.
     pub prune: bool,
+    /// See [`Source::host_files`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_files: BTreeMap<String, HostFile>,
 }
 
 /// The request of `orc git sync`.
@@ -226,6 +241,7 @@ impl Source {
                 changed,
                 removed,
                 prune,
+                host_files: self.host_files.clone(),
             }
         });
         SourceAction::Read {
@@ -235,9 +251,41 @@ impl Source {
         }
     }
 
+    /// Returns the digests of all blobs that it refers to.
+    pub fn digests(&self) -> impl Iterator<Item = &str> {
+        let files = self.host_files.values().map(|file| file.digest.as_str());
+        self.settings.digests().chain(files)
+    }
+
     /// Returns the suspension that applies to one of its stacks.
     pub(crate) fn suspension_of<'a>(&'a self, stack: &'a Followed) -> Option<&'a Suspension> {
         stack.suspension.as_ref().or(self.suspension.as_ref())
+    }
+}
+
+impl SourceAction {
+    /// Returns the digests of the blobs that the source refers to afterwards, as far as the action sets them.
+    #[must_use]
+    pub fn digests(&self) -> Vec<String> {
+        match self {
+            Self::Follow(settings) => settings.digests().map(str::to_owned).collect(),
+            Self::Read {
+                stacks: Ok(read), ..
+            } => read
+                .host_files
+                .values()
+                .map(|file| file.digest.clone())
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether it has fields that need [`crate::ClusterVersion::DATA`].
+    pub(crate) fn has_secret_values(&self) -> bool {
+        match self {
+            Self::Follow(settings) => !settings.secret_env.is_empty(),
+            other => !other.digests().is_empty(),
+        }
     }
 }
 

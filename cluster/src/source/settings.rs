@@ -18,6 +18,9 @@ pub struct SourceSettings {
     pub path: String,
     /// Variables for all of its Compose files (`--env`).
     pub env: BTreeMap<String, String>,
+    /// The digests of the values of further variables (`--env-file`), which are blobs like secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_env: BTreeMap<String, String>,
     /// Whether attributes that give access to a node are rejected.
     pub restricted: bool,
     /// Whether it may take over stacks from `orc up`.
@@ -32,6 +35,14 @@ pub struct SourceSettings {
     pub webhook_secret: String,
     /// The address on which the engine listens for webhooks of all sources; `None` if this source needs none.
     pub webhook_listener: Option<SocketAddr>,
+}
+
+impl SourceSettings {
+    /// Returns the digests of its credentials and secret variables.
+    pub fn digests(&self) -> impl Iterator<Item = &str> {
+        let variables = self.secret_env.values().map(String::as_str);
+        self.credentials.digests().chain(variables)
+    }
 }
 
 /// The credentials of a source. Their contents are blobs, like those of secrets.

@@ -130,7 +130,8 @@ impl State {
     }
 
     /// Returns the source that owns a stack.
-    pub(crate) fn owner_of(&self, name: &StackName) -> Option<(&String, &Source, &Followed)> {
+    #[must_use]
+    pub fn owner_of(&self, name: &StackName) -> Option<(&String, &Source, &Followed)> {
         self.sources.iter().find_map(|(owner, source)| {
             let stack = source.stacks.get(name).filter(|stack| stack.is_owned)?;
             Some((owner, source, stack))

@@ -39,6 +39,15 @@ impl<'a> AttributePath<'a> {
         }
     }
 
+    /// Returns all keys of the path, without the positions in lists.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        let mut keys = self.parent.map(AttributePath::keys).unwrap_or_default();
+        if let Step::Key(key) = self.step {
+            keys.push(key.to_owned());
+        }
+        keys
+    }
+
     /// Returns the last key of the path.
     pub(crate) fn name(&self) -> &'a str {
         match self.step {

@@ -17,6 +17,8 @@ enum Shape {
     /// A mapping whose keys the user chooses.
     Named(&'static Shape),
     Keys(&'static [Key]),
+    /// The section of a Compose file with this name, which has checks of its own.
+    Compose(&'static str),
 }
 
 /// A name, a type and a description.
@@ -85,6 +87,16 @@ const TOP: Shape = Shape::Keys(&[
         Shape::Named(&Shape::Keys(STACK)),
         "The stacks by name.",
     ),
+    (
+        "networks",
+        Shape::Compose("networks"),
+        "Networks to create, which stacks use as `external`.",
+    ),
+    (
+        "volumes",
+        Shape::Compose("volumes"),
+        "Volumes to create, which stacks use as `external`.",
+    ),
 ]);
 
 /// Reads a positive duration.
@@ -136,7 +148,7 @@ impl Shape {
                     .for_each(|(key, entry)| shape.check(key, &entry.node, report));
             }
             Self::Keys(keys) => return check_keys(keys, node, report),
-            Self::Flag | Self::Text | Self::Time | Self::Word(_) => return,
+            Self::Flag | Self::Text | Self::Time | Self::Word(_) | Self::Compose(_) => return,
         };
         report.error(
             Code::Schema,
@@ -150,6 +162,7 @@ impl Shape {
             Self::Flag => json!({"type": ["boolean", "null"]}),
             Self::Text => json!({"type": ["string", "number", "boolean", "null"]}),
             Self::Time => json!({"type": ["string", "null"], "pattern": "^([0-9.]+[a-zµ]+)+$"}),
+            Self::Compose(section) => crate::json_schema()["properties"][section].clone(),
             Self::Word(words) => json!({"enum": words}),
             Self::List(shape) => json!({"type": ["array", "null"], "items": shape.schema()}),
             Self::Named(shape) => {

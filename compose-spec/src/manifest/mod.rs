@@ -1,6 +1,8 @@
 //! `orc.yaml`, the manifest: it lists the stacks of a repository.
 
+mod discover;
 mod keys;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -10,9 +12,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use keys::json_schema;
+pub use shared::Shared;
 
 use crate::diagnostic::report::Report;
-use crate::read::discover::{NAMES, normal_name};
+use crate::read::discover::NAMES;
 use crate::read::paths;
 use crate::yaml::node::Node;
 use crate::{
@@ -117,6 +120,9 @@ fn items<'a>(layers: &[&'a Node], key: &str) -> &'a [Node] {
         .unwrap_or_default()
 }
 
+/// Returns the name of a discovered stack, from the name of its directory and from its entry.
+pub type NameOf<'a> = &'a dyn Fn(&str, &StackEntry) -> String;
+
 /// The files of a repository.
 pub struct Repository<'a> {
     /// The files.
@@ -144,6 +150,19 @@ impl Repository<'_> {
         directory: &Path,
         sources: &mut Sources,
     ) -> Result<Manifest, Vec<Diagnostic>> {
+        Ok(self.read(directory, &|name, _| name.to_owned(), sources)?.0)
+    }
+
+    /// Like [`Repository::manifest`], with other names for discovered stacks. Also returns the networks and volumes.
+    ///
+    /// # Errors
+    /// Returns the mistakes in the file, in the order of their locations.
+    pub fn read(
+        &self,
+        directory: &Path,
+        name_of: NameOf<'_>,
+        sources: &mut Sources,
+    ) -> Result<(Manifest, Shared), Vec<Diagnostic>> {
         let path = directory.join(FILE_NAME);
         let content = self
             .files
@@ -177,33 +196,29 @@ impl Repository<'_> {
             .first()
             .inspect(|top| keys::check(top, &mut report));
         let top = top.filter(|_| report.errors() == 0);
-        let manifest = top.map(|top| self.resolve(top, directory, &mut report));
+        let manifest = top.map(|top| {
+            let shared = Shared::read(top, &mut report);
+            (self.resolve(top, directory, name_of, &mut report), shared)
+        });
         match report.errors() {
             0 => Ok(manifest.unwrap_or_default()),
             _ => Err(report.finish()),
         }
     }
 
-    fn resolve(&self, top: &Node, directory: &Path, report: &mut Report) -> Manifest {
-        let mut directories = self.discover(top, directory, report);
-        let listed = top.get("stacks");
-        for (name, entry) in listed.into_iter().flat_map(Node::entries) {
-            if !is_project_name(name) {
-                let message = format!("`{name}` is not a valid stack name");
-                report.add(Diagnostic::error(Code::Value, entry.key, message).hint(NAME_HINT));
-            }
-            let given = entry
-                .node
-                .get("path")
-                .and_then(|path| Some((path.to_text()?, path.span)));
-            if given.is_some() || !directories.contains_key(name) {
-                let (text, span) = given.unwrap_or_else(|| (name.to_owned(), entry.key));
-                directories.insert(
-                    name.to_owned(),
-                    self.directory(directory, &text, span, report),
-                );
-            }
-        }
+    fn resolve(
+        &self,
+        top: &Node,
+        directory: &Path,
+        name_of: NameOf<'_>,
+        report: &mut Report,
+    ) -> Manifest {
+        let mut directories = self.discover(top, directory, name_of, report);
+        let discovered = directories.iter();
+        let aliases: BTreeMap<_, _> = discovered
+            .map(|(name, path)| (discover::directory_name(path), name.clone()))
+            .collect();
+        self.add_listed(top, directory, &mut directories, report);
         if directories.len() > limits::STACKS {
             report.error(
                 Code::Limit,
@@ -212,12 +227,17 @@ impl Repository<'_> {
             );
             return Manifest::default();
         }
+        // `depends_on` may name the directory of a discovered stack.
+        let stack_of = |name: String| match aliases.get(&name) {
+            Some(stack) if !directories.contains_key(&name) => stack.clone(),
+            _ => name,
+        };
         let mut stacks = BTreeMap::new();
         for (name, path) in &directories {
-            let own = listed.and_then(|listed| listed.get(name));
+            let own = top.get("stacks").and_then(|listed| listed.get(name));
             let layers: Vec<&Node> = top.get("defaults").into_iter().chain(own).collect();
             for item in items(&layers, "depends_on") {
-                let other = item.to_text().unwrap_or_default();
+                let other = stack_of(item.to_text().unwrap_or_default());
                 if other == *name && own.is_some_and(|own| own.has("depends_on")) {
                     report.error(
                         Code::Consistency,
@@ -233,12 +253,42 @@ impl Repository<'_> {
                 }
             }
             let path = path.strip_prefix(self.root).unwrap_or(path).to_owned();
-            stacks.insert(name.clone(), StackEntry::read(path, name, &layers));
+            let mut entry = StackEntry::read(path, name, &layers);
+            let others = entry.depends_on.into_iter().map(stack_of);
+            entry.depends_on = others.filter(|other| other != name).collect();
+            stacks.insert(name.clone(), entry);
         }
         check_cycles(&stacks, top, report);
         Manifest {
             prune: top.get("prune").and_then(Node::as_bool).unwrap_or(false),
             stacks,
+        }
+    }
+
+    /// Adds the directories of the stacks that the file lists.
+    fn add_listed(
+        &self,
+        top: &Node,
+        directory: &Path,
+        directories: &mut BTreeMap<String, PathBuf>,
+        report: &mut Report,
+    ) {
+        for (name, entry) in top.get("stacks").into_iter().flat_map(Node::entries) {
+            if !is_project_name(name) {
+                let message = format!("`{name}` is not a valid stack name");
+                report.add(Diagnostic::error(Code::Value, entry.key, message).hint(NAME_HINT));
+            }
+            let given = entry
+                .node
+                .get("path")
+                .and_then(|path| Some((path.to_text()?, path.span)));
+            if given.is_some() || !directories.contains_key(name) {
+                let (text, span) = given.unwrap_or_else(|| (name.to_owned(), entry.key));
+                directories.insert(
+                    name.to_owned(),
+                    self.directory(directory, &text, span, report),
+                );
+            }
         }
     }
 
@@ -260,87 +310,6 @@ impl Repository<'_> {
         }
         path
     }
-
-    /// Returns the directories with a Compose file that match `discover`, by the name of their stack.
-    fn discover(&self, top: &Node, base: &Path, report: &mut Report) -> BTreeMap<String, PathBuf> {
-        let mut stacks = BTreeMap::new();
-        let Some((pattern, span)) = top
-            .get("discover")
-            .and_then(|node| Some((node.to_text()?, node.span)))
-        else {
-            return stacks;
-        };
-        let parts: Vec<&str> = pattern.split('/').collect();
-        let (fixed, rest) =
-            parts.split_at(parts.iter().take_while(|part| !part.contains('*')).count());
-        if pattern.contains("**") {
-            report.error(
-                Code::Value,
-                span,
-                "`**` is not supported; write `*` for each level",
-            );
-        }
-        let mut found = vec![self.directory(base, &fixed.join("/"), span, report)];
-        for part in rest.iter().filter(|part| !part.is_empty()) {
-            let matching = found.iter().flat_map(|directory| {
-                let names = (self.children)(directory).into_iter();
-                names
-                    .filter(|name| matches(part, name))
-                    .map(|name| directory.join(name))
-            });
-            found = matching.take(limits::DISCOVERED_PATHS).collect();
-            if found.len() == limits::DISCOVERED_PATHS {
-                report.error(
-                    Code::Limit,
-                    span,
-                    format!("`{pattern}` matches too many paths"),
-                );
-                return stacks;
-            }
-        }
-        for path in found
-            .into_iter()
-            .filter(|path| has_compose_file(self.files, path))
-        {
-            let name = normal_name(&path.file_name().unwrap_or_default().to_string_lossy());
-            let shown = path
-                .strip_prefix(self.root)
-                .unwrap_or(&path)
-                .display()
-                .to_string();
-            if name.is_empty() {
-                report.error(
-                    Code::Value,
-                    span,
-                    format!("cannot name a stack after `{shown}`"),
-                );
-            } else if stacks.insert(name.clone(), path).is_some() {
-                report.error(
-                    Code::Consistency,
-                    span,
-                    format!("`{shown}` is a second stack named `{name}`"),
-                );
-            }
-        }
-        stacks
-    }
-}
-
-/// Returns whether a name matches a pattern with `*`. As in a shell, `*` does not match a leading dot.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, pattern)) = pattern.split_once('*') else {
-        return pattern == name;
-    };
-    let (middle, last) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let inner = name
-        .strip_prefix(first)
-        .and_then(|rest| rest.strip_suffix(last));
-    let rest = inner.and_then(|inner| {
-        middle
-            .split('*')
-            .try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))
-    });
-    rest.is_some() && !(first.is_empty() && name.starts_with('.'))
 }
 
 fn check_cycles(stacks: &BTreeMap<String, StackEntry>, top: &Node, report: &mut Report) {

@@ -8,6 +8,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::cast;
 use crate::read::environment::Environment;
+use crate::read::include::Scope;
 use crate::read::interpolate::{Context, Uses, interpolate};
 use crate::read::loader::Loader;
 use crate::read::paths;
@@ -38,6 +39,17 @@ pub(crate) struct Found {
     pub(crate) project_directory: PathBuf,
     /// Variables of the caller and of environment files. Those of the caller take precedence.
     pub(crate) environment: Environment,
+}
+
+impl Scope {
+    /// Returns the scope of a project's own files.
+    pub(crate) fn of(found: &Found) -> Self {
+        Self {
+            base: found.project_directory.clone(),
+            environment: Rc::new(found.environment.clone()),
+            chain: Vec::new(),
+        }
+    }
 }
 
 impl Loader<'_> {
@@ -168,8 +180,8 @@ impl Loader<'_> {
         None
     }
 
-    /// Returns the name from the request, from the files or from the directory, in this order.
-    pub(crate) fn project_name(
+    /// Returns the name from the request or else from the files; empty if neither has one.
+    pub(crate) fn declared_name(
         &mut self,
         documents: &[(PathBuf, Node)],
         found: &Found,
@@ -205,11 +217,25 @@ impl Loader<'_> {
             let name = self.interpolated_name(document, &found.environment)?;
             (!name.is_empty()).then_some(name)
         });
-        let directory = found
-            .project_directory
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned());
-        let name = normal_name(&from_files.or(directory).unwrap_or_default());
+        from_files.map_or(Some(String::new()), |name| self.valid_name(&name))
+    }
+
+    /// Returns the declared name, or else that of the directory.
+    pub(crate) fn project_name(
+        &mut self,
+        documents: &[(PathBuf, Node)],
+        found: &Found,
+    ) -> Option<String> {
+        let directory = found.project_directory.file_name().unwrap_or_default();
+        let declared = self.declared_name(documents, found)?;
+        match declared.is_empty() {
+            true => self.valid_name(&directory.to_string_lossy()),
+            false => Some(declared),
+        }
+    }
+
+    fn valid_name(&mut self, text: &str) -> Option<String> {
+        let name = normal_name(text);
         if name.is_empty() {
             let message = "cannot derive a project name from the files or the directory";
             self.report.add(

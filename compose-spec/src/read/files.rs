@@ -24,6 +24,10 @@ pub trait Files {
         path.to_owned()
     }
 
+    /// Announces an environment file, a secret or a config that the project names by an absolute path. The files of a
+    /// repository can leave those to the host, and still refuse relative paths that lead outside.
+    fn announce_absolute(&self, _path: &Path) {}
+
     /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool {
         self.is_file(path) || self.is_dir(path)

@@ -12,7 +12,7 @@ use crate::format::{Rule, Shape};
 use crate::limits;
 use crate::read::environment::Environment;
 use crate::read::template::{Lookup, TemplateError, Use, substitute};
-use crate::request::Variable;
+use crate::request::{Unset, Variable};
 use crate::yaml::node::{Node, Tag, Value};
 
 /// Information about the variables that were replaced.
@@ -22,6 +22,8 @@ pub(crate) struct Uses {
     pub(crate) variables: BTreeMap<String, Variable>,
     /// For values from environment files: the lines that set their variables.
     pub(crate) origins: BTreeMap<Span, Vec<(Span, String)>>,
+    /// See `Loaded::unset`.
+    pub(crate) unset: Vec<Unset>,
     bytes: usize,
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn interpolate(
         }
         Value::String(text) => {
             if text.contains('$') {
-                match context.replace(text, node.span) {
+                match context.replace(text, node.span, place) {
                     Some(replaced) => node.value = Value::String(replaced),
                     None => return,
                 }
@@ -75,12 +77,13 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    fn replace(&mut self, text: &str, span: Span) -> Option<String> {
+    fn replace(&mut self, text: &str, span: Span, place: &AttributePath<'_>) -> Option<String> {
         let mut lookup = Recorder {
             environment: self.environment,
             uses: self.uses,
             span,
             text,
+            place,
             unset: Vec::new(),
         };
         let replaced = substitute(text, &mut lookup);
@@ -148,12 +151,20 @@ struct Recorder<'a> {
     uses: &'a mut Uses,
     span: Span,
     text: &'a str,
+    place: &'a AttributePath<'a>,
     unset: Vec<(String, Range<usize>)>,
 }
 
 impl Lookup for Recorder<'_> {
     fn value(&mut self, name: &str) -> Option<String> {
-        let setting = self.environment.setting(name)?;
+        let Some(setting) = self.environment.setting(name) else {
+            let (variable, mut keys) = (name.to_owned(), self.place.keys());
+            if self.place.name() == "environment" {
+                keys.extend(self.text.split_once('=').map(|(key, _)| key.to_owned()));
+            }
+            self.uses.unset.push(Unset { variable, keys });
+            return None;
+        };
         if let Some(origin) = setting.origin {
             let origins = self.uses.origins.entry(self.span).or_default();
             if !origins.iter().any(|(known, _)| *known == origin) {

@@ -108,6 +108,21 @@ pub(crate) fn relative_sources(tree: &Node, origins: &Origins) -> BTreeSet<Strin
     relative.collect()
 }
 
+/// Returns the environment files, secrets and configs that have absolute paths. The tree must not be resolved yet.
+pub(crate) fn absolute_value_files(tree: &Node) -> impl Iterator<Item = PathBuf> {
+    let entries = |section: &str| tree.get(section).into_iter().flat_map(Node::entries);
+    let variables = entries("services")
+        .filter_map(|(_, service)| service.node.get("env_file")?.as_seq())
+        .flatten()
+        .filter_map(|file| file.get_str("path"));
+    let objects = entries("secrets").chain(entries("configs"));
+    let contents = objects.filter_map(|(_, object)| object.node.get_str("file"));
+    // The loader cleans the paths of environment files, and leaves the others as they are.
+    (variables.map(clean_path).map(PathBuf::from))
+        .chain(contents.map(PathBuf::from))
+        .filter(|path| path.is_absolute())
+}
+
 fn resolve_text(node: &mut Node, kind: PathKind, origins: &Origins) {
     let span = node.span;
     if let Value::String(text) = &mut node.value

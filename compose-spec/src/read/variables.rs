@@ -8,6 +8,7 @@ use crate::read::dotenv::{self, Assignment};
 use crate::read::environment::Environment;
 use crate::read::loader::Loader;
 use crate::read::paths::Origins;
+use crate::request::Unset;
 use crate::yaml::node::{Entry, Map, Node, Value};
 
 /// Sets variables without a value to those of the environment. Build arguments that are not set there are removed.
@@ -98,6 +99,10 @@ impl Loader<'_> {
         let path = crate::read::paths::absolute(&self.request.working_dir, path);
         if entry.get("required").and_then(Node::as_bool) == Some(false) && !self.files.exists(&path)
         {
+            self.uses.unset.push(Unset {
+                variable: String::new(),
+                keys: Vec::new(),
+            });
             return None;
         }
         let outside = self

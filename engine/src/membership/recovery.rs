@@ -113,12 +113,13 @@ impl MembershipService {
             return Err(Refused::new("it was recovered on another node", &hint));
         }
         let (_, changed_at) = state.newest().await?;
-        if !dry_run {
-            state.recover().await?;
-        }
+        let epoch = match dry_run {
+            true => view.epoch,
+            false => state.recover().await?,
+        };
         Ok(RecoveryReply {
             changed_at_ms: changed_at.0,
-            ..reply(file, view.epoch + 1)
+            ..reply(file, epoch)
         })
     }
 
@@ -160,9 +161,7 @@ impl MembershipService {
         let cluster = backup.state.cluster.as_ref();
         let cluster = cluster.ok_or_else(|| "the backup has no cluster".to_owned())?;
         let (identity, key) = self.manager_identity(cluster)?;
-        let epoch = cluster.managers.epoch + 1;
         let mut file = addresses.node_file(identity, name.clone());
-        file.roster = Roster::of_only_manager(state.number, epoch);
         let candidate = Candidate {
             secret_hash: String::new(),
             node: self.node,
@@ -173,7 +172,8 @@ impl MembershipService {
             description: machine,
             import: Box::default(),
         };
-        state.restore(backup, candidate).await?;
+        let epoch = state.restore(backup, candidate).await?;
+        file.roster = Roster::of_only_manager(state.number, epoch);
         self.become_node(&file)?;
         Ok(reply(&file, epoch))
     }

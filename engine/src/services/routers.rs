@@ -11,6 +11,7 @@ use super::Services;
 use super::start::version;
 use crate::forward::Forward;
 use crate::image_access::ImageAccess;
+use crate::uplink::Uplink;
 use crate::worker::WorkerControl;
 
 impl Services {
@@ -51,12 +52,12 @@ impl Services {
     }
 
     /// Returns the services for other hosts.
-    pub(super) fn node_routers(&self) -> Routers {
+    pub(super) fn node_routers(&self, uplink: Uplink) -> Routers {
         let node = node_server(self.agent.node_service());
         let mut routers = Routers {
             strangers: Router::new(),
             workers: Router::new().with(ImageAccess(node.clone())),
-            managers: Router::new().with(node),
+            managers: Router::new().with(node).with(api::epoch_server(uplink)),
         };
         if let (Some(manager), Some(group)) = (&self.manager, &self.membership.group) {
             routers.strangers = group.on_leader(Router::new().with(manager.admission_service()));

@@ -116,7 +116,7 @@ impl Services {
         let server = tls::serve_members(
             listener,
             identity,
-            self.node_routers(),
+            self.node_routers(uplink.clone()),
             members,
             std::future::pending(),
         );

@@ -1,11 +1,11 @@
-//! Lets a source take over mounts of `orc up` that contain nothing but committed files.
+//! Lets a source take over only those mounts of `orc up` that contain nothing but committed files.
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use client::Client;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
 use cluster::compose_spec::Files;
 use cluster::{Place, hidden_homes};
 
@@ -14,7 +14,8 @@ use crate::files::CommitFiles;
 use crate::limits::MOUNTED_BYTES;
 
 impl Prepared {
-    /// Allows the request to replace paths of this host at which no container has written anything.
+    /// Allows the request to replace paths of this host at which no container has written anything. Refuses to
+    /// replace read-only ones with uncommitted files.
     pub(super) async fn release_unchanged(&mut self, client: &mut Client) -> Outcome {
         if self.mounts.paths.is_empty() {
             return Ok(());
@@ -33,8 +34,46 @@ impl Prepared {
                 put.without_data.insert(home.place.clone());
             }
         }
+        for home in homes.iter().filter(|home| !home.is_written) {
+            let new = self
+                .mounts
+                .paths
+                .get(&(home.service.clone(), home.target.clone()));
+            let (Place::Host(old), Some(new)) = (&home.place, new) else {
+                continue;
+            };
+            let lacking = match home.node == client.node_id().await? {
+                true => tokio::task::block_in_place(|| {
+                    find_uncommitted(Path::new(old), new, &self.files)
+                }),
+                false => self.files.find(new).is_err().then(|| old.into()),
+            };
+            if let Some(path) = lacking {
+                let (service, path) = (&home.service, path.display());
+                return Err(Failure::new(format!(
+                    "service `{service}` mounts `{path}`, which the commit lacks"
+                ))
+                .hint(format!(
+                    "commit it, write an absolute path, or run `orc volume forget {old}`"
+                )));
+            }
+        }
         Ok(())
     }
+}
+
+/// Returns a file at a path of the host that the commit lacks.
+fn find_uncommitted(old: &Path, new: &Path, files: &CommitFiles) -> Option<PathBuf> {
+    if !fs::symlink_metadata(old).ok()?.is_dir() {
+        return files.find(new).is_err().then(|| old.to_owned());
+    }
+    let names = fs::read_dir(old)
+        .ok()?
+        .flatten()
+        .map(|entry| entry.file_name());
+    names
+        .filter(|name| name != ".git")
+        .find_map(|name| find_uncommitted(&old.join(&name), &new.join(&name), files))
 }
 
 /// Counts the files at a path of the host. Fails if one differs from the commit.

@@ -102,7 +102,10 @@ fn check_secrets(origin: Origin<'_>, project: &Project) -> Result<(), String> {
         if let Some(path) = file.as_ref().map(Path::new)
             && let Err(error) = origin.files.read(path, MAX_BLOB_BYTES)
         {
-            let path = mounts::relative(path, origin.files.commit().root());
+            let path = path
+                .strip_prefix(origin.files.commit().root())
+                .unwrap_or(path)
+                .display();
             return Err(origin.error(
                 &[section, key, "file"],
                 format!("cannot read `{path}`: {error}"),

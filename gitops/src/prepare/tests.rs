@@ -4,6 +4,7 @@ use cluster::StackSpec;
 use cluster::compose_spec::{self, LoadRequest};
 
 use super::*;
+use crate::host::HostFiles;
 
 /// Prepares a stack with the service `web`. All files are in `directory`.
 fn spec(directory: &str, web: &str, files: &[(&str, &str)]) -> Result<StackSpec, String> {
@@ -42,15 +43,14 @@ fn spec_with(
         working_dir: commit.root().join(directory),
         ..LoadRequest::default()
     };
-    let loaded = compose_spec::load(&request, &commit);
+    let host = HostFiles::refused();
+    let files = Recorder::new(&commit, &host);
+    let loaded = compose_spec::load(&request, &files);
     let project = loaded
         .project
         .as_ref()
         .ok_or_else(|| located(&loaded.diagnostics[0], &loaded, commit.root()))?;
-    Ok(prepare(&Recorder::new(&commit), &loaded, project, storage)?
-        .request
-        .put
-        .spec)
+    Ok(prepare(&files, &loaded, project, storage)?.request.put.spec)
 }
 
 #[test]
@@ -182,6 +182,11 @@ fn unusable_files_are_rejected_with_their_location() {
     );
     check(
         "secrets: [s]\nsecrets: {s: {file: /etc/passwd}}",
+        "`/etc/passwd`: the source is restricted",
+    );
+    check("env_file: /etc/app.env", "the source is restricted");
+    check(
+        "env_file: ../../../../etc/app.env",
         "outside the repository",
     );
     check(

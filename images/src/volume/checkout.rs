@@ -43,11 +43,13 @@ pub struct Checkout<'a> {
 }
 
 impl Checkout<'_> {
-    /// Returns whether the mounted path exists.
+    /// Returns whether the mounted path exists, and no link is in its way.
     #[must_use]
     pub fn exists(&self) -> bool {
-        File::open(self.volume)
-            .is_ok_and(|root| inside::open(root, self.path, OFlags::PATH).is_ok())
+        let found = File::open(self.volume).and_then(|root| locate(&root, self.path));
+        found.is_ok_and(|(_directory, path)| {
+            fs::symlink_metadata(path).is_ok_and(|found| !found.is_symlink())
+        })
     }
 
     /// Updates the files. Returns the new paths of those that a container had written.
@@ -64,7 +66,7 @@ impl Checkout<'_> {
             true => as_tracked(new.clone()),
             false => read_tracked(self.volume)?,
         };
-        // Whatever a container has put at a path without committed files is mounted as it is.
+        // A file or directory that a container has put at a path without committed files is mounted as it is.
         let (exists, is_empty) = (self.exists(), new.values().eq([DIRECTORY]));
         let is_due = |(path, digest): &(&PathBuf, &String)| {
             !exists
@@ -103,6 +105,11 @@ impl Checkout<'_> {
         }
         for (path, digest) in changed {
             update.write(path, digest, &rebase(path, self.path, self.source))?;
+            if !exists && path == self.path {
+                // Its parent may belong to another service, and `hand_over` takes only files of root.
+                let (_directory, top) = locate(&update.root, path)?;
+                lchown(top, Some(0), Some(0))?;
+            }
         }
         if let Some(owner) = self.owner {
             new.keys()
@@ -153,6 +160,12 @@ impl Update<'_> {
             return Ok(());
         }
         let (old, new) = (fs::symlink_metadata(&target).ok(), self.volume.join("new"));
+        // `save` creates its directories in the same way, so it must come first.
+        if old.is_some() && !self.is_pristine(path, &target) && fs::remove_dir(&target).is_err() {
+            self.save(path, &target)?;
+        } else if wanted == DIRECTORY && old.is_some() {
+            fs::remove_file(&target)?;
+        }
         let _ = fs::remove_file(&new).or_else(|_| fs::remove_dir(&new));
         match fs::read_link(source) {
             _ if wanted == DIRECTORY => fs::create_dir(&new)
@@ -160,13 +173,8 @@ impl Update<'_> {
             Ok(link) => symlink(link, &new)?,
             Err(_) => fs::copy(source, &new).and_then(|_| File::open(&new)?.sync_all())?,
         }
-        let owner = old.clone().map_or_else(|| directory.metadata(), Ok)?;
+        let owner = old.map_or_else(|| directory.metadata(), Ok)?;
         lchown(&new, Some(owner.uid()), Some(owner.gid()))?;
-        if old.is_some() && !self.is_pristine(path, &target) && fs::remove_dir(&target).is_err() {
-            self.save(path, &target)?;
-        } else if wanted == DIRECTORY && old.is_some() {
-            fs::remove_file(&target)?;
-        }
         fs::rename(new, target)?;
         directory.sync_all()
     }

@@ -31,6 +31,7 @@ impl Links {
     pub(crate) fn new(group: Group) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(group.clone().fetch_missing_blobs());
+        tasks.spawn(group.clone().watch_epoch());
         Self {
             group,
             queues: BTreeMap::new(),
@@ -139,18 +140,10 @@ impl Group {
     async fn record_answer(&self, node: NodeId, reply: Delivered) {
         self.set_silent(node, None);
         self.set_problem(node, Some(reply.problem).filter(|text| !text.is_empty()));
-        let address = reply.address.parse().ok();
-        if reply.epoch > self.epoch()
-            && self
-                .0
-                .view
-                .send_if_modified(|view| set(&mut view.recovered_at, address))
+        if let Ok(address) = reply.address.parse()
+            && reply.epoch > self.epoch()
         {
-            tracing::warn!(
-                "the cluster was recovered without this manager; run `orc join {}`",
-                reply.address
-            );
-            self.input(Input::Superseded).await;
+            self.give_way(address).await;
         }
     }
 

@@ -5,6 +5,7 @@
 //! nodes about the managers, and `renewal` gives them new certificates.
 
 mod blobs;
+mod epoch;
 mod forward;
 mod links;
 mod renewal;

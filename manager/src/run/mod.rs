@@ -218,7 +218,8 @@ impl Loop {
 
     /// Passes a request to the leader.
     fn request(&mut self, kind: Box<ChangeKind>, answer: Answer) {
-        match self.links.as_mut().filter(|_| !self.core.is_alone()) {
+        let decides_alone = self.core.is_alone() && self.core.is_leading();
+        match self.links.as_mut().filter(|_| !decides_alone) {
             Some(links) => {
                 let group = links.group.clone();
                 links.spawn(async move { drop(answer.send(group.apply(*kind).await)) });

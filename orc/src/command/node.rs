@@ -150,14 +150,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             with_volumes,
             node,
         } => {
-            super::moves::drain(
-                &mut client,
-                &find_node(&cluster, node)?.node,
-                *all,
-                *with_volumes,
-                output,
-            )
-            .await
+            let node = &find_node(&cluster, node)?.node;
+            super::moves::drain(&mut client, node, *all, *with_volumes, output).await
         }
         Command::Activate { node } => {
             let node = &find_node(&cluster, node)?.node;

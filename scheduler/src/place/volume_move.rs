@@ -81,12 +81,8 @@ fn tied_to<'a>(
     from: NodeId,
 ) -> Result<(Vec<&'a Volume>, Users<'a>), String> {
     let state = round.state;
-    let (mut open, mut seen, mut volumes, mut users) = (
-        vec![name.clone()],
-        BTreeSet::new(),
-        Vec::new(),
-        Users::new(),
-    );
+    let (mut open, mut seen) = (vec![name.clone()], BTreeSet::new());
+    let (mut volumes, mut users) = (Vec::new(), Users::new());
     while let Some(name) = open.pop() {
         let Some(volume) = state
             .volumes
@@ -101,18 +97,10 @@ fn tied_to<'a>(
             ));
         }
         volumes.push(volume);
-        let of_slot = |key, slot| {
-            state
-                .anonymous_volumes(key, slot)
-                .map(|(_, volume)| volume.spec.name.clone())
-        };
-        open.extend(
-            volume
-                .tracking
-                .owner
-                .iter()
-                .flat_map(|owner| of_slot(&owner.service, Some(owner.slot))),
-        );
+        if let Some(owner) = &volume.tracking.owner {
+            let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));
+            open.extend(of_slot.map(|(_, volume)| volume.spec.name.clone()));
+        }
         for key in state.users_of_volume(&name) {
             let Some(service) = state.service(&key) else {
                 continue;
@@ -137,7 +125,7 @@ fn tied_to<'a>(
             for pin in &pins {
                 let stays = || {
                     format!(
-                        "`{key}` cannot leave: {}",
+                        "`{key}` cannot leave: {}; after `orc down`, the volume can move alone",
                         pin.cause.describe(round.name_of(from))
                     )
                 };

@@ -53,7 +53,13 @@ impl ServicePass<'_> {
                 {
                     node
                 }
-                _ => place::choose(round, self.key, self.service, (slot, replaces))?,
+                _ => place::choose(round, self.key, self.service, (slot, replaces)).or_else(
+                    |reason| {
+                        let node = self.node_after_failed_move(round, slot);
+                        node.filter(|_| matches!(vacancy, Vacancy::Empty))
+                            .ok_or(reason)
+                    },
+                )?,
             };
             self.check_discarded(round, node)?;
             Ok((node, allocations))

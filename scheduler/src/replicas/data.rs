@@ -1,6 +1,6 @@
 //! Keeps tasks with their volumes: stops them while a volume moves, and removes those that it has left behind.
 
-use cluster::{NodeId, StopOptions, Task, Volume};
+use cluster::{Availability, NodeId, NodeState, StopOptions, Task, Volume};
 
 use super::ServicePass;
 use crate::decide::Round;
@@ -66,6 +66,23 @@ impl ServicePass<'_> {
             WaitReason::transient(format!("volume `{}` is moving", volume.spec.name)),
         );
         true
+    }
+
+    /// Returns the node that a cancelled move has brought the data of a slot back to. The slot has run there, so it may do
+    /// so again although the node is cordoned or drained.
+    pub(super) fn node_after_failed_move(&self, round: &Round<'_>, slot: u32) -> Option<NodeId> {
+        let own = slot_pin(round, self.key, self.service, slot);
+        let pin = self.pins.iter().chain(&own).find(|pin| {
+            let volume = pin
+                .cause
+                .volume()
+                .and_then(|name| round.state.volumes.get(name));
+            volume
+                .is_some_and(|volume| volume.tracking.returned_at >= Some(self.service.changed_at))
+        })?;
+        let node = round.state.nodes.get(&pin.node)?;
+        (node.state == NodeState::Ready && node.member.availability != Availability::Active)
+            .then_some(node.id)
     }
 
     /// Checks that a node is not deleting an earlier copy of one of the service's volumes.

@@ -16,7 +16,7 @@ fn f19_the_last_manager_recovers_the_cluster() {
         .exits(0)
         .says("n1 becomes the only manager")
         .says("n2 and n3 must join again")
-        .says("n1 leads, epoch 2");
+        .says("n1 leads");
     n1.orc(&["node", "set", "n4", "--label", "a=b"]).ok();
     cluster.shop_answers(1, "10.0.0.11");
     cluster.shop_answers(1, "10.0.0.14");
@@ -48,6 +48,38 @@ fn f19_the_last_manager_recovers_the_cluster() {
         .exits(0)
         .says("a standby");
     cluster.leaves_nothing();
+}
+
+#[test]
+fn a_recovered_manager_gives_way_to_a_later_restore_of_an_older_backup() {
+    let mut cluster = Cluster::machines("epochs", 5);
+    cluster.create_with_managers(3, 1);
+    let path = cluster.on(5).work().join("backup");
+    let backup = cluster
+        .on(1)
+        .run(&format!("cluster backup {}", path.display()));
+    let key = backup.ok().rsplit(' ').next().expect("a key");
+    cluster.power_off(2);
+    cluster.power_off(3);
+    cluster.on(1).run("cluster recover --force").ok();
+    let epoch = |on: &Machine| on.run("cluster status --format json").json()[0]["Epoch"].as_u64();
+    let recovered = epoch(cluster.on(1));
+    cluster.cut(1);
+
+    let n5 = cluster.on(5);
+    n5.run(&format!("cluster restore backup --key {key} --name n5"))
+        .ok();
+    assert!(epoch(n5) > recovered && recovered > Some(1));
+    cluster.on(4).run("join 10.0.0.15").ok();
+    cluster.heal(1);
+    eventually("the recovered manager refuses changes", || {
+        cluster.on(1).run("volume create late").code != 0
+    });
+    cluster
+        .on(1)
+        .run("volume create later")
+        .says("run `orc join 10.0.0.15");
+    cluster.on(1).run("join 10.0.0.15").ok();
 }
 
 const SITE: &str = "
@@ -113,7 +145,7 @@ fn f19_a_backup_restores_the_cluster_on_another_machine() {
     n4.orc(&["down", "-v"]).ok();
     restore(n4, key)
         .exits(0)
-        .says("n4 leads, epoch 2")
+        .says("n4 leads")
         .says("orc join 10.0.0.14");
     assert_eq!(listings(n4), before);
     cluster.heal(3);

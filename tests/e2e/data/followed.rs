@@ -62,6 +62,8 @@ fn a_change_of_place_is_refused_only_if_it_would_hide_data() {
         .shell("cd \"$ORC_DATA_DIR/volumes/git.infra/_data/content\" && mv one two")
         .ok();
     machine.run("git sync").ok();
+    machine.run("-p shop rollback").ok();
+    assert_eq!(files(&machine, "app", "/d"), "conf state");
     machine.run("git rm infra").ok();
     machine
         .run(up)
@@ -95,4 +97,39 @@ fn the_old_version_gets_its_files_back_when_a_new_one_fails_beside_it() {
     eventually("the files are back", || {
         files(&machine, "app", "/c") == "good state" && machine.pids_of("demo sleep") == before
     });
+}
+
+#[test]
+fn a_source_does_not_adopt_read_only_mounts_without_their_files() {
+    let machine = Machine::new("followed-uncommitted");
+    let server = GitServer::local(&machine);
+    machine
+        .file("source/certs/.gitignore", "*.key")
+        .file("source/certs/site.key", "");
+    server.push(&stack(&[("app", "volumes: ['./certs:/c:ro']")]), "Start");
+    machine.run("-f source/compose.yaml up -d").ok();
+    machine
+        .orc(&["git", "add", "--adopt", &server.url])
+        .exits(1)
+        .says("certs/site.key`, which the commit lacks");
+    demo(&machine, "app", "cat /c/site.key").ok();
+}
+
+#[test]
+fn a_nested_directory_belongs_to_its_own_service_and_is_not_a_link() {
+    let machine = Machine::new("followed-inner");
+    let server = GitServer::local(&machine);
+    let outer = ("outer", "user: '7', volumes: ['./data:/d']");
+    server.push(&stack(&[outer]), "Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    machine
+        .shell("ln -s / \"$ORC_DATA_DIR/volumes/git.infra/_data/content/data/db\"")
+        .ok();
+    server.push(
+        &stack(&[outer, ("inner", "user: '8', volumes: ['./data/db:/d']")]),
+        "Grow",
+    );
+    machine.run("git sync").ok();
+    demo(&machine, "inner", "write /d/f x").ok();
+    assert_eq!(files(&machine, "outer", "/d/db"), "f");
 }

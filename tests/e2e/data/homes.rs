@@ -170,3 +170,35 @@ fn a_restored_cluster_finds_data_that_is_newer_than_its_backup() {
         ["f"; 3]
     );
 }
+
+#[test]
+fn a_machine_that_joins_brings_its_empty_anonymous_volumes() {
+    let cluster = Cluster::machines("home-join", 2);
+    cluster.create(&[]);
+    cluster
+        .on(2)
+        .compose(&stack(&[("app", "volumes: [/d]")]))
+        .run("up -d")
+        .ok();
+    cluster.join(2, &[]).ok();
+    let n1 = cluster.on(1);
+    demo(n1, "app", "write /d/f x").ok();
+    n1.run("node drain n2").ok();
+    assert_eq!(files(n1, "app", "/d"), "f");
+}
+
+#[test]
+fn a_rollback_does_not_create_the_old_path_of_moved_files() {
+    let machine = crate::support::Machine::new("home-rollback");
+    machine
+        .compose(&stack(&[("app", "volumes: ['./old:/d']")]))
+        .run("up -d")
+        .ok();
+    machine.shell("touch old/f && mv old new").ok();
+    machine
+        .compose(&stack(&[("app", "volumes: ['./new:/d']")]))
+        .run("up -d")
+        .ok();
+    machine.run("rollback 1").exits(1).says("old`");
+    assert_eq!(files(&machine, "app", "/d"), "f");
+}

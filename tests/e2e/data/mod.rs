@@ -4,6 +4,7 @@ mod followed;
 mod homes;
 mod moves;
 mod random;
+mod settings;
 
 use crate::support::{Cluster, Machine, Outcome, eventually_some};
 

@@ -50,7 +50,8 @@ fn postgresql_moves_with_every_committed_row() {
         ],
         [other; 2]
     );
-    cluster.leaves_nothing();
+    n2.run("down -v").ok();
+    cluster.dissolves();
 }
 
 #[test]
@@ -116,7 +117,7 @@ fn the_old_copy_stays_in_use_if_a_node_or_the_command_dies() {
             .spawn()
             .expect("orc runs");
         eventually("the service stops", || {
-            n1.container("app")["Status"] == "stopping"
+            n1.run("ps").stdout.contains("stopping")
         });
         if victim == 1 {
             n1.kill(n1.pids_of("volume move")[0], "KILL");
@@ -127,7 +128,7 @@ fn the_old_copy_stays_in_use_if_a_node_or_the_command_dies() {
         assert!(!moving.wait().expect("orc exits").success());
         let n1 = cluster.on(1);
         eventually("the service runs again", || {
-            n1.run("why app").stdout.contains("is running")
+            n1.run("ps").stdout.contains("running for")
         });
         assert_eq!([files(n1, "app", "/d"), node_of(n1, "app")], ["f", "n2"]);
         cluster.becomes_healthy(1, 1);
@@ -138,4 +139,23 @@ fn the_old_copy_stays_in_use_if_a_node_or_the_command_dies() {
     }
     cluster.on(1).run("volume move shop_data n3").ok();
     assert_eq!(files(cluster.on(1), "app", "/d"), "f");
+}
+
+#[test]
+fn a_drained_node_runs_its_service_again_if_the_new_container_fails() {
+    let cluster = Cluster::new("move-returns", 1);
+    let n1 = cluster.on(1);
+    n1.run("node cordon n2").ok();
+    n1.compose(&stack(&[("app", "volumes: ['data:/d']")]))
+        .run("up -d")
+        .ok();
+    demo(n1, "app", "write /d/f x").ok();
+    n1.run("node activate n2").ok();
+    // No container can be created there.
+    let full = "mkdir -p \"$ORC_DATA_DIR/containers\" && mount -t tmpfs -o ro none \"$ORC_DATA_DIR/containers\"";
+    cluster.on(2).shell(full).ok();
+    n1.run("node drain n1 --with-volumes")
+        .exits(1)
+        .says("stays in use");
+    assert_eq!([files(n1, "app", "/d"), node_of(n1, "app")], ["f", "n1"]);
 }

@@ -76,6 +76,7 @@ fn a_cluster_applies_each_commit_at_most_once_although_its_leader_is_killed_afte
     assert_eq!((unchanged(), deadline()), before);
     check_history(n1);
     orc(n1, "git rm --down infra").ok();
+    orc(n1, "volume rm git.infra").ok();
     cluster.dissolves();
 }
 

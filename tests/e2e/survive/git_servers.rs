@@ -41,6 +41,7 @@ fn f80_a_followed_stack_does_not_need_its_git_server() {
     eventually("the newest commit is applied", || page(&machine) == "new");
     machine.orc(&["git", "ls"]).never_says("failing");
     machine.orc(&["git", "rm", "infra", "--down"]).ok();
+    machine.orc(&["volume", "rm", "git.infra"]).ok();
     machine.orc(&["engine", "stop"]).ok();
     machine.shows_nothing_left();
 }

@@ -176,3 +176,31 @@ fn a_followed_stack_keeps_its_volumes_and_writable_copies() {
     );
     crate::git::remove_all(&machine, &["shop"]);
 }
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_discovered_stack_keeps_the_name_of_its_directory() {
+    let machine = Machine::new("upgrade-discovered");
+    machine.install(Some(&program_of(FORMAT_2)));
+    let server = GitServer::local(&machine);
+    let file = crate::data::stack(&[("app", "volumes: ['data:/d']")]);
+    machine
+        .file("source/orc.yaml", "discover: '*'")
+        .file("source/store/compose.yaml", &file);
+    server.commit("Start");
+    let add = format!("git add {}", server.url);
+    machine.run(&add).ok();
+    machine
+        .run("-p store exec -T app demo write /d/f kept")
+        .ok();
+    machine.install(None);
+    for command in ["engine restart", "git sync", "git rm infra --down", &add] {
+        machine.run(command).ok();
+    }
+    assert_eq!(
+        machine.run("-p store exec -T app demo cat /d/f").ok(),
+        "kept"
+    );
+    assert_eq!(machine.run("ls -q").ok(), "store");
+    crate::git::remove_all(&machine, &["store"]);
+}

@@ -86,9 +86,10 @@ fn check_addresses_and_ports(state: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that tasks run on the node that has their volumes.
+/// Checks that tasks run on the node that has their volumes. A move leaves stopped tasks behind until the next decision.
 fn check_volumes(state: &State) -> Result<(), Violation> {
-    for task in state.tasks.values().filter(|task| task.is_wanted()) {
+    let may_run = |task: &&cluster::Task| task.is_wanted() && !task.is_at_rest();
+    for task in state.tasks.values().filter(may_run) {
         for name in task.spec.volumes.values() {
             let node = state.volumes.get(name).and_then(|volume| volume.node);
             if node != Some(task.node) {

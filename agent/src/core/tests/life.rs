@@ -268,7 +268,7 @@ fn a_delta_that_does_not_match_causes_a_resync() {
 }
 
 #[test]
-fn anonymous_volumes_are_inherited_or_removed() {
+fn anonymous_volumes_outlive_all_tasks_of_their_slot() {
     let mut bench = Bench::new();
     bench.image.volumes = vec!["/data".to_owned()];
     bench.task("web", 1, plain());
@@ -289,7 +289,7 @@ fn anonymous_volumes_are_inherited_or_removed() {
     bench.exit(2, 0);
     bench.clear();
     bench.work();
-    assert!(bench.has_seen("remove volume shop.web.1."));
+    assert!(bench.has_seen("remove netns") && !bench.has_seen("remove volume"));
 }
 
 #[test]

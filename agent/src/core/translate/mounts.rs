@@ -225,10 +225,16 @@ fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountS
                 .get(key)
                 .ok_or_else(|| format!("volume `{key}` is not defined"))?;
             let copy_up = !options.is_some_and(|options| options.nocopy);
-            let subpath = options.and_then(|options| options.subpath.clone());
+            let mut subpath = options.and_then(|options| options.subpath.clone());
+            let mut path = path_of(parts.volumes, &name.0)?;
+            if let Some(Place::Checkout(_, inner)) = task.spec.place_of(mount) {
+                // Links of containers must not lead to the files beside the repository.
+                path.push(Bundle::ROOT);
+                subpath = Some(inner).filter(|inner| !inner.is_empty());
+            }
             let device = parts.devices.get(&name.0).cloned();
             Ok(MountSource::Volume {
-                path: path_of(parts.volumes, &name.0)?,
+                path,
                 copy_up,
                 subpath,
                 device,
@@ -249,10 +255,7 @@ fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountS
             let reference = mount.source.as_deref().unwrap_or_default();
             let image = parts.images.get(reference).cloned();
             let image = image.ok_or_else(|| format!("image `{reference}` does not exist"))?;
-            let subpath = mount
-                .image
-                .as_ref()
-                .and_then(|options| options.subpath.clone());
+            let subpath = mount.image.clone().and_then(|options| options.subpath);
             Ok(MountSource::Image { image, subpath })
         }
         MountKind::Cluster | MountKind::Npipe => Err(format!(

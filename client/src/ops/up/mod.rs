@@ -9,6 +9,7 @@ mod orphans;
 mod pin;
 mod request;
 mod several_nodes;
+mod variables;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,6 +65,7 @@ impl Up {
         let mut client = Client::connect(dirs).await?;
         client.restart_if_outdated(output).await?;
         let mut up = Self::check(client, request, output).await?;
+        up.check_variables(request).await?;
         crate::project::mention_attributes_without_effect(loaded, output);
         let images = NeededImages {
             loaded,

@@ -6,7 +6,9 @@ mod stream;
 use api::limits::CHUNK_BYTES;
 use api::node::{VolumePart, VolumePath, VolumeSendRequest};
 use cluster::view::{Resources, VolumeView};
-use cluster::{ApplyStack, DataAction, NodeId, Place, ResourceAction, VolumeName, hidden_homes};
+use cluster::{
+    ApplyStack, ClusterVersion, DataAction, NodeId, Place, ResourceAction, VolumeName, hidden_homes,
+};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::Client;
@@ -185,6 +187,12 @@ pub async fn import(
     mut archive: impl AsyncRead + Unpin,
     output: &dyn Report,
 ) -> Outcome {
+    if client.dirs.is_node() && client.cluster().await?.version < ClusterVersion::DATA {
+        return Err(Failure::new(format!(
+            "cannot import volume `{name}`: this needs orc {} on all nodes",
+            ClusterVersion::DATA
+        )));
+    }
     let resources = client.resources().await?;
     let known = find(&resources, name).map_or(Ok(None), |view| node_of(view, node, "--node"))?;
     let node = known.or(node).unwrap_or(client.node_id().await?);

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::control::PlanVolumeMoveRequest;
-use api::node::{ImagePullRequest, VolumePart, VolumeSendRequest};
+use api::node::{ImagePullRequest, VolumePart};
 use cluster::limits::MOVE_LEASE_MS;
 use cluster::view::{ServiceView, VolumePlan};
 use cluster::{DataAction, MoveStep, NodeId, RunState, Task, Version, VolumeName};
 
-use super::stream::{Download, Meter, Upload};
+use super::stream::{Download, Meter, Pipe, Upload, copy};
 use super::{find, node_of, without_data};
 use crate::Client;
 use crate::failure::{Failure, Outcome};
@@ -117,13 +117,6 @@ struct Move<'a> {
     plan: &'a VolumePlan,
 }
 
-/// The transfer of one volume.
-struct Pipe<'a> {
-    download: Download,
-    upload: Upload,
-    meter: Meter<'a>,
-}
-
 impl Move<'_> {
     /// Moves the volumes. The inner result says whether the services have started again.
     async fn run(self, board: &Board) -> Outcome<Outcome> {
@@ -135,37 +128,15 @@ impl Move<'_> {
                 .find(|view| view.node.id == id)
                 .map_or("", |view| view.node.name())
         };
-        let source = self
-            .client
-            .on_answering(moving.from, name_of(moving.from))
-            .await?;
-        let target = self
-            .client
-            .on_answering(moving.to, name_of(moving.to))
-            .await?;
+        let on = |node| self.client.on_answering(node, name_of(node));
+        let (source, target) = (on(moving.from).await?, on(moving.to).await?);
         let stays = |failure: Failure| {
             failure.hint(format!(
                 "the data on node {} is whole, and stays in use",
                 name_of(moving.from)
             ))
         };
-        let mut pipes = Vec::new();
-        for VolumeName(name) in &self.plan.volumes {
-            let upload = Upload::open(
-                target.clone(),
-                VolumePart {
-                    name: name.clone(),
-                    move_id: moving.id,
-                    ..Default::default()
-                },
-            )
-            .await?;
-            pipes.push(Pipe {
-                download: Download::open(source.clone()).await?,
-                upload,
-                meter: Meter::new(board, name),
-            });
-        }
+        let mut pipes = self.open_pipes(&source, &target, board).await?;
         copy_images(target, &self.tasks().await?).await;
         for _ in 0..MOVE_PASSES {
             let start = Instant::now();
@@ -174,10 +145,12 @@ impl Move<'_> {
                 break;
             }
         }
-        let (stopped_at, version) = (
-            Instant::now(),
-            self.take(MoveStep::Stop).await.map_err(stays)?,
-        );
+        let show_done = |pipes: &[Pipe<'_>], note: &str| {
+            let text = format!("moved to {}", name_of(moving.to));
+            pipes.iter().for_each(|pipe| pipe.meter.done(&text, note));
+        };
+        let stopped_at = Instant::now();
+        let version = self.take(MoveStep::Stop).await.map_err(stays)?;
         let switched = tokio::select! {
             switched = self.switch(&mut pipes, version) => switched,
             failure = self.renew() => Err(failure),
@@ -185,6 +158,10 @@ impl Move<'_> {
         if switched.is_err() {
             // If this fails, too, the scheduler does the same.
             let _ = self.take(MoveStep::Cancel).await;
+            if self.has_finished().await {
+                show_done(&pipes, ", and the old node has failed");
+                return Ok(Ok(()));
+            }
         }
         let tasks = switched.map_err(stays)?;
         let version = self
@@ -197,19 +174,33 @@ impl Move<'_> {
                 || *service.run_of(task.slot) != RunState::Started
         };
         let started = self.wait_for_successors(&tasks, version, has_started).await;
-        let pause = if tasks.is_empty() {
-            String::new()
-        } else {
-            format!(
-                ", services stopped for {:.1}s",
-                stopped_at.elapsed().as_secs_f64()
-            )
-        };
-        pipes.iter().for_each(|pipe| {
-            pipe.meter
-                .done(&format!("moved to {}", name_of(moving.to)), &pause)
-        });
+        let seconds = stopped_at.elapsed().as_secs_f64();
+        let pause = format!(", services stopped for {seconds:.1}s");
+        show_done(&pipes, if tasks.is_empty() { "" } else { &pause });
         Ok(started)
+    }
+
+    /// Connects each volume on the old node to its copy on the new one.
+    async fn open_pipes<'b>(
+        &'b self,
+        source: &Client,
+        target: &Client,
+        board: &'b Board,
+    ) -> Outcome<Vec<Pipe<'b>>> {
+        let mut pipes = Vec::new();
+        for VolumeName(name) in &self.plan.volumes {
+            let part = VolumePart {
+                name: name.clone(),
+                move_id: self.plan.moving.id,
+                ..Default::default()
+            };
+            pipes.push(Pipe {
+                upload: Upload::open(target.clone(), part).await?,
+                download: Download::open(source.clone()).await?,
+                meter: Meter::new(board, name),
+            });
+        }
+        Ok(pipes)
     }
 
     async fn take(&self, step: MoveStep) -> Outcome<u64> {
@@ -223,6 +214,16 @@ impl Move<'_> {
             .await
     }
 
+    /// Returns whether the managers have completed the move, which they do if the old node fails after the last copy.
+    async fn has_finished(&self) -> bool {
+        let resources = self.client.clone().resources().await.unwrap_or_default();
+        self.plan.volumes.iter().all(|name| {
+            find(&resources, &name.0).is_ok_and(|view| {
+                view.volume.is_on(self.plan.moving.to) && view.volume.tracking.moving.is_none()
+            })
+        })
+    }
+
     /// Keeps the services stopped until that fails.
     async fn renew(&self) -> Failure {
         loop {
@@ -233,19 +234,29 @@ impl Move<'_> {
         }
     }
 
-    /// Returns the tasks that use the old copies.
+    /// Returns the tasks that use the old copies, also through `volumes_from`.
     async fn tasks(&self) -> Outcome<Vec<Task>> {
-        let uses = |task: &Task| {
-            task.node == self.plan.moving.from
-                && task.volumes().any(|name| self.plan.volumes.contains(name))
-        };
-        Ok(self
+        let here = self
             .client
             .clone()
-            .tasks(uses)
-            .await?
-            .into_iter()
-            .map(|view| view.task)
+            .tasks(|task| task.node == self.plan.moving.from)
+            .await?;
+        let uses = |task: &Task| task.volumes().any(|name| self.plan.volumes.contains(name));
+        let inherits = |task: &Task| {
+            let mut users = here.iter().map(|view| &view.task).filter(|user| uses(user));
+            !task.spec.compose.volumes_from.is_empty()
+                && users.any(|user| {
+                    user.service.stack == task.service.stack
+                        && task
+                            .spec
+                            .owners()
+                            .any(|owner| owner == user.service.service)
+                })
+        };
+        let tasks = here.iter().map(|view| &view.task);
+        Ok(tasks
+            .filter(|task| uses(task) || inherits(task))
+            .cloned()
             .collect())
     }
 
@@ -337,30 +348,6 @@ impl Move<'_> {
         }
         Ok(())
     }
-}
-
-/// Copies the changes of all volumes.
-async fn copy(pipes: &mut [Pipe<'_>], is_last: bool) -> Outcome {
-    for Pipe {
-        download,
-        upload,
-        meter,
-    } in pipes
-    {
-        download
-            .request(VolumeSendRequest {
-                name: meter.name.to_owned(),
-                is_move: true,
-                is_last,
-            })
-            .await;
-        while let Some(data) = download.next().await? {
-            meter.add(if is_last { "verifying" } else { "copying" }, data.len());
-            upload.send(data).await?;
-        }
-        upload.confirmed().await?;
-    }
-    Ok(())
 }
 
 /// Gives the new node the images while the services still run. If that fails, their new tasks try again.

@@ -154,3 +154,34 @@ impl<'a> Meter<'a> {
             .show(self.name, text, format!("{size}{note}"), Status::Done);
     }
 }
+
+/// The transfer of one volume.
+pub(super) struct Pipe<'a> {
+    pub(super) download: Download,
+    pub(super) upload: Upload,
+    pub(super) meter: Meter<'a>,
+}
+
+/// Copies the changes of all volumes.
+pub(super) async fn copy(pipes: &mut [Pipe<'_>], is_last: bool) -> Outcome {
+    for Pipe {
+        download,
+        upload,
+        meter,
+    } in pipes
+    {
+        download
+            .request(VolumeSendRequest {
+                name: meter.name.to_owned(),
+                is_move: true,
+                is_last,
+            })
+            .await;
+        while let Some(data) = download.next().await? {
+            meter.add(if is_last { "verifying" } else { "copying" }, data.len());
+            upload.send(data).await?;
+        }
+        upload.confirmed().await?;
+    }
+    Ok(())
+}

@@ -54,7 +54,7 @@ pub(super) async fn restore(
     let key = secret_from(&args.key, "key")?;
     let restored = client.restore(&args.file, key, args.node.options()).await?;
     let text = format!("{} restored", restored.cluster);
-    let note = format!("{} leads, epoch {}", restored.name, restored.epoch);
+    let note = format!("{} leads", restored.name);
     show_done("cluster", &text, &note, output);
     args.node.install_service(client, global, output).await?;
     output.note("Run this on each node that still exists. Its containers keep running:");
@@ -85,10 +85,7 @@ pub(super) async fn recover(client: &mut Client, force: bool, output: &Output) -
     }
     let recovered = client.recover(false).await?;
     let text = format!("{} recovered", recovered.cluster);
-    let note = format!(
-        "{} leads, epoch {}; workers reconnect by themselves",
-        recovered.name, recovered.epoch
-    );
+    let note = format!("{} leads; workers reconnect by themselves", recovered.name);
     show_done("cluster", &text, &note, output);
     Ok(())
 }

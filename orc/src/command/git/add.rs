@@ -34,7 +34,10 @@ pub(super) async fn run(
     output: &Output,
 ) -> Outcome {
     let mut client = Client::connect(&global.dirs()?).await?;
-    let (name, settings) = args.options.new_source(&args.url, &mut client).await?;
+    let (name, settings) = args
+        .options
+        .new_source(&args.url, global, &mut client, output)
+        .await?;
     if sources.list().await?.iter().any(|known| known.name == name) {
         return Err(Failure::new(format!("source `{name}` exists already"))
             .hint("choose another name with `--name`, or change it with `orc git set`"));

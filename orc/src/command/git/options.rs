@@ -10,6 +10,8 @@ use client::source::{Remote, check_url, split_credentials};
 use serde_json::json;
 
 use super::credentials::Credentials;
+use crate::global::Global;
+use crate::output::Output;
 
 const DEFAULT_INTERVAL_MS: u64 = 60_000;
 
@@ -31,7 +33,7 @@ pub(crate) struct Options {
     /// Allow an unencrypted URL
     #[arg(long)]
     insecure: bool,
-    /// Set a variable for the Compose files
+    /// Set a variable for the Compose files; `--env-file FILE` stores those of a file as secrets
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_variable)]
     env: Vec<(String, String)>,
     /// Reject everything that gives a container access to its node
@@ -49,12 +51,15 @@ impl Options {
     pub(super) async fn new_source(
         &self,
         url: &str,
+        global: &Global,
         client: &mut Client,
+        output: &Output,
     ) -> Outcome<(String, SourceSettings)> {
         let mut settings = SourceSettings {
             interval_ms: DEFAULT_INTERVAL_MS,
             ..SourceSettings::default()
         };
+        store_variables(&mut settings, global, client, output).await?;
         self.apply(Some(url), &mut settings, client).await?;
         Ok((
             self.name.clone().unwrap_or_else(|| name_of(&settings.url)),
@@ -85,7 +90,10 @@ impl Options {
                 .collect();
             settings.path = parts.join("/");
         }
-        settings.env.extend(self.env.iter().cloned());
+        for (name, value) in &self.env {
+            settings.secret_env.remove(name);
+            settings.env.insert(name.clone(), value.clone());
+        }
         settings.interval_ms = self.interval.unwrap_or(settings.interval_ms);
         settings.restricted = self.restricted.unwrap_or(settings.restricted);
         settings.adopt = self.adopt.unwrap_or(settings.adopt);
@@ -123,6 +131,24 @@ impl Options {
         };
         Ok(())
     }
+}
+
+/// Stores the variables of `--env-file` as secrets. They replace those of `--env` from earlier commands.
+pub(super) async fn store_variables(
+    settings: &mut SourceSettings,
+    global: &Global,
+    client: &mut Client,
+    output: &Output,
+) -> Outcome {
+    let request = client::project::request(Default::default())?;
+    for line in client::one_off::variables(&global.env_files, &request, output)? {
+        let (name, value) = parse_variable(&line).map_err(Failure::new)?;
+        settings.env.remove(&name);
+        settings
+            .secret_env
+            .insert(name, client.put_blob(value.as_bytes()).await?);
+    }
+    Ok(())
 }
 
 /// Returns the name of this node, or the host name outside a cluster.

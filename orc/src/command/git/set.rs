@@ -6,7 +6,7 @@ use client::failure::Outcome;
 use client::source::Sources;
 
 use super::credentials::hand_over_key;
-use super::options::Options;
+use super::options::{Options, store_variables};
 use super::{find, sync};
 use crate::global::Global;
 use crate::output::Output;
@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// New URL or path
     #[arg(long)]
     url: Option<String>,
-    /// Remove a variable of `--env`
+    /// Remove a variable of `--env` or `--env-file`
     #[arg(long, value_name = "KEY")]
     unset_env: Vec<String>,
     /// The source
@@ -38,7 +38,10 @@ pub(super) async fn run(
 ) -> Outcome {
     let mut settings = find(sources, &args.source).await?.settings;
     let mut client = Client::connect(&global.dirs()?).await?;
-    settings.env.retain(|key, _| !args.unset_env.contains(key));
+    for variables in [&mut settings.env, &mut settings.secret_env] {
+        variables.retain(|key, _| !args.unset_env.contains(key));
+    }
+    store_variables(&mut settings, global, &mut client, output).await?;
     args.options
         .apply(args.url.as_deref(), &mut settings, &mut client)
         .await?;

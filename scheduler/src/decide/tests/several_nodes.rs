@@ -163,7 +163,7 @@ fn a_task_waits_for_the_node_with_its_volume() {
     assert_eq!(places(&bench), before);
     assert_eq!(
         bench.waits(),
-        "db-1: the data of volume `hello_data` is on node `a`, which is down"
+        "db-1: the data of volume `hello_data` is on node `a`, which is down; `orc volume forget hello_data` starts without it"
     );
     bench.node(1, |_| {});
     bench.converge();
@@ -282,8 +282,7 @@ fn a_task_waits_for_its_volume_on_a_node_that_left() {
     leave(&mut bench, 1);
     bench.converge();
     assert_eq!(places(&bench), [""; 0]);
-    let text =
-        "db-1: the data of volume `hello_data` is on node `a`, which left the cluster (permanent)";
+    let text = "db-1: the data of volume `hello_data` is on node `a`, which left the cluster; `orc volume forget hello_data` starts without it (permanent)";
     assert_eq!(bench.waits(), text);
     // The node joins again.
     bench.state.cluster = None;

@@ -1,0 +1,179 @@
+//! Keeps stacks from getting another name by accident. The names of volumes begin with that of their stack.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use cluster::compose_spec::manifest::StackEntry;
+use cluster::{
+    Place, RevisionOrigin, ServiceKey, ServiceSpec, Source, StackName, StackSpec, State,
+};
+
+/// The stacks that exist when a commit is read.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// The followed stacks that run or have run from a directory.
+    by_directory: BTreeSet<(PathBuf, String)>,
+    /// The stacks of which only volumes are left.
+    remains: BTreeSet<String>,
+    /// The stacks that have a history.
+    known: BTreeSet<StackName>,
+    /// The data of the running stacks whose place a new one could take.
+    data: Vec<Data>,
+    /// The services of those among them that come from `orc up`.
+    adoptable: BTreeMap<StackName, BTreeSet<String>>,
+}
+
+/// Something that a service can write to.
+struct Data {
+    key: ServiceKey,
+    image: String,
+    place: Place,
+}
+
+impl Names {
+    pub(crate) fn of(state: &State, name: &str, source: &Source) -> Self {
+        let mut names = Self::default();
+        for (stack, history) in &state.histories {
+            names.known.insert(stack.clone());
+            let mut origins = history
+                .revisions
+                .iter()
+                .map(|revision| &revision.note.origin);
+            let is_ours = match state.owner_of(stack) {
+                Some((owner, ..)) => owner == name,
+                None => origins.any(|origin| matches!(origin, RevisionOrigin::Source { .. })),
+            };
+            for file in history.config_files.iter().filter(|_| is_ours) {
+                let directory = directory_of(file);
+                names
+                    .by_directory
+                    .insert((directory.to_owned(), stack.0.clone()));
+            }
+        }
+        let owners = state.volumes.values().map(|volume| &volume.stack);
+        names.remains = owners
+            .filter(|stack| !names.known.contains(*stack))
+            .map(|stack| stack.0.clone())
+            .collect();
+        let adopts =
+            source.settings.adopt && source.stacks.values().all(|stack| stack.applied.is_none());
+        for (key, service) in state.services().filter(|(_, service)| !service.removing) {
+            let is_replaceable = match state.owner_of(&key.stack) {
+                Some((owner, _, stack)) => owner == name && stack.removal.is_none(),
+                None if adopts => names
+                    .adoptable
+                    .entry(key.stack.clone())
+                    .or_default()
+                    .insert(key.service.clone()),
+                None => false,
+            };
+            if is_replaceable {
+                let anonymous = state.anonymous_volumes(&key, None);
+                let anonymous =
+                    anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
+                names
+                    .data
+                    .extend(places(&service.spec).chain(anonymous).map(|place| Data {
+                        key: key.clone(),
+                        image: repository(&service.spec, &key.stack),
+                        place,
+                    }));
+            }
+        }
+        names
+    }
+
+    /// Returns the name of a discovered stack. A stack that runs under the name of its directory keeps that one, which
+    /// orc 0.1 has given it in spite of `name`. `declared` is that of `StackLoader::declared_name`.
+    pub(crate) fn of_directory(
+        &self,
+        name: &str,
+        entry: &StackEntry,
+        declared: impl FnOnce() -> Option<String>,
+    ) -> String {
+        // After `up --override`, the directory is in a clone on the user's disk.
+        let is_here = |found: &Path| {
+            *found == entry.path || found.is_absolute() && found.ends_with(&entry.path)
+        };
+        let here = self.by_directory.iter().filter(|(found, _)| is_here(found));
+        let mut running = here.map(|(_, stack)| stack.as_str());
+        if self.remains.contains(name) || running.clone().any(|stack| stack == name) {
+            return name.to_owned();
+        }
+        // A mistake in its files must not make it another stack.
+        let found = declared().or_else(|| running.next().map(str::to_owned));
+        found
+            .filter(|found| !found.is_empty())
+            .unwrap_or_else(|| name.to_owned())
+    }
+
+    /// Refuses a new stack with a service of one that the commit lacks, but without the data of that service. `spec` is
+    /// `None` if a mistake hides it.
+    pub(crate) fn check_new<T>(
+        &self,
+        name: &StackName,
+        spec: Option<&StackSpec>,
+        defined: &BTreeMap<StackName, T>,
+    ) -> Result<(), String> {
+        let is_left = |Data { key, image, place }: &&Data| {
+            let adoptable = self.adoptable.get(&key.stack);
+            let Some(new) = spec else {
+                return adoptable.is_none();
+            };
+            adoptable.is_none_or(|services| services.iter().eq(new.services.keys()))
+                && new.services.get(&key.service).is_some_and(|service| {
+                    repository(service, name) == *image
+                        && places(service).all(|found| found != *place)
+                })
+        };
+        let mut dropped = self
+            .data
+            .iter()
+            .filter(|data| !defined.contains_key(&data.key.stack));
+        let Some(Data { key, place, .. }) =
+            dropped.find(is_left).filter(|_| !self.known.contains(name))
+        else {
+            return Ok(());
+        };
+        let old = &key.stack;
+        let advice = match self.adoptable.contains_key(old) {
+            true => "set `--adopt=false`".to_owned(),
+            false => format!("run `orc -p {old} down --override` and `orc git sync`"),
+        };
+        Err(format!(
+            "stack `{name}` looks like `{old}` under another name, and would start without its data in `{place}`; keep the name \
+             with `name: {old}`, or {advice}"
+        ))
+    }
+}
+
+/// Returns the directory of a Compose file, which is named `SOURCE:PATH` or has an absolute path.
+pub(crate) fn directory_of(file: &str) -> &Path {
+    let path = file.split_once(':').filter(|_| !file.starts_with('/'));
+    Path::new(path.map_or(file, |(_, path)| path))
+        .parent()
+        .unwrap_or(Path::new(""))
+}
+
+/// Returns the named volumes and the writable paths of a service.
+fn places(spec: &ServiceSpec) -> impl Iterator<Item = Place> {
+    let writable = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
+    writable.filter_map(|mount| {
+        let named = || {
+            Some(Place::Volume(
+                spec.volumes.get(mount.source.as_ref()?)?.clone(),
+            ))
+        };
+        spec.place_of(mount).or_else(named)
+    })
+}
+
+/// Returns the image of a service without its tag, and without the stack's name if it is built.
+fn repository(spec: &ServiceSpec, stack: &StackName) -> String {
+    let image = spec.compose.image.as_deref().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or(image);
+    let name = last.split([':', '@']).next().unwrap_or(last);
+    name.strip_prefix(&format!("{stack}-"))
+        .unwrap_or(name)
+        .to_owned()
+}
