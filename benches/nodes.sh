@@ -1,11 +1,11 @@
 # Functions for measurements that run the same work on a cluster of orc and on Docker Swarm. The scripts source this file.
 #
-# PEER names the script that creates the swarm, by default ../shared/peers/bench-swarm-multi.sh. Without it, only orc is
+# PEER names the script that creates the swarm. Without it, only orc is
 # measured. Processor times are those of the whole machine, so nothing else should run.
 
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 nodes=$PWD/examples/cluster/nodes.sh
-peer=$(realpath -m "${PEER:-../shared/peers/bench-swarm-multi.sh}")
+peer=${PEER:+$(realpath "$PEER")}
 export ORC=$orc ORC_NODES=$work/nodes
 trap '"$nodes" down >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 
@@ -50,7 +50,7 @@ compare() {
 
 # with_swarm MANAGERS WORKERS FUNCTION : runs a function while a swarm exists. `d N ARGS...` is docker on node N.
 with_swarm() {
-    [ -f "$peer" ] || { echo "Swarm is not measured: $peer does not exist" >&2; return; }
+    [ -f "$peer" ] || { echo "Swarm is not measured: PEER does not name a script" >&2; return; }
     (
         set +e
         MANAGERS=$1 WORKERS=$2 MULTI_LIB=1

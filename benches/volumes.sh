@@ -21,6 +21,7 @@ name: shop
 services:
   db:
     image: postgres:17
+    command: postgres
     restart: always
     environment: {POSTGRES_PASSWORD: word}
     volumes: [data:/var/lib/postgresql/data]

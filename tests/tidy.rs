@@ -49,7 +49,9 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 13] = [
+const UNSAFE: [&str; 15] = [
+    "host-ops/src/names.rs",
+    "tests/skip/lib.rs",
     "images/src/snapshot/quota.rs",
     "overlay-net/src/legacy.rs",
     "overlay-net/src/link/netns.rs",

@@ -226,6 +226,7 @@ fn credentials(config: &AgentConfig) -> images::Credentials {
         podman_logins: config.podman_logins.clone(),
         docker_certs: config.docker_certs.clone(),
         docker_daemon: config.docker_daemon.clone(),
+        ..Default::default()
     }
 }
 

@@ -4,6 +4,10 @@
 //! Specs, views and statuses are sent as JSON of `cluster` types ([`convert`]), so that the proto files need not
 //! repeat them.
 
+#[cfg(test)]
+#[macro_use]
+extern crate skip;
+
 pub mod assignments;
 pub mod chunks;
 pub mod clients;

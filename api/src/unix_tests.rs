@@ -128,14 +128,11 @@ async fn as_a_foreigner() {
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
 }
 
-#[tokio::test]
+#[test]
 async fn a_foreigner_is_refused() {
     use std::os::unix::fs::PermissionsExt;
 
-    if !rustix::process::geteuid().is_root() {
-        // Only root can switch to another user.
-        return;
-    }
+    skip::unless_privileged();
     let served = serve_as(0);
     let socket = served.directory.path().join("socket");
     for (path, mode) in [(served.directory.path(), 0o755), (socket.as_path(), 0o777)] {

@@ -12,7 +12,11 @@ use crate::failure::Outcome;
 
 impl Client {
     /// Uploads an image. The last message has its digest.
-    pub async fn push(&mut self, request: ImagePushRequest) -> Outcome<Streaming<ImageProgress>> {
+    pub async fn push(
+        &mut self,
+        mut request: ImagePushRequest,
+    ) -> Outcome<Streaming<ImageProgress>> {
+        request.environment = self.environment();
         let doing = format!("cannot push `{}`", request.reference);
         let reply = self.node.image_push(self.request(request)).await;
         Ok(reply
@@ -21,7 +25,8 @@ impl Client {
     }
 
     /// Checks and stores credentials for a registry, or removes them.
-    pub async fn log_in(&mut self, request: LoginRequest) -> Outcome<LoginReply> {
+    pub async fn log_in(&mut self, mut request: LoginRequest) -> Outcome<LoginReply> {
+        request.environment = self.environment();
         let doing = match request.user.is_empty() {
             true => "cannot log out",
             false => "cannot log in",

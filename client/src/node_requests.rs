@@ -28,6 +28,12 @@ impl Client {
         request
     }
 
+    /// Returns the variables that credential helpers get. They can hold secrets, so they stay on this host.
+    pub(crate) fn environment<T: FromIterator<(String, String)>>(&self) -> T {
+        let variables = crate::project::environment().into_iter();
+        variables.filter(|_| self.target.is_none()).collect()
+    }
+
     /// Returns a small file of the node, unless it does not exist.
     pub async fn read_host_file(&mut self, path: &str) -> Outcome<Option<Vec<u8>>> {
         let request = self.request(api::node::HostFileRequest {
@@ -164,7 +170,11 @@ impl Client {
     }
 
     /// Builds an image.
-    pub async fn build(&mut self, request: ImageBuildRequest) -> Outcome<Streaming<BuildProgress>> {
+    pub async fn build(
+        &mut self,
+        mut request: ImageBuildRequest,
+    ) -> Outcome<Streaming<BuildProgress>> {
+        request.environment = self.environment();
         let reply = self.node.image_build(self.request(request)).await;
         Ok(reply
             .map_err(|status| refusal("cannot build the image", &status))?
@@ -172,7 +182,11 @@ impl Client {
     }
 
     /// Pulls an image.
-    pub async fn pull(&mut self, request: ImagePullRequest) -> Outcome<Streaming<ImageProgress>> {
+    pub async fn pull(
+        &mut self,
+        mut request: ImagePullRequest,
+    ) -> Outcome<Streaming<ImageProgress>> {
+        request.environment = self.environment();
         let doing = format!("cannot pull `{}`", request.reference);
         let reply = self.node.image_pull(self.request(request)).await;
         Ok(reply
@@ -201,7 +215,8 @@ impl Client {
     }
 
     /// Returns the full name of an image with its current digest from the registry.
-    pub async fn resolve_image(&mut self, request: ImageResolveRequest) -> Outcome<String> {
+    pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
+        request.environment = self.environment();
         let doing = format!("cannot find the digest of `{}`", request.reference);
         let reply = self.node.image_resolve(self.request(request)).await;
         Ok(reply

@@ -211,7 +211,7 @@ fn working_dir() -> Outcome<PathBuf> {
 }
 
 /// Returns the environment of this process, without names and values that are not UTF-8.
-fn environment() -> BTreeMap<String, String> {
+pub(crate) fn environment() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect()
@@ -222,16 +222,9 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Returns the user's home directory. System services have no `HOME`, and a static program cannot rely on getpwuid(3).
+/// Returns the user's home directory. System services have no `HOME`.
 fn home() -> Option<String> {
-    variable("HOME").or_else(|| {
-        let uid = rustix::process::geteuid().as_raw().to_string();
-        let users = std::fs::read_to_string("/etc/passwd").ok()?;
-        let user = users
-            .lines()
-            .find(|line| line.split(':').nth(2) == Some(&uid))?;
-        user.split(':').nth(5).map(str::to_owned)
-    })
+    variable("HOME").or_else(|| host_ops::names::home_of(rustix::process::geteuid().as_raw()))
 }
 
 /// Returns the path of Docker's configuration file, which contains the credentials for registries.

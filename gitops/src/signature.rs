@@ -7,8 +7,9 @@ use ring::hmac;
 
 use crate::limits::WEBHOOK_CLOCK_SECONDS;
 
-/// Headers with the HMAC-SHA256 of the body in hexadecimal. GitHub's begins with `sha256=`.
-const SIGNATURES: [&str; 3] = [
+/// Headers with the HMAC-SHA256 of the body in hexadecimal. Those of GitHub and Bitbucket begin with `sha256=`.
+const SIGNATURES: [&str; 4] = [
+    "x-hub-signature",
     "x-hub-signature-256",
     "x-gitea-signature",
     "x-forgejo-signature",
@@ -120,6 +121,7 @@ mod tests {
             &github.replace("e17", "e18"),
             false,
         );
+        check(SECRET, "x-hub-signature", &github, true);
         check("other", "x-hub-signature-256", &github, false);
         check(SECRET, "x-gitea-signature", SIGNATURE, true);
         check(SECRET, "x-forgejo-signature", &SIGNATURE[..62], false);

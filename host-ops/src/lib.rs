@@ -3,3 +3,4 @@
 pub mod file;
 pub mod git;
 pub mod mounts;
+pub mod names;

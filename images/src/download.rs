@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use reqwest::{StatusCode, Url, header};
 
 use crate::digest::Hasher;
-use crate::registry::{Attempts, Auth, Failure, Http, Pace, check};
+use crate::registry::{Attempts, Auth, Body, Failure, Http, check};
 use crate::{Digest, Error, Result, limits};
 
 /// A file that was downloaded.
@@ -59,7 +59,7 @@ async fn receive(
     if response.status() == StatusCode::NOT_MODIFIED {
         return Ok(None);
     }
-    let mut response = check(response).await?;
+    let response = check(response).await?;
     let text = |name| {
         response
             .headers()
@@ -70,14 +70,11 @@ async fn receive(
     };
     let (tag, modified) = (text(header::ETAG), text(header::LAST_MODIFIED));
     let disk = |error: std::io::Error| Failure::permanent(format!("cannot store it: {error}"));
-    let (mut hasher, mut bytes, mut pace) = (Hasher::default(), 0, Pace::new(Instant::now()));
-    while let Some(chunk) = response.chunk().await? {
+    let (mut hasher, mut bytes, mut body) = (Hasher::default(), 0, Body::of(response));
+    while let Some(chunk) = body.next().await? {
         bytes += chunk.len() as u64;
         if bytes > limits::BLOB_BYTES {
             return Err(Failure::permanent("it is too large"));
-        }
-        if pace.is_too_slow(Instant::now(), chunk.len()) {
-            return Err(Failure::permanent("the server sends it too slowly"));
         }
         hasher.update(&chunk);
         file.write_all(&chunk).map_err(disk)?;

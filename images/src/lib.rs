@@ -10,6 +10,10 @@
 //!                                                       └───────────► index.json (names, images), written last
 //! ```
 
+#[cfg(test)]
+#[macro_use]
+extern crate skip;
+
 mod archive;
 mod build;
 mod clock;
@@ -32,8 +36,6 @@ mod reference;
 mod registry;
 pub mod snapshot;
 mod store;
-#[cfg(test)]
-mod testing;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -124,6 +126,8 @@ pub struct Credentials {
     /// Docker's `daemon.json`, whose `registry-mirrors` are tried before Docker Hub. If it is missing, there are no
     /// mirrors.
     pub docker_daemon: Option<PathBuf>,
+    /// The variables of the command that asks, for credential helpers.
+    pub environment: std::collections::BTreeMap<String, String>,
 }
 
 /// Progress of a pull or push. Sizes are in bytes.

@@ -72,12 +72,16 @@ pub const VOLUME_NAME_BYTES: usize = 255;
 /// Length of an image reference, in bytes.
 pub const REFERENCE_BYTES: usize = 1024;
 
-/// Time to establish a connection to a registry.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time to establish a connection to a registry. It includes the 5 s that a dead DNS server costs.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time without any data from a registry, after which a request fails.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Total time for a small request, such as a manifest or a token.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for uploads. Buffers hide the progress of their last megabytes, and registries verify a blob before they answer.
+pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// The longest wait that a registry can ask for with `Retry-After`.
+pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
+/// Time for one call of a credential helper, which may ask for a passphrase.
+pub const HELPER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of consecutive attempts without progress, after which a pull fails.
 pub const PULL_ATTEMPTS: u32 = 5;
 /// First delay between attempts. It doubles up to [`PULL_DELAY_MAX`].

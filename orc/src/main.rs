@@ -26,6 +26,7 @@ fn main() -> ExitCode {
     if program.as_bytes().ends_with(b"demo") {
         return demo::main(rest);
     }
+    host_ops::names::use_own_resolver();
     let words = || rest.iter().skip(1).cloned().collect();
     match rest.first().map(OsString::as_os_str).map(OsStr::as_bytes) {
         Some(b"shim") => exit_code(runtime::shim_main(words())),

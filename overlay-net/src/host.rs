@@ -298,8 +298,8 @@ impl Host {
         }
     }
 
-    /// Returns the message for users if the legacy packet filter drops packets of containers.
-    pub(crate) fn forwarding_blocker(&self) -> Option<String> {
+    /// Returns the message for users if a packet filter that the engine cannot change drops packets of containers.
+    pub(crate) fn forwarding_blocker(&mut self) -> Option<String> {
         // The device for other nodes has another name than the bridges.
         let prefix = match self.overlay_mtu() {
             Some(_) => self.names.prefix(),
@@ -309,12 +309,13 @@ impl Host {
             tracing::debug!("cannot read the legacy packet filter: {error}");
             false
         });
-        drops.then(|| {
+        let legacy = drops.then(|| {
             format!(
                 "the legacy packet filter of this host drops packets of containers; to allow them, run \
                  `iptables-legacy -A FORWARD -i {prefix}+ -j ACCEPT` and `iptables-legacy -A FORWARD -o {prefix}+ -j ACCEPT`"
             )
-        })
+        });
+        legacy.or_else(|| self.tables.rejecting_chain())
     }
 
     /// Removes everything with this engine's id.

@@ -3,6 +3,10 @@
 //!
 //! [`Net`] is the interface of this crate, which does not know about services or clusters.
 
+#[cfg(test)]
+#[macro_use]
+extern crate skip;
+
 mod apply;
 mod balance;
 mod check;

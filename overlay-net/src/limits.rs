@@ -44,8 +44,8 @@ pub const DNS_UDP: usize = 1_232;
 /// Questions of one container that wait for the machine's resolvers at a time.
 pub const DNS_FORWARDS: usize = 64;
 
-/// How long the machine's resolvers are waited for.
-pub const DNS_FORWARD: Duration = Duration::from_secs(4);
+/// The longest wait for one of the machine's resolvers, whatever `options timeout` says.
+pub const DNS_FORWARD: Duration = Duration::from_secs(30);
 
 /// Sets of servers that services ask for themselves; each has a resolver with a cache of its own.
 pub const DNS_RESOLVERS: usize = 256;

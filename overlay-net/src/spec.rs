@@ -220,6 +220,8 @@ pub struct DnsView {
     pub group: Option<String>,
     /// DNS servers for all other names. If empty, the resolvers of the host are used.
     pub resolvers: Vec<IpAddr>,
+    /// Domains in which other single words are looked up. If empty, those of the host are used.
+    pub search: Vec<String>,
     /// Whether all other names are reported as missing. No server then receives a query for them.
     pub isolated: bool,
 }

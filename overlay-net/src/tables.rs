@@ -184,6 +184,14 @@ impl Tables {
         Ok(())
     }
 
+    /// Returns a message for users if a chain of another program rejects the engine's packets.
+    pub(crate) fn rejecting_chain(&mut self) -> Option<String> {
+        let advice = crate::nft::rejects::advice(&mut self.socket, &self.names);
+        advice
+            .inspect_err(|error| tracing::debug!("cannot read the packet filter: {error}"))
+            .ok()?
+    }
+
     /// Returns the address families for which another engine turned on forwarding.
     pub(crate) fn guarded_by_others(&mut self) -> Result<BTreeSet<u8>> {
         foreign::guarded_by_others(&mut self.socket, &self.names)

@@ -230,6 +230,9 @@ pub struct InjectedFile {
     /// A file on the host whose content, at the time the container is created, precedes `content`. It may be missing.
     #[serde(default)]
     pub begins_with: Option<PathBuf>,
+    /// If this is not empty, only those lines of the host's file are used that start with one of these words.
+    #[serde(default)]
+    pub host_lines: Vec<String>,
     /// Not stored with the configuration, so that secrets stay in memory.
     #[serde(skip)]
     pub content: Vec<u8>,

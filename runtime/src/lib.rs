@@ -12,6 +12,10 @@
 //!    │  data_dir/containers/<id>/exit.json ◄── written once, atomically             │ seccomp, caps, user
 //! ```
 
+#[cfg(test)]
+#[macro_use]
+extern crate skip;
+
 mod asyncfd;
 mod bundle;
 mod cgroup;
@@ -33,8 +37,6 @@ mod session;
 mod shim;
 mod spec;
 mod status;
-#[cfg(test)]
-mod testing;
 mod user;
 
 /// The types that [`ContainerFiles`] uses.

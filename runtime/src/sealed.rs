@@ -147,9 +147,7 @@ mod tests {
 
     #[test]
     fn not_even_root_can_write_to_a_sealed_program() {
-        if !rustix::process::geteuid().is_root() {
-            return crate::testing::skip("needs root");
-        }
+        skip::unless_privileged();
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("prog");
         std::fs::write(&program, "text").unwrap();

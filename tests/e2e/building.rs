@@ -200,9 +200,7 @@ CMD [\"demo\", \"sleep\"]
 
 #[test]
 fn a_shell_opens_where_a_build_failed() {
-    let Some(machine) = Machine::with_images("build-shell") else {
-        return;
-    };
+    let machine = Machine::with_images("build-shell");
     machine.compose("services: {web: {build: .}}\n");
     let dockerfile = "FROM redis:7\nENV A=b\nWORKDIR /made\nRUN echo text > file\nRUN exit 4\n";
     machine.file("Dockerfile", dockerfile);

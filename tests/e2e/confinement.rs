@@ -144,7 +144,7 @@ fn programs_for_32_bits_run() {
     let machine = Machine::new("32-bits");
     std::fs::write(machine.work().join("exit7"), i386_program()).expect("it can be written");
     if machine.shell("chmod +x exit7 && ./exit7").code != 7 {
-        return; // This kernel does not run them.
+        skip::kernel_lacks("a kernel that runs programs for 32 bits");
     }
     machine.compose(
         "services: {box: {image: orc/demo, command: [/exit7], volumes: ['./exit7:/exit7']}}\n",

@@ -1,6 +1,9 @@
 //! End-to-end scenarios. Each has its own machine and uses only the `orc` program. It checks
 //! containers, sockets, packets and files, and messages only where they matter.
 
+#[macro_use]
+extern crate skip;
+
 mod attributes;
 mod building;
 mod cluster;
@@ -14,6 +17,7 @@ mod engine;
 mod errors;
 mod failed_updates;
 mod files;
+mod firewalls;
 mod git;
 mod health;
 mod hello;
@@ -27,6 +31,7 @@ mod mounts;
 mod names;
 mod networks;
 mod output;
+mod outside;
 mod placement;
 mod ports;
 mod pre_start;

@@ -166,6 +166,36 @@ fn a_platform_that_the_host_lacks_is_refused() {
     machine.leaves_nothing();
 }
 
+/// Runs a container through its life with a real OCI runtime.
+fn runs_with(runtime: &str) {
+    let machine = Machine::new(runtime);
+    skip::unless_installed(&[runtime]);
+    machine.compose(&format!(
+        "services: {{web: {{image: orc/demo, runtime: {runtime}, command: [demo, serve], ports: ['8080:80'], mem_limit: 64m}}}}"
+    ));
+    for command in ["up -d", "restart -t 1"] {
+        machine.run(command).ok();
+        machine.answers("127.0.0.1:8080");
+        machine
+            .run("exec -T web demo cat /etc/hosts")
+            .says("localhost");
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
+fn runc_runs_a_service() {
+    runs_with("runc");
+}
+
+#[test]
+fn crun_runs_a_service() {
+    if std::path::Path::new("/sys/fs/cgroup/unified").exists() {
+        skip::kernel_lacks("cgroups of one version, because crun refuses the hybrid mode");
+    }
+    runs_with("crun");
+}
+
 #[test]
 fn a_service_can_choose_a_runtime_of_the_host() {
     let machine = Machine::new("runtime");

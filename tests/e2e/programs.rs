@@ -27,9 +27,7 @@ fn check_graceful_exit(machine: &Machine, service: &str) {
 
 #[test]
 fn postgresql_runs_and_its_data_survive_it() {
-    let Some(machine) = Machine::with_images("postgresql") else {
-        return;
-    };
+    let machine = Machine::with_images("postgresql");
     machine.compose(
         "
 services:
@@ -99,9 +97,7 @@ volumes: {data: {}}
 
 #[test]
 fn redis_answers_by_name_and_keeps_its_data() {
-    let Some(machine) = Machine::with_images("redis") else {
-        return;
-    };
+    let machine = Machine::with_images("redis");
     machine.compose(
         "
 services:
@@ -140,9 +136,7 @@ volumes: {data: {}}
 
 #[test]
 fn nginx_serves_with_unprivileged_workers() {
-    let Some(machine) = Machine::with_images("nginx") else {
-        return;
-    };
+    let machine = Machine::with_images("nginx");
     machine.file("pages/index.html", "a page");
     machine.compose(
         "
@@ -186,9 +180,7 @@ services:
 
 #[test]
 fn caddy_uses_its_file_capability_as_any_user() {
-    let Some(machine) = Machine::with_images("caddy") else {
-        return;
-    };
+    let machine = Machine::with_images("caddy");
     machine.compose(
         "
 services:
@@ -239,9 +231,7 @@ services:
 
 #[test]
 fn pull_and_up_replace_containers_of_an_older_image() {
-    let Some(machine) = Machine::with_images("newer") else {
-        return;
-    };
+    let machine = Machine::with_images("newer");
     // The name `mine:1` is given to two images in turn.
     machine.compose("services: {web: {image: 'mine:1', command: [sleep, infinity], init: true}}\n");
     machine.file(

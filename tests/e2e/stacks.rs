@@ -25,9 +25,7 @@ fn collect_answers(machine: &Machine, address: &str, count: usize) -> Vec<String
 
 #[test]
 fn web_with_database_and_cache_remembers_its_data() {
-    let Some(machine) = Machine::with_example("web-db-cache") else {
-        return;
-    };
+    let machine = Machine::with_example("web-db-cache");
     machine.orc(&["up", "-d", "--wait"]).ok();
     let page = machine
         .get("127.0.0.1:8080", "/")
@@ -65,9 +63,7 @@ fn web_with_database_and_cache_remembers_its_data() {
 
 #[test]
 fn votes_pass_through_queue_and_worker_into_the_result() {
-    let Some(machine) = Machine::with_example("voting") else {
-        return;
-    };
+    let machine = Machine::with_example("voting");
     machine.orc(&["up", "-d", "--wait"]).ok();
     assert_eq!(
         machine.get("127.0.0.1:8081", "/").expect("it answers").body,
@@ -111,9 +107,7 @@ fn votes_pass_through_queue_and_worker_into_the_result() {
 
 #[test]
 fn workers_start_after_the_migrations_and_do_every_job_once() {
-    let Some(machine) = Machine::with_example("queue") else {
-        return;
-    };
+    let machine = Machine::with_example("queue");
     machine.orc(&["up", "-d", "--wait"]).ok();
     machine
         .orc(&["logs", "migrate"])
@@ -170,9 +164,7 @@ fn workers_start_after_the_migrations_and_do_every_job_once() {
 
 #[test]
 fn a_proxy_follows_replicas_that_come_and_go() {
-    let Some(machine) = Machine::with_example("proxy-replicas") else {
-        return;
-    };
+    let machine = Machine::with_example("proxy-replicas");
     let replicas = || {
         let mut names = collect_answers(&machine, "127.0.0.1:8080", 20);
         names.sort();
@@ -198,9 +190,7 @@ fn a_proxy_follows_replicas_that_come_and_go() {
 
 #[test]
 fn monitoring_finds_the_host_and_every_replica() {
-    let Some(machine) = Machine::with_example("monitoring") else {
-        return;
-    };
+    let machine = Machine::with_example("monitoring");
     machine.orc(&["up", "-d", "--wait"]).ok();
     let count = |what: &str, number: usize| {
         let path = format!("/api/v1/query?query=count({what})");
@@ -218,9 +208,7 @@ fn monitoring_finds_the_host_and_every_replica() {
 
 #[test]
 fn a_site_has_tls_from_its_own_root_certificate() {
-    let Some(machine) = Machine::with_example("site-tls") else {
-        return;
-    };
+    let machine = Machine::with_example("site-tls");
     machine.orc(&["up", "-d", "--wait"]).ok();
     let root = || {
         machine
@@ -256,9 +244,7 @@ print(r.urlopen('https://localhost', context=context).read().decode())
 
 #[test]
 fn a_backup_restores_deleted_data() {
-    let Some(machine) = Machine::with_example("backup") else {
-        return;
-    };
+    let machine = Machine::with_example("backup");
     machine.orc(&["up", "-d", "--wait"]).ok();
     let sql = |query: &str| {
         machine.orc(&[
@@ -287,9 +273,7 @@ fn a_backup_restores_deleted_data() {
 
 #[test]
 fn a_broker_keeps_messages_for_disconnected_clients() {
-    let Some(machine) = Machine::with_example("broker") else {
-        return;
-    };
+    let machine = Machine::with_example("broker");
     machine.orc(&["up", "-d", "--wait"]).ok();
     let recorded = |text: &str| machine.orc(&["logs", "recorder"]).ok().contains(text);
     eventually("sensors are heard", || recorded("sensors/"));

@@ -15,7 +15,7 @@ use super::leftovers::Running;
 use super::run::file;
 use super::{Build, Builder, failed};
 use crate::chain;
-use crate::core::translate::files::NAMESERVER;
+use crate::core::translate::files::resolver_file;
 
 /// The network that all builds share. Names of the networks of users begin with a letter or a digit.
 pub(super) const NETWORK: &str = "_builds";
@@ -39,7 +39,7 @@ impl Build {
         run: &Run,
         config: &mut ContainerConfig,
     ) -> Result<(), Diagnostic> {
-        let (mut gateway, mut resolver) = (Ipv4Addr::LOCALHOST, String::new());
+        let mut gateway = Ipv4Addr::LOCALHOST;
         match (run.network, self.request.network.as_str()) {
             (Network::None, _) | (Network::Default, "none") => {}
             (_, "host") => config.host_network = true,
@@ -50,7 +50,6 @@ impl Build {
             (Network::Default, _) => {
                 config.netns = Some(self.connect(step, stage).await?);
                 gateway = self.builder.subnet().gateway;
-                resolver = format!("nameserver {NAMESERVER}\noptions ndots:0\n");
             }
         }
         let mut hosts = format!("127.0.0.1\tlocalhost {}\n::1\tlocalhost\n", config.hostname);
@@ -65,13 +64,15 @@ impl Build {
                 .replace("host-gateway", &gateway.to_string());
             hosts += &format!("{address}\t{name}\n");
         }
-        for (path, text) in [("/etc/hosts", hosts), ("/etc/resolv.conf", resolver)] {
-            config.files.push(InjectedFile {
-                begins_with: config.host_network.then(|| path.into()),
-                writable: true,
-                ..file(path, text.into_bytes(), 0o644)
-            });
-        }
+        let hosts = InjectedFile {
+            begins_with: config.host_network.then(|| "/etc/hosts".into()),
+            writable: true,
+            ..file("/etc/hosts", hosts.into_bytes(), 0o644)
+        };
+        let servers = config.host_network.then_some(&[][..]);
+        config
+            .files
+            .extend([hosts, resolver_file(servers, &[], &[])]);
         Ok(())
     }
 

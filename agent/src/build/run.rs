@@ -237,6 +237,7 @@ pub(super) fn file(target: &str, content: Vec<u8>, mode: u32) -> InjectedFile {
     InjectedFile {
         target: target.to_owned(),
         begins_with: None,
+        host_lines: Vec::new(),
         content,
         mode,
         uid: Some(0),

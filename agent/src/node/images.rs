@@ -32,7 +32,7 @@ pub(super) fn stream_pull(
     request: ImagePullRequest,
 ) -> Answers<ImageProgress> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    let credentials = with_config(credentials, request.docker_config);
+    let credentials = with_config(credentials, request.docker_config, request.environment);
     tokio::spawn(async move {
         let policy = if request.always {
             PullPolicy::Always
@@ -96,15 +96,20 @@ pub(super) async fn resolve(
     credentials: Credentials,
     request: ImageResolveRequest,
 ) -> Result<ImageResolveReply, Status> {
-    let credentials = with_config(credentials, request.docker_config);
+    let credentials = with_config(credentials, request.docker_config, request.environment);
     let pinned = crate::pull::resolve(images, request.reference, credentials).await;
     Ok(ImageResolveReply {
         pinned: pinned.map_err(|error| status(&error))?.to_string(),
     })
 }
 
-/// Uses the client's `config.json` instead of the engine's, if there is one.
-pub(super) fn with_config(mut credentials: Credentials, docker_config: String) -> Credentials {
+/// Uses the client's `config.json` and variables instead of the engine's, if there are any.
+pub(super) fn with_config(
+    mut credentials: Credentials,
+    docker_config: String,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Credentials {
+    credentials.environment.extend(environment);
     if !docker_config.is_empty() {
         credentials.docker_config = Some(docker_config.into());
     }

@@ -202,8 +202,11 @@ impl Node for NodeService {
         request: Request<ImageBuildRequest>,
     ) -> Answer<Self::ImageBuildStream> {
         let request = request.into_inner();
-        let credentials =
-            images::with_config(self.credentials.clone(), request.docker_config.clone());
+        let credentials = images::with_config(
+            self.credentials.clone(),
+            request.docker_config.clone(),
+            request.environment.clone(),
+        );
         Ok(Response::new(Box::pin(
             self.builder.build(request, credentials),
         )))

@@ -24,7 +24,7 @@ pub(super) fn push(
     request: ImagePushRequest,
 ) -> Answers<ImageProgress> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    let credentials = with_config(credentials, request.docker_config);
+    let credentials = with_config(credentials, request.docker_config, request.environment);
     let (layers, takes) = (Mutex::new(Layers::default()), answers.clone());
     let progress = move |progress: PullProgress| {
         let mut layers = layers.lock().unwrap_or_else(|error| error.into_inner());
@@ -65,7 +65,7 @@ pub(super) async fn log_in(
     credentials: Credentials,
     request: LoginRequest,
 ) -> Result<LoginReply, Status> {
-    let settings = with_config(credentials, request.docker_config);
+    let settings = with_config(credentials, request.docker_config, request.environment);
     let registry = match request.registry.as_str() {
         "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
         // `docker login` accepts URLs, too.
@@ -77,7 +77,7 @@ pub(super) async fn log_in(
     };
     let done = on_own_thread(async move || {
         if request.user.is_empty() {
-            let changed = images::log_out(&registry, &settings)?;
+            let changed = images::log_out(&registry, &settings).await?;
             let file = String::new();
             return Ok(LoginReply { changed, file });
         }

@@ -266,7 +266,8 @@ pub mod copy_part {
         Data(::prost::alloc::vec::Vec<u8>),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// `environment` has the variables of the command, for credential helpers. It is sent only to the engine of the same host.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePullRequest {
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
@@ -274,6 +275,11 @@ pub struct ImagePullRequest {
     pub always: bool,
     #[prost(string, tag = "3")]
     pub docker_config: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "4")]
+    pub environment: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageFromDockerRequest {
@@ -297,12 +303,17 @@ pub struct ImageProgress {
     #[prost(string, tag = "5")]
     pub digest: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageResolveRequest {
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub docker_config: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "3")]
+    pub environment: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The full name with the digest: `registry.example/app:1@sha256:...`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -416,6 +427,11 @@ pub struct ImageBuildRequest {
     /// texts of the ignore files of `contexts`
     #[prost(map = "string, string", tag = "26")]
     pub context_ignores: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(map = "string, string", tag = "27")]
+    pub environment: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
@@ -545,14 +561,19 @@ pub struct OpenedContext {
     #[prost(string, tag = "1")]
     pub directory: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePushRequest {
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub docker_config: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "3")]
+    pub environment: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoginRequest {
     /// empty: Docker Hub
     #[prost(string, tag = "1")]
@@ -564,6 +585,11 @@ pub struct LoginRequest {
     pub password: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub docker_config: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "5")]
+    pub environment: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoginReply {

@@ -105,6 +105,7 @@ async fn transfer(
                     reference,
                     always,
                     docker_config,
+                    ..Default::default()
                 };
                 client.pull(request).await?
             }
@@ -112,6 +113,7 @@ async fn transfer(
                 let request = ImagePushRequest {
                     reference,
                     docker_config,
+                    ..Default::default()
                 };
                 client.push(request).await?
             }

@@ -20,6 +20,7 @@ pub async fn is_moved(mut client: Client, tag: &str, id: &str) -> bool {
     let request = ImageResolveRequest {
         reference: tag.to_owned(),
         docker_config: project::docker_config_text(),
+        ..Default::default()
     };
     let Ok(Ok(name)) = tokio::time::timeout(limits::TAG_CHECK, client.resolve_image(request)).await
     else {

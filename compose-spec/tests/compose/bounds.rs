@@ -63,10 +63,7 @@ fn check(name: &str, compose: &str, reason: &str) {
 }
 
 fn check_files(name: &str, files: &[(&str, &str)], reason: &str) {
-    let Some(program) = example("config") else {
-        println!("the example program is not built");
-        return;
-    };
+    let program = example("config");
     let directory = Directory::new(name);
     files
         .iter()
@@ -91,9 +88,7 @@ fn alias_bombs_stay_small() {
 
 #[test]
 fn huge_files_are_not_read() {
-    let Some(program) = example("config") else {
-        return;
-    };
+    let program = example("config");
     let directory = Directory::new("huge");
     let file = File::create(directory.0.join("compose.yaml")).expect("a writable directory");
     // A file with a hole: it takes no space, but reads as so many zeros.

@@ -9,7 +9,6 @@
 
 mod bounds;
 mod consistency;
-mod corpus;
 mod diagnostics;
 mod fixpoint;
 mod forms;

@@ -92,8 +92,12 @@ pub(crate) fn unwrapped(text: &str) -> String {
 }
 
 /// Returns the path of an example program, which cargo builds together with the tests.
-pub(crate) fn example(name: &str) -> Option<PathBuf> {
-    let tests = std::env::current_exe().ok()?;
-    let program = tests.parent()?.parent()?.join("examples").join(name);
-    program.is_file().then_some(program)
+pub(crate) fn example(name: &str) -> PathBuf {
+    let tests = std::env::current_exe().expect("the path of the tests");
+    let program = tests.with_file_name(format!("../examples/{name}"));
+    assert!(
+        program.is_file(),
+        "`cargo build --examples` builds `{name}`"
+    );
+    program
 }

@@ -73,9 +73,7 @@ fn copies_arrive_under_the_expected_name() {
 
 #[test]
 fn capabilities_and_user_attributes_are_copied() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::testing::skip("needs root");
-    }
+    skip::unless_privileged();
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Version 2, effective; permitted 0x0a, whose byte is also a line end.
     let capability = [
@@ -116,9 +114,7 @@ fn capabilities_and_user_attributes_are_copied() {
 
 #[test]
 fn deletions_become_markers_in_a_layer() {
-    if !rustix::process::geteuid().is_root() {
-        return crate::testing::skip("needs root");
-    }
+    skip::unless_privileged();
     let from = tempfile::tempdir().unwrap();
     fs::create_dir(from.path().join("d")).unwrap();
     let kind = FileType::CharacterDevice;

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use super::http::{self, Auth, Http};
 use super::{Registry, certificates, credentials, failed};
-use crate::{Credentials, Error, PullProgress, Reference, Result, chain};
+use crate::{Credentials, PullProgress, Reference, Result, chain};
 
 /// The permissions that a token must give.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,18 +26,13 @@ impl<'a> Registry<'a> {
         credentials: &Credentials,
         progress: &'a (dyn Fn(PullProgress) + Send + Sync),
     ) -> Result<Registry<'a>> {
-        let (target, settings) = (reference.clone(), credentials.clone());
-        let lookup = tokio::task::spawn_blocking(move || {
-            Ok((
-                credentials::find(&target, &settings)?,
-                certificates::find(&target, &settings)?,
-            ))
-        });
-        let (credentials, certificates) = lookup
-            .await
-            .map_err(Error::io("cannot read the credentials"))??;
-        let registry = Registry::new(reference, access, credentials, certificates, progress)?;
-        registry.with_retries(|| registry.log_in()).await?;
+        let certificates = certificates::find(reference, credentials)?;
+        let (login, helper_problem) = credentials::find(reference.registry(), credentials).await?;
+        let registry = Registry {
+            helper_problem,
+            ..Registry::new(reference, access, login, certificates, progress)?
+        };
+        registry.with_retries(|| registry.log_in(None)).await?;
         Ok(registry)
     }
 
@@ -64,6 +59,7 @@ impl<'a> Registry<'a> {
             http,
             base,
             credentials,
+            helper_problem: None,
             auth,
             reference,
             access,
@@ -85,7 +81,7 @@ impl<'a> Registry<'a> {
         let login = Auth::Password { user, password };
         let registry = Registry::new(reference, Access::Login, login, certificates, &|_| {})?;
         let check = || async {
-            registry.log_in().await?;
+            registry.log_in(None).await?;
             let (url, auth) = (registry.base.clone(), registry.auth());
             let response = registry.http.get(url, &auth, &[]);
             http::check(response.await?).await.map(drop)

@@ -1,62 +1,244 @@
-//! Finds the credentials for a registry in Docker's configuration file, and calls its credential helpers.
+//! Reads and stores credentials where Docker does: in its `config.json`, or in the credential helper that this file names.
+//! Docker and orc can therefore use each other's logins.
 
-use std::fs::File;
-use std::io::Read;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::path::{Path, PathBuf};
 
-use docker_credential::{CredentialRetrievalError, DockerCredential};
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
+use serde_json::{Map, Value, json};
 
+use super::helper::{Helper, SudoUser};
 use super::http::Auth;
-use crate::{Credentials, Error, Reference, Result, limits};
+use crate::{Credentials, Error, Result, limits};
 
-/// Returns the credentials for the reference's registry, or [`Auth::Anonymous`] if there are none. Blocking,
-/// because a helper is another program.
-pub(super) fn find(reference: &Reference, credentials: &Credentials) -> Result<Auth> {
-    for path in credentials
+/// Returns the credentials for a registry, or [`Auth::Anonymous`] with the problem of a helper, if one has failed. Under `sudo`,
+/// the user's own logins come after those of root.
+pub(super) async fn find(registry: &str, settings: &Credentials) -> Result<(Auth, Option<String>)> {
+    let user = SudoUser::of(&settings.environment)
+        .filter(|_| !settings.environment.contains_key("DOCKER_CONFIG"));
+    let of_user = user.map(|user| Path::new(&user.home).join(".docker/config.json"));
+    let mut problem = None;
+    for path in settings
         .docker_config
         .iter()
-        .chain(&credentials.podman_logins)
+        .chain(&of_user)
+        .chain(&settings.podman_logins)
     {
-        match find_in(path, reference)? {
-            Auth::Anonymous => {}
-            found => return Ok(found),
+        let failed = |reason| Error::Credentials {
+            registry: registry.to_owned(),
+            file: path.clone(),
+            reason,
+        };
+        let file = ConfigFile::open(path, registry, settings).map_err(failed)?;
+        match file.ask_helper().await {
+            Ok(Some(auth)) => return Ok((auth, None)),
+            Ok(None) => {}
+            Err(reason) => problem = Some(reason),
+        }
+        if let Some(auth) = file.stored().map_err(failed)? {
+            return Ok((auth, None));
         }
     }
-    Ok(Auth::Anonymous)
+    Ok((Auth::Anonymous, problem))
 }
 
-fn find_in(path: &std::path::Path, reference: &Reference) -> Result<Auth> {
-    let fail = |reason: String| Error::Credentials {
-        registry: reference.registry().to_owned(),
-        file: path.to_owned(),
-        reason,
-    };
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Auth::Anonymous),
-        Err(error) => return Err(fail(error.to_string())),
-    };
-    let mut text = Vec::new();
-    file.take(limits::DOCKER_CONFIG_BYTES)
-        .read_to_end(&mut text)
-        .map_err(|e| fail(e.to_string()))?;
-    for server in servers(reference.registry()) {
-        match docker_credential::get_credential_from_reader(text.as_slice(), &server) {
-            Ok(DockerCredential::UsernamePassword(user, password)) => {
-                return Ok(Auth::Password { user, password });
-            }
-            Ok(DockerCredential::IdentityToken(token)) => return Ok(Auth::IdentityToken(token)),
-            Err(CredentialRetrievalError::NoCredentialConfigured) => {}
-            // A helper without credentials for the registry fails with this text.
-            Err(CredentialRetrievalError::HelperFailure { stdout, .. })
-                if stdout.contains("not found") => {}
-            Err(error) => return Err(fail(error.to_string())),
+/// Docker's `config.json`. Fields that orc does not know stay unchanged.
+pub(crate) struct ConfigFile<'a> {
+    path: PathBuf,
+    fields: Map<String, Value>,
+    /// The keys for the registry. Docker writes the first.
+    servers: Vec<String>,
+    settings: &'a Credentials,
+    /// The caller of `sudo`, if it is that user's file. Root must not run the programs that it names.
+    owner: Option<SudoUser>,
+}
+
+impl<'a> ConfigFile<'a> {
+    pub(crate) fn open(
+        path: &Path,
+        registry: &str,
+        settings: &'a Credentials,
+    ) -> Result<Self, String> {
+        let is_owner = |user: &SudoUser| {
+            let mut existing = path
+                .ancestors()
+                .filter_map(|path| path.symlink_metadata().ok());
+            path.starts_with(&user.home)
+                || existing.next().is_some_and(|found| found.uid() == user.uid)
+        };
+        let owner = SudoUser::of(&settings.environment).filter(is_owner);
+        // The file may be a link, which must stay one.
+        let path = path.canonicalize().unwrap_or(path.to_owned());
+        let fields = match host_ops::file::read_regular(&path, limits::DOCKER_CONFIG_BYTES as usize)
+        {
+            Ok(text) if text.trim_ascii().is_empty() => Map::new(),
+            Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string())?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Map::new(),
+            Err(error) => return Err(error.to_string()),
+        };
+        Ok(ConfigFile {
+            servers: servers(registry),
+            path,
+            fields,
+            settings,
+            owner,
+        })
+    }
+
+    /// Returns the credentials that are in the file itself.
+    fn stored(&self) -> Result<Option<Auth>, String> {
+        let entries = self.fields.get("auths").and_then(Value::as_object);
+        let host_of = |key: &str| {
+            key.split("://")
+                .last()?
+                .split('/')
+                .next()
+                .map(str::to_owned)
+        };
+        let is_for_registry = |key: &str| {
+            self.servers
+                .iter()
+                .any(|server| host_of(server) == host_of(key))
+        };
+        for (_, entry) in entries
+            .into_iter()
+            .flatten()
+            .filter(|(key, _)| is_for_registry(key))
+        {
+            let text = |name: &str| entry[name].as_str().filter(|text| !text.is_empty());
+            let (user, password) = match (
+                text("identitytoken"),
+                text("auth"),
+                text("username").zip(text("password")),
+            ) {
+                (Some(token), ..) => return Ok(Some(Auth::IdentityToken(token.to_owned()))),
+                (_, Some(encoded), _) => {
+                    decode(encoded).ok_or("`auth` is not `USER:PASSWORD` in base64")?
+                }
+                (.., Some((user, password))) => (user.to_owned(), password.to_owned()),
+                _ => continue,
+            };
+            return Ok(Some(Auth::Password { user, password }));
+        }
+        Ok(None)
+    }
+
+    async fn ask_helper(&self) -> Result<Option<Auth>, String> {
+        let Some((helper, server)) = self.helper() else {
+            return Ok(None);
+        };
+        let Some(output) = helper.call("get", server).await? else {
+            return Ok(None);
+        };
+        let answer: Value = serde_json::from_slice(&output).unwrap_or_default();
+        match ["Username", "Secret"].map(|name| answer[name].as_str().map(str::to_owned)) {
+            [_, Some(secret)] if secret.is_empty() => Ok(None),
+            [Some(user), Some(token)] if user == "<token>" => Ok(Some(Auth::IdentityToken(token))),
+            [Some(user), Some(password)] => Ok(Some(Auth::Password { user, password })),
+            _ => Err(format!(
+                "the answer of `docker-credential-{}` is not valid",
+                helper.name
+            )),
         }
     }
-    Ok(Auth::Anonymous)
+
+    /// Stores credentials. Returns the file, unless a helper keeps them.
+    pub(crate) async fn store(
+        mut self,
+        user: &str,
+        password: &str,
+    ) -> Result<Option<PathBuf>, String> {
+        let mut entry = json!({});
+        if let Some((helper, server)) = self.helper() {
+            let secret = json!({"ServerURL": server, "Username": user, "Secret": password});
+            helper.call("store", &secret.to_string()).await?;
+        } else {
+            entry["auth"] = BASE64_STANDARD.encode(format!("{user}:{password}")).into();
+        }
+        let server = self.servers[0].clone();
+        self.logins().insert(server, entry);
+        self.write()?;
+        Ok(self.helper().is_none().then(|| self.path.clone()))
+    }
+
+    /// Removes the credentials. Returns whether there were any.
+    pub(crate) async fn remove(mut self) -> Result<bool, String> {
+        let keys = self.servers.clone();
+        let logins = self.logins();
+        let removed = keys.iter().filter(|key| logins.remove(*key).is_some());
+        let is_listed = removed.count() > 0;
+        if let Some((helper, server)) = self.helper() {
+            let erased = helper.call("erase", server).await;
+            // Some helpers fail if they do not know the registry.
+            if is_listed {
+                erased?;
+            }
+        }
+        if is_listed {
+            self.write()?;
+        }
+        Ok(is_listed)
+    }
+
+    fn logins(&mut self) -> &mut Map<String, Value> {
+        let logins = self.fields.entry("auths").or_insert_with(|| json!({}));
+        if !logins.is_object() {
+            *logins = json!({});
+        }
+        // It is an object now.
+        logins.as_object_mut().expect("an object")
+    }
+
+    /// Returns the program that keeps the credentials, and its key for the registry.
+    fn helper(&self) -> Option<(Helper<'_>, &str)> {
+        let own = |server| Some((self.fields.get("credHelpers")?.get(server)?, server));
+        let general = || Some((self.fields.get("credsStore")?, &self.servers[0]));
+        let (name, server) = self.servers.iter().find_map(own).or_else(general)?;
+        let helper = Helper {
+            name: name
+                .as_str()
+                .filter(|name| !name.is_empty() && !name.contains('/'))?,
+            environment: &self.settings.environment,
+            user: self.owner.as_ref(),
+        };
+        Some((helper, server))
+    }
+
+    fn write(&self) -> Result<(), String> {
+        let give = |path| match &self.owner {
+            Some(user) => lchown(path, Some(user.uid), Some(user.gid)),
+            None => Ok(()),
+        };
+        let write = || -> io::Result<()> {
+            let directory = self.path.parent().unwrap_or(Path::new("/"));
+            if !fs::exists(directory)? {
+                DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(directory)?;
+                give(directory)?;
+            }
+            // A link of the user can lead to a file of root, which must stay root's.
+            let is_given = !self.path.metadata().is_ok_and(|old| old.uid() == 0);
+            host_ops::file::replace(&self.path, &serde_json::to_vec_pretty(&self.fields)?)?;
+            if is_given { give(&self.path) } else { Ok(()) }
+        };
+        write().map_err(|error| format!("cannot write `{}`: {error}", self.path.display()))
+    }
+}
+
+fn decode(encoded: &str) -> Option<(String, String)> {
+    let bytes = BASE64_STANDARD_NO_PAD
+        .decode(encoded.trim_end_matches('='))
+        .ok()?;
+    let (user, password) = str::from_utf8(&bytes).ok()?.split_once(':')?;
+    Some((user.to_owned(), password.to_owned()))
 }
 
 /// Returns the names under which the file may list a registry.
-pub(crate) fn servers(registry: &str) -> Vec<String> {
+fn servers(registry: &str) -> Vec<String> {
     if registry == "docker.io" {
         vec![
             "https://index.docker.io/v1/".to_owned(),
@@ -85,7 +267,11 @@ mod tests {
                 docker_config: path.map(ToOwned::to_owned),
                 ..Credentials::default()
             };
-            find(&reference.parse().unwrap(), &credentials)
+            let reference: crate::Reference = reference.parse().unwrap();
+            let found = find(reference.registry(), &credentials);
+            crate::tests::runtime()
+                .block_on(found)
+                .map(|(auth, _)| auth)
         };
         let basic = |user: &str, password: &str| Auth::Password {
             user: user.into(),

@@ -1,15 +1,20 @@
 //! Requests to a registry, with a limit on everything that it sends back.
 //!
 //! A registry may send any answer for any time. Answers that are kept in memory are read up to a limit; blobs are read
-//! chunk by chunk, and the caller stops at their declared size. The HTTP library limits the headers.
+//! chunk by chunk, and the caller stops at their declared size. The HTTP library limits the headers. Its time limit also runs
+//! while it sends, so silence is measured here.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Once;
+use std::time::{Duration, Instant, SystemTime};
 
+use bytes::Bytes;
 use reqwest::header::{self, HeaderName};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Method, RequestBuilder, Response, Url};
 
-use super::retry::Failure;
+use super::retry::{Failure, Pace, wait_of};
+use super::token::Challenges;
 use crate::limits;
 
 /// How a request proves who sends it.
@@ -41,6 +46,8 @@ pub(crate) struct Request {
     pub(crate) url: Url,
     pub(crate) headers: Vec<(HeaderName, String)>,
     pub(crate) body: Option<reqwest::Body>,
+    /// How long the answer may take.
+    pub(crate) patience: Duration,
 }
 
 impl Request {
@@ -50,6 +57,7 @@ impl Request {
             url,
             headers: Vec::new(),
             body: None,
+            patience: limits::READ_TIMEOUT,
         }
     }
 
@@ -84,7 +92,15 @@ impl Http {
             .tls_certs_merge(certificates?)
             .redirect(Policy::none())
             .connect_timeout(limits::CONNECT_TIMEOUT)
-            .read_timeout(limits::READ_TIMEOUT)
+            .tcp_user_timeout(limits::UPLOAD_TIMEOUT)
+            // Some hosts know this name only through a plug-in of their C library.
+            .resolve_to_addrs(
+                "localhost",
+                &[
+                    (Ipv4Addr::LOCALHOST, 0).into(),
+                    (Ipv6Addr::LOCALHOST, 0).into(),
+                ],
+            )
             .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")));
         let builder = if plain { builder.no_proxy() } else { builder };
         Ok(Http {
@@ -107,13 +123,12 @@ impl Http {
             for (name, value) in headers {
                 request = request.header(name, *value);
             }
-            let response = if is_origin {
+            let request = if is_origin {
                 auth.apply(request)
             } else {
                 request
-            }
-            .send()
-            .await?;
+            };
+            let response = within(limits::READ_TIMEOUT, request.send()).await?;
             match redirect(&response)? {
                 Some(next) => url = next,
                 None => return Ok(response),
@@ -138,7 +153,40 @@ impl Http {
             None if has_length => builder.header(header::CONTENT_LENGTH, "0"),
             None => builder,
         };
-        Ok(auth.apply(builder).send().await?)
+        within(request.patience, auth.apply(builder).send()).await
+    }
+}
+
+async fn within<T>(
+    patience: Duration,
+    next: impl Future<Output = reqwest::Result<T>>,
+) -> Result<T, Failure> {
+    let silent = |_| Failure::transient(format!("it sent nothing for {} s", patience.as_secs()));
+    Ok(tokio::time::timeout(patience, next)
+        .await
+        .map_err(silent)??)
+}
+
+/// The body of an answer. Reading fails if it stops, or arrives so slowly that it would take forever.
+pub(crate) struct Body(Response, Pace);
+
+impl Body {
+    pub(crate) fn of(response: Response) -> Body {
+        Body(response, Pace::new(Instant::now()))
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        let chunk = within(limits::READ_TIMEOUT, self.0.chunk()).await?;
+        if chunk
+            .as_ref()
+            .is_some_and(|chunk| self.1.is_too_slow(Instant::now(), chunk.len()))
+        {
+            let (bytes, seconds) = (limits::PACE_BYTES, limits::PACE_TIME.as_secs());
+            return Err(Failure::permanent(format!(
+                "it sent less than {bytes} bytes in {seconds} s"
+            )));
+        }
+        Ok(chunk)
     }
 }
 
@@ -166,13 +214,9 @@ fn redirect(response: &Response) -> Result<Option<Url>, Failure> {
 }
 
 /// Reads an answer of at most `limit` bytes. `what` names it in the error.
-pub(crate) async fn read(
-    mut response: Response,
-    what: &str,
-    limit: u64,
-) -> Result<Vec<u8>, Failure> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await? {
+pub(crate) async fn read(response: Response, what: &str, limit: u64) -> Result<Vec<u8>, Failure> {
+    let (mut chunks, mut body) = (Body::of(response), Vec::new());
+    while let Some(chunk) = chunks.next().await? {
         if (body.len() + chunk.len()) as u64 > limit {
             return Err(Failure::permanent(format!(
                 "the {what} exceeds the limit of {limit} bytes"
@@ -184,19 +228,26 @@ pub(crate) async fn read(
 }
 
 /// Turns an answer with an error status into a failure with the beginning of its text.
-pub(crate) async fn check(mut response: Response) -> Result<Response, Failure> {
+pub(crate) async fn check(response: Response) -> Result<Response, Failure> {
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
-    let mut text = Vec::new();
+    let header = response.headers().get(header::RETRY_AFTER);
+    let retry_after = header.and_then(|value| wait_of(value.to_str().ok()?, SystemTime::now()));
+    let challenges = Some(Box::new(Challenges::of(&response)));
+    let (mut chunks, mut text) = (Body::of(response), Vec::new());
     // A broken connection cuts the text; the status is what counts.
-    while let Ok(Some(chunk)) = response.chunk().await {
+    while let Ok(Some(chunk)) = chunks.next().await {
         text.extend_from_slice(&chunk);
         if text.len() > limits::ERROR_TEXT_BYTES {
             text.truncate(limits::ERROR_TEXT_BYTES);
             break;
         }
     }
-    Err(Failure::of_status(status.as_u16(), &text))
+    Err(Failure {
+        retry_after,
+        challenges,
+        ..Failure::of_status(status.as_u16(), &text)
+    })
 }

@@ -1,11 +1,12 @@
 //! Client for registries: resolves references and downloads blobs.
 //!
-//! All operations are limited in time, size, and number of attempts without progress. Plain HTTP is only used for
+//! All operations are limited in silence, size, and number of attempts without progress. Plain HTTP is only used for
 //! registries on this machine, unless `certs.d` has a directory for them.
 
 mod certificates;
 mod connect;
-mod credentials;
+pub(super) mod credentials;
+mod helper;
 mod http;
 pub(super) mod manifest;
 pub(super) mod mirror;
@@ -16,19 +17,17 @@ mod upload;
 
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
 
 use reqwest::{Response, StatusCode, Url, header};
 
 use super::store::{Blob, PartialBlob};
-use super::{Credentials, Digest, Error, PullProgress, Reference, Result, chain, limits};
+use super::{Credentials, Digest, Error, PullProgress, Reference, Result, limits};
 pub(super) use connect::Access;
-pub(super) use credentials::servers;
 pub(super) use http::client_builder;
-pub(super) use http::{Auth, Http, check};
+pub(super) use http::{Auth, Body, Http, check};
 use manifest::{ImageManifest, Manifest};
 pub use retry::LOGIN_ADVICE;
-pub(super) use retry::{Attempts, Failure, Pace};
+pub(super) use retry::{Attempts, Failure};
 
 /// An image's manifest, and the digest of the document that the reference names.
 pub(super) struct Resolved {
@@ -43,6 +42,8 @@ pub(super) struct Registry<'a> {
     base: Url,
     /// The user's credentials.
     credentials: Auth,
+    /// Why there are none, if their helper has failed. Public images need no credentials.
+    helper_problem: Option<String>,
     /// The authentication that the registry accepts for these credentials.
     auth: Mutex<Auth>,
     reference: &'a Reference,
@@ -148,11 +149,7 @@ impl<'a> Registry<'a> {
             if partial.bytes() > before {
                 attempts.progressed();
             }
-            let failure = if failure.is_unauthorized {
-                self.refresh_token(failure).await
-            } else {
-                failure
-            };
+            let failure = self.refresh_token(failure).await;
             attempts.wait(failure, self.progress).await.map_err(|f| {
                 let position = format!(
                     "{} of {} bytes of {}",
@@ -161,7 +158,7 @@ impl<'a> Registry<'a> {
                     blob.digest
                 );
                 let reason = format!("{} (after {position})", f.reason);
-                error_of(self.reference, Failure { reason, ..f })
+                self.error(Failure { reason, ..f })
             })?;
         }
         Ok(())
@@ -170,19 +167,19 @@ impl<'a> Registry<'a> {
     /// Requests the rest of a blob and stores it. The outer error is one of this machine, the inner one is the
     /// registry's.
     async fn stream(&self, blob: &Blob, partial: &mut PartialBlob) -> Result<Result<(), Failure>> {
-        let mut response = match with_timeout(self.open(&blob.digest, partial.bytes())).await {
+        let response = match self.open(&blob.digest, partial.bytes()).await {
             Ok(response) => response,
             Err(failure) => return Ok(Err(failure)),
         };
         if partial.bytes() > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
             partial.restart()?;
         }
-        let mut pace = Pace::new(Instant::now());
+        let mut body = Body::of(response);
         while partial.bytes() < blob.size {
-            let chunk = match response.chunk().await {
+            let chunk = match body.next().await {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => break,
-                Err(error) => return Ok(Err(Failure::transient(chain(&error)))),
+                Err(failure) => return Ok(Err(failure)),
             };
             if partial.bytes() + chunk.len() as u64 > blob.size {
                 partial.restart()?;
@@ -191,11 +188,6 @@ impl<'a> Registry<'a> {
                 )));
             }
             partial.append(&chunk)?;
-            if pace.is_too_slow(Instant::now(), chunk.len()) {
-                let (bytes, seconds) = (limits::PACE_BYTES, limits::PACE_TIME.as_secs());
-                let reason = format!("it sent less than {bytes} bytes in {seconds} s");
-                return Ok(Err(Failure::permanent(reason)));
-            }
             let (layer, done) = (blob.digest.clone(), partial.bytes());
             (self.progress)(PullProgress::Downloading {
                 layer,
@@ -222,10 +214,12 @@ impl<'a> Registry<'a> {
         http::check(response).await
     }
 
-    async fn log_in(&self) -> Result<(), Failure> {
+    /// `refused` is the failure of a request that needs a login, if there was one.
+    async fn log_in(&self, refused: Option<&Failure>) -> Result<(), Failure> {
         let (reference, access) = (self.reference, self.access);
         let known = &self.credentials;
-        let auth = token::exchange(&self.http, reference, access, &self.base, known).await?;
+        let asked = refused.and_then(|failure| failure.challenges.as_deref());
+        let auth = token::exchange(&self.http, reference, access, &self.base, known, asked).await?;
         *self.auth.lock().unwrap_or_else(PoisonError::into_inner) = auth;
         Ok(())
     }
@@ -245,10 +239,13 @@ impl<'a> Registry<'a> {
         url.map_err(|error| Failure::permanent(error.to_string()))
     }
 
-    /// Requests a new token, because tokens can expire during a long pull. The failure becomes transient if this
-    /// succeeds.
+    /// Requests a new token if a failure asks for one, because tokens can expire during a long transfer. The failure becomes
+    /// transient if this succeeds.
     async fn refresh_token(&self, failure: Failure) -> Failure {
-        match with_timeout(self.log_in()).await {
+        if !failure.is_unauthorized {
+            return failure;
+        }
+        match self.log_in(Some(&failure)).await {
             Ok(()) => Failure {
                 is_transient: true,
                 ..failure
@@ -283,32 +280,35 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Repeats a small request until it succeeds, or fails permanently.
+    /// Repeats a small request until it succeeds, or fails permanently. Logs in if it asks for that.
     async fn with_retries<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         request: impl Fn() -> F,
     ) -> Result<T> {
         let mut attempts = Attempts::default();
+        let with_login = || async {
+            match request().await {
+                Err(failure) if failure.is_unauthorized => self.log_in(Some(&failure)).await?,
+                other => return other,
+            }
+            request().await
+        };
         loop {
-            let failure = match with_timeout(request()).await {
+            let failure = match with_login().await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            attempts
-                .wait(failure, self.progress)
-                .await
-                .map_err(|f| error_of(self.reference, f))?;
+            let next = attempts.wait(failure, self.progress).await;
+            next.map_err(|failure| self.error(failure))?;
         }
     }
-}
 
-/// Limits the total time of a request, including the response's body.
-async fn with_timeout<T>(request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let seconds = limits::REQUEST_TIMEOUT.as_secs();
-    let late = |_| Failure::permanent(format!("no complete response within {seconds} s"));
-    tokio::time::timeout(limits::REQUEST_TIMEOUT, request)
-        .await
-        .map_err(late)?
+    fn error(&self, mut failure: Failure) -> Error {
+        if let Some(problem) = &self.helper_problem {
+            failure.reason += &format!("; {problem}");
+        }
+        error_of(self.reference, failure)
+    }
 }
 
 fn failed(reference: &Reference, reason: &str) -> Error {

@@ -1,9 +1,10 @@
 //! Decides whether to retry a failed request, and when.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde::Deserialize;
 
+use super::token::Challenges;
 use crate::{PullProgress, limits};
 
 /// The failure of a request.
@@ -16,6 +17,10 @@ pub(crate) struct Failure {
     pub(crate) is_unauthorized: bool,
     /// Whether the registry does not have the requested object.
     pub(crate) is_missing: bool,
+    /// How long the registry asks to wait before the next attempt.
+    pub(crate) retry_after: Option<Duration>,
+    /// How the registry asks to log in.
+    pub(super) challenges: Option<Box<Challenges>>,
 }
 
 impl Failure {
@@ -32,6 +37,8 @@ impl Failure {
             is_transient: false,
             is_unauthorized: false,
             is_missing: false,
+            retry_after: None,
+            challenges: None,
         }
     }
 }
@@ -120,7 +127,7 @@ fn describe(error: &RegistryError) -> String {
     }
 }
 
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     text.trim()
         .chars()
         .take(limits::ERROR_TEXT_SHOWN)
@@ -137,10 +144,10 @@ fn reason(error: &reqwest::Error) -> String {
     )
 }
 
-/// Replaces the resolver's message for missing name servers, which does not mention the network.
+/// Replaces the resolver's message, which names neither the host nor the network.
 fn explain(root_cause: String, host: Option<&str>) -> String {
     match root_cause.as_str() {
-        text if text == "no connections available" || text.starts_with("no records found") => {
+        text if text.starts_with("failed to lookup address") => {
             let host = host.unwrap_or("the registry");
             format!("cannot resolve `{host}`; check your network connection")
         }
@@ -217,13 +224,32 @@ impl Attempts {
             let reason = format!("{} (after {} attempts)", failure.reason, self.failed);
             return Err(Failure { reason, ..failure });
         }
-        let delay = delay(self.failed);
+        let delay = delay(self.failed).max(failure.retry_after.unwrap_or_default());
+        if delay > limits::RETRY_AFTER_MAX {
+            let reason = format!(
+                "{} (it asks to try again in {} s)",
+                failure.reason,
+                delay.as_secs()
+            );
+            return Err(Failure { reason, ..failure });
+        }
         progress(PullProgress::Retrying {
             reason: failure.reason,
             delay_ms: delay.as_millis() as u64,
         });
         tokio::time::sleep(delay).await;
         Ok(())
+    }
+}
+
+/// Parses `Retry-After`, which is a number of seconds or a date (RFC 9110, section 10.2.3).
+pub(super) fn wait_of(text: &str, now: SystemTime) -> Option<Duration> {
+    match text.trim().parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(now)
+            .ok(),
     }
 }
 
@@ -252,10 +278,22 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_is_a_number_of_seconds_or_a_date() {
+        let wait = |text| wait_of(text, SystemTime::UNIX_EPOCH + Duration::from_secs(5));
+        assert_eq!(wait("8"), Some(Duration::from_secs(8)));
+        assert_eq!(
+            wait("Thu, 01 Jan 1970 00:01:00 GMT"),
+            Some(Duration::from_secs(55))
+        );
+        assert_eq!(wait("Thu, 01 Jan 1970 00:00:01 GMT"), None);
+        assert_eq!(wait("-1"), None);
+    }
+
+    #[test]
     fn missing_name_servers_are_explained() {
         let explained = |root_cause: &str| explain(root_cause.to_owned(), Some("registry.example"));
         assert_eq!(explained("Connection refused"), "Connection refused");
-        let text = explained("no connections available");
+        let text = explained("failed to lookup address information: Name or service not known");
         assert!(
             text.contains("cannot resolve") && text.contains("`registry.example`"),
             "{text}"

@@ -12,8 +12,27 @@ use super::http::{self, Auth, Http, Request};
 use super::retry::Failure;
 use crate::{Reference, limits};
 
-/// Asks the registry at `base` how to log in. Returns the authentication for further requests: a token for `known`,
-/// or the password itself.
+/// The headers of an answer that say how to log in.
+#[derive(Debug)]
+pub(super) struct Challenges {
+    from: Url,
+    headers: Vec<String>,
+}
+
+impl Challenges {
+    pub(super) fn of(response: &Response) -> Challenges {
+        let headers = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
+        Challenges {
+            from: response.url().clone(),
+            headers: headers
+                .filter_map(|value| Some(value.to_str().ok()?.to_owned()))
+                .collect(),
+        }
+    }
+}
+
+/// Logs in as a refused request has asked, or else as `base` does. Returns the authentication for further requests: a token
+/// for `known`, or the password itself.
 ///
 /// # Errors
 /// The registry or its realm does not respond or denies access, or the password must not be sent there.
@@ -23,14 +42,15 @@ pub(super) async fn exchange(
     access: Access,
     base: &Url,
     known: &Auth,
+    asked: Option<&Challenges>,
 ) -> Result<Auth, Failure> {
-    let response = http.get(base.clone(), &Auth::Anonymous, &[]).await?;
-    let challenges: Vec<&str> = response
-        .headers()
-        .get_all(header::WWW_AUTHENTICATE)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .collect();
+    // A host that the registry redirects to must not choose where the password goes.
+    let challenges = match asked
+        .filter(|asked| asked.from.origin() == base.origin() && !asked.headers.is_empty())
+    {
+        Some(asked) => asked.headers.clone(),
+        None => Challenges::of(&http.get(base.clone(), &Auth::Anonymous, &[]).await?).headers,
+    };
     let Some(challenge) = challenges.iter().find_map(|text| Challenge::parse(text)) else {
         return Ok(if challenges.is_empty() {
             Auth::Anonymous
@@ -47,11 +67,21 @@ pub(super) async fn exchange(
         Access::Push => Some("pull,push"),
     };
     let scope = actions.map(|actions| format!("repository:{}:{actions}", reference.repository()));
+    let mut scopes: Vec<String> = scope
+        .into_iter()
+        .chain(challenge.scope.filter(|_| asked.is_some()))
+        .collect();
+    scopes.dedup();
     if let Auth::IdentityToken(token) = known {
-        let request = refresh_request(realm, token, challenge.service.as_deref(), scope.as_deref());
+        let request = refresh_request(
+            realm,
+            token,
+            challenge.service.as_deref(),
+            &scopes.join(" "),
+        );
         return read_token(http.send(request, &Auth::Anonymous).await?).await;
     }
-    if let Some(scope) = &scope {
+    for scope in &scopes {
         realm.query_pairs_mut().append_pair("scope", scope);
     }
     if let Some(service) = &challenge.service {
@@ -61,7 +91,7 @@ pub(super) async fn exchange(
 }
 
 /// Exchanges a token that `docker login` stored instead of a password, as in RFC 6749, section 6.
-fn refresh_request(realm: Url, token: &str, service: Option<&str>, scope: Option<&str>) -> Request {
+fn refresh_request(realm: Url, token: &str, service: Option<&str>, scope: &str) -> Request {
     let mut form = realm.clone();
     form.query_pairs_mut()
         .clear()
@@ -69,7 +99,7 @@ fn refresh_request(realm: Url, token: &str, service: Option<&str>, scope: Option
         .append_pair("client_id", "orc")
         .append_pair("refresh_token", token)
         .append_pair("service", service.unwrap_or_default())
-        .append_pair("scope", scope.unwrap_or_default());
+        .append_pair("scope", scope);
     let mut request = Request::new(Method::POST, realm);
     request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
     request.body = Some(form.query().unwrap_or_default().to_owned().into());
@@ -79,12 +109,11 @@ fn refresh_request(realm: Url, token: &str, service: Option<&str>, scope: Option
 async fn read_token(response: Response) -> Result<Auth, Failure> {
     let login_failed = |failure: Failure| Failure {
         reason: format!("login failed: {}", failure.reason),
+        // Another login would fail in the same way.
+        is_unauthorized: false,
         ..failure
     };
-    let status = response.status();
-    if !status.is_success() {
-        return Err(login_failed(Failure::of_status(status.as_u16(), b"")));
-    }
+    let response = http::check(response).await.map_err(login_failed)?;
     let text = http::read(response, "token", limits::TOKEN_BYTES)
         .await
         .map_err(login_failed)?;
@@ -121,6 +150,7 @@ fn realm(text: &str, has_password: bool, registry_is_loopback: bool) -> Result<U
 struct Challenge {
     realm: String,
     service: Option<String>,
+    scope: Option<String>,
 }
 
 impl Challenge {
@@ -130,7 +160,7 @@ impl Challenge {
         if !kind.eq_ignore_ascii_case("bearer") {
             return None;
         }
-        let (mut realm, mut service) = (None, None);
+        let (mut realm, mut service, mut scope) = (None, None, None);
         while let Some((name, after)) = rest.split_once('=') {
             let (value, after) = match after.strip_prefix('"') {
                 Some(quoted) => quoted.split_once('"')?,
@@ -139,6 +169,7 @@ impl Challenge {
             match name.trim_matches([' ', ',']).to_ascii_lowercase().as_str() {
                 "realm" => realm = Some(value.to_owned()),
                 "service" => service = Some(value.to_owned()),
+                "scope" => scope = Some(value.to_owned()),
                 _ => {}
             }
             rest = after;
@@ -146,6 +177,7 @@ impl Challenge {
         Some(Challenge {
             realm: realm?,
             service,
+            scope,
         })
     }
 }

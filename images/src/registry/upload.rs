@@ -10,15 +10,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use reqwest::{Method, Response, Url, header};
 use tokio::sync::mpsc;
 
+use super::Registry;
 use super::http::{self, Auth, Request};
 use super::retry::{Attempts, Failure};
-use super::{Registry, failed, with_timeout};
 use crate::store::Blob;
 use crate::{Digest, PullProgress, Result, limits};
 
@@ -49,7 +50,7 @@ impl Registry<'_> {
                 _ => http::check(response).await.map(|_| true),
             }
         };
-        self.with_retries(|| self.with_token(request)).await
+        self.with_retries(request).await
     }
 
     /// Uploads a blob from a file.
@@ -61,7 +62,7 @@ impl Registry<'_> {
                 return Ok(());
             };
             if let Some(known) = &mut session {
-                match with_timeout(self.ask(known.url.clone())).await {
+                match self.ask(known.url.clone()).await {
                     Ok(current) if current.received > before => {
                         attempts.progressed();
                         *known = current;
@@ -70,13 +71,9 @@ impl Registry<'_> {
                     Err(_) => session = None,
                 }
             }
-            let failure = if failure.is_unauthorized {
-                self.refresh_token(failure).await
-            } else {
-                failure
-            };
+            let failure = self.refresh_token(failure).await;
             let next = attempts.wait(failure, self.progress).await;
-            next.map_err(|failure| failed(self.reference, &failure.reason))?;
+            next.map_err(|failure| self.error(failure))?;
         }
     }
 
@@ -91,7 +88,7 @@ impl Registry<'_> {
             Some(known) => (known.url.clone(), known.received),
             None => {
                 let begin = Request::new(Method::POST, self.url("blobs", "uploads/")?);
-                let response = with_timeout(self.send(begin)).await?;
+                let response = self.send(begin).await?;
                 let url = next_url(&http::check(response).await?)?;
                 let received = 0;
                 *session = Some(Session {
@@ -104,6 +101,8 @@ impl Registry<'_> {
         if start < blob.size {
             let sent = Arc::new(AtomicU64::new(start));
             let mut request = Request::new(Method::PATCH, url);
+            // `watch` notices silence.
+            request.patience = Duration::MAX;
             request.header(header::CONTENT_TYPE, "application/octet-stream");
             if start > 0 {
                 let range = format!("{start}-{}", blob.size - 1);
@@ -120,8 +119,9 @@ impl Registry<'_> {
         }
         url.query_pairs_mut()
             .append_pair("digest", &blob.digest.to_string());
-        let response = with_timeout(self.send(Request::new(Method::PUT, url))).await?;
-        http::check(response).await.map(drop)
+        let mut complete = Request::new(Method::PUT, url);
+        complete.patience = limits::UPLOAD_TIMEOUT;
+        http::check(self.send(complete).await?).await.map(drop)
     }
 
     /// Reports how much was sent while a request runs.
@@ -142,7 +142,7 @@ impl Registry<'_> {
             let done = sent.load(Ordering::Relaxed);
             if done > last {
                 (last, idle) = (done, std::time::Instant::now());
-            } else if idle.elapsed() > limits::REQUEST_TIMEOUT {
+            } else if idle.elapsed() > limits::UPLOAD_TIMEOUT {
                 return Err(Failure::transient("it stopped receiving data"));
             }
             (self.progress)(PullProgress::Uploading {
@@ -177,7 +177,7 @@ impl Registry<'_> {
             request.body = Some(json.to_owned().into());
             http::check(self.send(request).await?).await.map(drop)
         };
-        self.with_retries(|| self.with_token(request)).await?;
+        self.with_retries(request).await?;
         Ok(Digest::of(json.as_bytes()))
     }
 
@@ -190,20 +190,6 @@ impl Registry<'_> {
             Auth::Anonymous
         };
         self.http.send(request, &auth).await
-    }
-
-    /// Repeats a request with a new token if the old one has expired.
-    async fn with_token<T, F: Future<Output = Result<T, Failure>>>(
-        &self,
-        request: impl Fn() -> F,
-    ) -> Result<T, Failure> {
-        match request().await {
-            Err(failure) if failure.is_unauthorized => {
-                self.log_in().await?;
-                request().await
-            }
-            other => other,
-        }
     }
 }
 

@@ -213,3 +213,66 @@ fn passwords_are_not_sent_to_redirect_targets() {
     let error = pull("loop:1").unwrap_err().to_string();
     assert!(error.contains("more than 5 redirects"), "{error}");
 }
+
+#[test]
+fn the_challenge_of_any_request_is_answered() {
+    let server = Server::start(three_layers().0, |request, response| {
+        let challenge = format!(
+            r#"Bearer realm="http://{}/token",scope="own""#,
+            request.headers["host"]
+        );
+        match request.headers.get("authorization") {
+            _ if request.path == "/v2/" => response,
+            _ if request.path.ends_with("&scope=own") => {
+                Response::status(200).body(r#"{"token": "t"}"#)
+            }
+            Some(token) if token == "Bearer t" => response,
+            _ => Response::status(401).header("www-authenticate", challenge),
+        }
+    });
+    TestStore::new().pull(&server.reference("app:1")).unwrap();
+}
+
+#[test]
+fn a_host_that_a_registry_redirects_to_cannot_ask_for_a_login() {
+    let storage = Server::start(three_layers().0, |request, _| {
+        let challenge = format!(r#"Bearer realm="http://{}/token""#, request.headers["host"]);
+        Response::status(401).header("www-authenticate", challenge)
+    });
+    let place = format!("http://{}", storage.reference("stored"));
+    let registry = Server::start(three_layers().0, move |request, response| {
+        match &*request.path {
+            "/v2/" => response,
+            _ => Response::status(307).header("location", &place),
+        }
+    });
+    let error = pull_error(&TestStore::new(), &registry.reference("app:1"));
+    assert!(
+        error.contains("access denied") && storage.requests("/token").is_empty(),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_rate_limit_is_waited_for_unless_it_is_too_long() {
+    let pull = |seconds: &'static str| {
+        let first = std::sync::OnceLock::new();
+        let server = Server::start(three_layers().0, move |_, response| {
+            match first
+                .get_or_init(std::time::Instant::now)
+                .elapsed()
+                .as_secs()
+            {
+                0 => Response::status(429).header("retry-after", seconds),
+                _ => response,
+            }
+        });
+        let test = TestStore::new();
+        let pulled = test.pull(&server.reference("app:1"));
+        pulled
+            .map(|_| test.retries())
+            .map_err(|error| error.to_string())
+    };
+    assert_eq!(pull("1"), Ok(1));
+    assert!(pull("3600").unwrap_err().contains("try again in 3600 s"));
+}

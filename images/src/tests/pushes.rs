@@ -133,7 +133,23 @@ fn logins_are_checked_and_stored_as_docker_does() {
         read(),
         json!({"auths": {&registry: {"auth": "dXNlcjpwYXNz"}}})
     );
-    assert!(crate::log_out(&registry, &settings).unwrap());
-    assert!(!crate::log_out(&registry, &settings).unwrap());
+    let log_out = || runtime().block_on(crate::log_out(&registry, &settings));
+    assert!(log_out().unwrap());
+    assert!(!log_out().unwrap());
     pull().unwrap_err();
+}
+
+#[test]
+fn an_upload_may_take_longer_than_a_download_may_be_silent() {
+    let server = Server::start(Content::default(), |request, response| {
+        if request.method == "PATCH" && request.previous == 0 && request.path.ends_with("/0") {
+            // The registry is slow on purpose.
+            std::thread::sleep(limits::READ_TIMEOUT + std::time::Duration::from_secs(1));
+        }
+        response
+    });
+    let test = TestStore::new();
+    let name = build(&test, &server, b"content");
+    push(&test, &name, &Credentials::default()).unwrap();
+    assert_eq!(test.retries(), 0);
 }

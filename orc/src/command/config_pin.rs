@@ -27,6 +27,7 @@ pub(super) async fn pin(loaded: &mut Loaded, global: &Global) -> Outcome {
         let request = ImageResolveRequest {
             reference: image.clone(),
             docker_config: docker_config.clone(),
+            ..Default::default()
         };
         *pinned = client.resolve_image(request).await?;
     }

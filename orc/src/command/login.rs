@@ -94,6 +94,7 @@ fn request(registry: Option<&String>, user: String, password: String) -> LoginRe
         user,
         password,
         docker_config: project::docker_config_text(),
+        ..Default::default()
     }
 }
 

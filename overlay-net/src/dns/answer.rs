@@ -73,7 +73,7 @@ impl Question {
     /// Returns the answer for a resolved name, or `None` if the query must be forwarded. `turn` rotates the addresses.
     pub(super) fn answer(&self, meaning: Resolution, turn: usize, limit: usize) -> Option<Vec<u8>> {
         let (code, data) = match meaning {
-            Resolution::Forward => return None,
+            Resolution::Forward | Resolution::Search => return None,
             Resolution::Refused => (ResponseCode::Refused, Vec::new()),
             Resolution::NxDomain => (ResponseCode::NXDomain, Vec::new()),
             Resolution::NoData => (ResponseCode::NoError, Vec::new()),
@@ -101,8 +101,13 @@ impl Question {
     }
 
     /// Returns the answer for a forwarded query.
-    pub(super) fn pass_on(&self, (code, records): super::forward::Reply, limit: usize) -> Vec<u8> {
-        encode(respond(&self.request, code, records, false), limit)
+    pub(super) fn pass_on(&self, (code, records): super::upstream::Reply, limit: usize) -> Vec<u8> {
+        encode(respond(&self.request, code, records, self.is_word()), limit)
+    }
+
+    /// Returns whether the name is a single word, as that of a service.
+    pub(super) fn is_word(&self) -> bool {
+        self.query.name().num_labels() == 1
     }
 
     /// Returns the maximum length of a UDP answer for this client, in bytes.

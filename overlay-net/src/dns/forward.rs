@@ -1,34 +1,41 @@
-//! Forwards queries for other names to other resolvers, from the engine's own namespace.
+//! Forwards queries for other names as the host's C library would: to one server after the other, with the settings of
+//! `/etc/resolv.conf`. It asks from the engine's own namespace.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
-use std::time::SystemTime;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::Record;
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, NetError};
-use tokio::time::timeout;
+use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use resolv_conf::{Config, ScopedIp};
 
+use super::upstream::{FAILURE, Reply, Upstream};
 use crate::limits;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// Records, and whether the name exists.
-pub(super) type Reply = (ResponseCode, Vec<Record>);
-
-/// The resolvers in use, by their servers. Without servers, those in `/etc/resolv.conf` are used until the file
-/// changes.
 #[derive(Default)]
 pub(super) struct Forwarder {
-    known: Mutex<BTreeMap<Vec<IpAddr>, Known>>,
+    known: Mutex<Known>,
 }
 
-/// A resolver, and the modification time of `/etc/resolv.conf` when it was created.
-type Known = (Option<SystemTime>, TokioResolver);
+#[derive(Default)]
+struct Known {
+    /// Identifies the content of `/etc/resolv.conf`.
+    file: Option<(u64, i64, i64)>,
+    /// By the servers that a service names.
+    servers: BTreeMap<Vec<IpAddr>, Arc<Servers>>,
+}
+
+/// Servers in their order, with the host's settings.
+pub(super) struct Servers {
+    list: Vec<Upstream>,
+    timeout: Duration,
+    domains: Vec<String>,
+}
 
 impl std::fmt::Debug for Forwarder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -37,74 +44,86 @@ impl std::fmt::Debug for Forwarder {
 }
 
 impl Forwarder {
-    /// Asks these servers, or those of the host if the list is empty. Returns a server failure if none answers in time.
-    pub(super) async fn ask(&self, servers: &[IpAddr], query: &Query) -> Reply {
-        let failure = (ResponseCode::ServFail, Vec::new());
-        let resolver = match self.resolver(servers) {
-            Ok(resolver) => resolver,
-            Err(error) => {
-                tracing::debug!("cannot forward DNS questions: {error}");
-                return failure;
-            }
-        };
-        let mut name = query.name().clone();
-        // Prevents the use of the host's search domains.
-        name.set_fqdn(true);
-        match timeout(
-            limits::DNS_FORWARD,
-            resolver.lookup(name, query.query_type()),
-        )
-        .await
-        {
-            Ok(Ok(lookup)) => (ResponseCode::NoError, lookup.answers().to_vec()),
-            Ok(Err(NetError::Dns(DnsError::NoRecordsFound(none)))) => {
-                (none.response_code, Vec::new())
-            }
-            Ok(Err(NetError::Dns(DnsError::ResponseCode(code)))) => (code, Vec::new()),
-            Ok(Err(_)) | Err(_) => failure,
-        }
-    }
-
-    fn resolver(&self, servers: &[IpAddr]) -> Result<TokioResolver, NetError> {
-        let changed = match servers.is_empty() {
-            true => std::fs::metadata(RESOLV_CONF)
-                .and_then(|file| file.modified())
-                .ok(),
-            false => None,
-        };
+    /// Returns these servers, or those of the host if the list is empty.
+    pub(super) fn servers(&self, named: &[IpAddr]) -> Arc<Servers> {
+        let file = std::fs::metadata(RESOLV_CONF).ok();
+        let file = file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((of, resolver)) = known.get(servers)
-            && *of == changed
-        {
-            return Ok(resolver.clone());
+        if known.file != file || known.servers.len() >= limits::DNS_RESOLVERS {
+            (known.file, known.servers) = (file, BTreeMap::new());
         }
-        if known.len() >= limits::DNS_RESOLVERS {
-            known.clear();
-        }
-        let resolver = build(servers)?;
-        known.insert(servers.to_vec(), (changed, resolver.clone()));
-        Ok(resolver)
+        let servers = known.servers.entry(named.to_vec());
+        servers
+            .or_insert_with(|| Arc::new(Servers::new(named)))
+            .clone()
     }
 }
 
-fn build(servers: &[IpAddr]) -> Result<TokioResolver, NetError> {
-    let mut builder = match servers.is_empty() {
-        true => TokioResolver::builder_tokio()?,
-        false => {
-            let servers = servers
-                .iter()
-                .map(|ip| NameServerConfig::udp_and_tcp(*ip))
-                .collect();
-            let config = ResolverConfig::from_parts(None, Vec::new(), servers);
-            TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
+impl Servers {
+    fn new(named: &[IpAddr]) -> Self {
+        let text = std::fs::read(RESOLV_CONF).unwrap_or_default();
+        // The C library skips invalid lines, too.
+        let (mut config, _) = Config::parse_with_errors(&text);
+        config.glibc_normalize();
+        let addresses = match named {
+            [] => config.get_nameservers_or_local(),
+            named => named.iter().copied().map(ScopedIp::from).collect(),
+        };
+        let list = addresses.into_iter().filter_map(|address| match address {
+            ScopedIp::V4(ip) => Upstream::new(ip.into(), None, &config),
+            ScopedIp::V6(ip, interface) => Upstream::new(ip.into(), interface, &config),
+        });
+        Self {
+            list: list.collect(),
+            timeout: Duration::from_secs(config.timeout.max(1).into()).min(limits::DNS_FORWARD),
+            domains: config.get_last_search_or_domain().cloned().collect(),
         }
-    };
-    let options = builder.options_mut();
-    options.timeout = limits::DNS_FORWARD / 2;
-    options.attempts = 1;
-    options.cache_size = limits::DNS_CACHE;
-    options.use_hosts_file = ResolveHosts::Never;
-    // The answer must contain the whole chain of aliases.
-    options.preserve_intermediates = true;
-    builder.build()
+    }
+
+    /// Returns the answer of the first server that neither fails nor refuses.
+    pub(super) async fn ask(&self, name: &Name, kind: RecordType) -> Reply {
+        let mut reply = FAILURE;
+        for (index, server) in self.list.iter().enumerate() {
+            // The container waits as long as the host, and the next server needs a part of that time.
+            let is_last = index + 1 == self.list.len();
+            let patience = if is_last {
+                self.timeout
+            } else {
+                self.timeout * 4 / 5
+            };
+            reply = server.ask(name, kind, patience).await;
+            if matches!(reply.0, ResponseCode::NoError | ResponseCode::NXDomain) {
+                break;
+            }
+        }
+        reply
+    }
+
+    /// Looks for a single word in these search domains, or in those of the host if the list is empty. With `ndots:0`, the C
+    /// library of Alpine does not do this itself.
+    pub(super) async fn search(&self, query: &Query, domains: &[String]) -> Reply {
+        let domains = if domains.is_empty() {
+            &self.domains
+        } else {
+            domains
+        };
+        let names = domains.iter().filter_map(|domain| {
+            let domain = Name::from_ascii(domain)
+                .ok()
+                .filter(|name| !name.is_root())?;
+            query.name().clone().append_domain(&domain).ok()
+        });
+        for name in names {
+            if let (ResponseCode::NoError, mut records) = self.ask(&name, query.query_type()).await
+            {
+                if !records.is_empty() {
+                    // A service can get this name at any time, so the alias must not be cached.
+                    let alias = RData::CNAME(CNAME(name));
+                    records.insert(0, Record::from_rdata(query.name().clone(), 0, alias));
+                }
+                return (ResponseCode::NoError, records);
+            }
+        }
+        (ResponseCode::NXDomain, Vec::new())
+    }
 }

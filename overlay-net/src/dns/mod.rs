@@ -8,6 +8,7 @@ mod forward;
 mod hold;
 mod rate;
 mod server;
+mod upstream;
 mod zone;
 
 pub use hold::hold_dns_queries;

@@ -185,16 +185,18 @@ impl Client {
     }
 
     async fn forward(&self, question: &Question, udp: bool) -> Vec<u8> {
-        let resolvers = self
+        let (resolvers, domains) = self
             .shared
             .directory
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .resolvers(&self.netns);
-        question.pass_on(
-            self.shared.forwarder.ask(&resolvers, &question.query).await,
-            limit(question, udp),
-        )
+        let (servers, query) = (self.shared.forwarder.servers(&resolvers), &question.query);
+        let reply = match question.is_word() {
+            true => servers.search(query, &domains).await,
+            false => servers.ask(query.name(), query.query_type()).await,
+        };
+        question.pass_on(reply, limit(question, udp))
     }
 }
 

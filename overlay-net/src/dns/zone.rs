@@ -29,6 +29,8 @@ pub(super) enum Resolution {
     NxDomain,
     /// The name does not belong to the engine: forward the query.
     Forward,
+    /// A single word that is not the name of a service: look for it in the search domains.
+    Search,
     /// The namespace is unknown.
     Refused,
 }
@@ -91,7 +93,7 @@ impl Directory {
         };
         match meaning {
             // A query could send data to an outside server (CVE-2024-29018).
-            Resolution::Forward if view.isolated => Resolution::NxDomain,
+            Resolution::Forward | Resolution::Search if view.isolated => Resolution::NxDomain,
             meaning => meaning,
         }
     }
@@ -99,7 +101,15 @@ impl Directory {
     fn forward(&self, view: &DnsView, name: &str, kind: Kind) -> Resolution {
         let name = view.aliases.get(name).map_or(name, String::as_str);
         let Some(found) = self.find(view, name) else {
-            return if is_ours(name) {
+            let is_of_group = |network| {
+                let names = self.zones.get(network)?.groups.get(view.group.as_ref()?)?;
+                names.get(name)
+            };
+            let is_unknown_word =
+                !name.contains('.') && view.networks.iter().find_map(is_of_group).is_none();
+            return if is_ours(name) && is_unknown_word && kind != Kind::Other {
+                Resolution::Search
+            } else if is_ours(name) {
                 Resolution::NxDomain
             } else {
                 Resolution::Forward
@@ -138,11 +148,11 @@ impl Directory {
         })
     }
 
-    /// Returns the servers for other queries of a namespace.
-    pub(super) fn resolvers(&self, netns: &str) -> Vec<IpAddr> {
+    /// Returns the servers and search domains for other queries of a namespace.
+    pub(super) fn resolvers(&self, netns: &str) -> (Vec<IpAddr>, Vec<String>) {
         self.views
             .get(netns)
-            .map(|view| view.resolvers.clone())
+            .map(|view| (view.resolvers.clone(), view.search.clone()))
             .unwrap_or_default()
     }
 

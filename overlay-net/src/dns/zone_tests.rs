@@ -95,7 +95,7 @@ fn names_have_the_addresses_of_the_kind_that_is_asked() {
 
 #[test]
 fn a_namespace_sees_its_own_networks_only() {
-    check("one", "db", Kind::V4, Resolution::NxDomain);
+    check("one", "db", Kind::V4, Resolution::Search);
     check(
         "both",
         "db",
@@ -121,8 +121,8 @@ fn aliases_stand_for_other_names() {
             Resolution::Addresses(parse(&["10.2.0.2"])),
         );
     }
-    check("own", "lost", Kind::V4, Resolution::NxDomain);
-    check("both", "database", Kind::V4, Resolution::NxDomain);
+    check("own", "lost", Kind::V4, Resolution::Search);
+    check("both", "database", Kind::V4, Resolution::Search);
 }
 
 #[test]
@@ -222,6 +222,7 @@ fn an_isolated_namespace_gets_no_answers_about_foreign_names() {
     let reverse = Kind::Reverse("192.0.2.1".parse().unwrap());
     for (name, kind) in [
         ("example.com", Kind::V4),
+        ("word", Kind::V4),
         ("a.b.example.com", Kind::Other),
         ("", reverse),
     ] {
@@ -237,7 +238,7 @@ fn an_isolated_namespace_gets_no_answers_about_foreign_names() {
 
 #[test]
 fn names_of_the_engine_are_not_forwarded() {
-    for name in ["nope", "tasks.nope", "orc.internal", "a.b.orc.internal"] {
+    for name in ["tasks.nope", "orc.internal", "a.b.orc.internal"] {
         check("one", name, Kind::V4, Resolution::NxDomain);
     }
     for name in ["example.com", "notorc.internal", "tasks.example.com", ""] {

@@ -132,7 +132,7 @@ fn rules(socket: &mut Socket, chain: &ForeignChain, names: &Names) -> io::Result
 }
 
 /// Whether a rule's comment is one that an engine writes.
-fn is_of_an_engine(comment: Option<&[u8]>) -> bool {
+pub(super) fn is_of_an_engine(comment: Option<&[u8]>) -> bool {
     // Two bytes of type and length come before the text.
     comment
         .and_then(|comment| comment.get(2..))

@@ -7,6 +7,7 @@ mod encode;
 pub(crate) mod foreign;
 pub(crate) mod names;
 mod overlay;
+pub(crate) mod rejects;
 pub(crate) mod routing;
 pub(crate) mod rule;
 pub(crate) mod table;

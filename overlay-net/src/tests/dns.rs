@@ -196,7 +196,7 @@ fn outside_names_are_asked_of_the_machines_resolvers() {
         std::fs::create_dir(&etc).unwrap();
         std::fs::write(
             etc.join("resolv.conf"),
-            "nameserver 127.0.0.1\nsearch example.net\n",
+            "nameserver 127.0.0.1\nsearch example.net example.com\n",
         )
         .unwrap();
         mount_bind(&etc, "/etc").unwrap();
@@ -220,8 +220,17 @@ fn outside_names_are_asked_of_the_machines_resolvers() {
         )
         .await;
         check(machine, "a", "gone.example.com.", RecordType::A, "NXDomain").await;
+        check(
+            machine,
+            "a",
+            "www.",
+            RecordType::A,
+            "NoError 192.0.2.7 www.example.com.",
+        )
+        .await;
+        check(machine, "a", "nope.", RecordType::A, "NXDomain").await;
         let before = asked.load(Ordering::Relaxed);
-        for ours in ["nope.", "nope.orc.internal.", "web."] {
+        for ours in ["tasks.nope.", "nope.orc.internal.", "web."] {
             ask(machine, "a", ours, RecordType::A).await;
         }
         assert_eq!(
@@ -244,16 +253,84 @@ fn outside_names_are_asked_of_the_machines_resolvers() {
     });
 }
 
+#[test]
+fn servers_are_asked_in_their_order() {
+    on_a_machine(async |machine| {
+        let etc = machine.run_dir().join("etc");
+        std::fs::create_dir(&etc).unwrap();
+        mount_bind(&etc, "/etc").unwrap();
+        let mut links = crate::link::Links::open().unwrap();
+        let (lan, mut requests) = (
+            links.get("lan0").unwrap().index,
+            crate::link::requests::Requests::default(),
+        );
+        requests.address(lan, "fe80::53/64".parse().unwrap(), true);
+        links.apply(requests).unwrap();
+        // Each server has a delay in milliseconds, and an error with which it answers every query.
+        for (address, delay, error) in [
+            ("127.0.0.2:53", 50, None),
+            ("127.0.0.3:53", 0, Some(ResponseCode::NXDomain)),
+            ("127.0.0.4:53", 0, Some(ResponseCode::ServFail)),
+            ("127.0.0.5:53", 0, Some(ResponseCode::Refused)),
+            ("127.0.0.6:53", 2_500, None),
+            ("127.0.0.7:53", 60_000, None),
+            (&format!("[fe80::53%{lan}]:53"), 0, None),
+        ] {
+            let socket = machine.udp(HOST, address.parse().unwrap());
+            tokio::spawn(async move {
+                let mut packet = [0; 512];
+                while let Ok((len, from)) = socket.recv_from(&mut packet).await {
+                    tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
+                    let name = if error.is_some() {
+                        ""
+                    } else {
+                        "www.example.com."
+                    };
+                    let answer = answer_for(
+                        name,
+                        error.unwrap_or(ResponseCode::NXDomain),
+                        &packet[..len],
+                    );
+                    let _ = socket.send_to(&answer, from).await;
+                }
+            });
+        }
+        with_names(machine).await;
+        let found = "NoError 192.0.2.7";
+        for (servers, expect) in [
+            ("127.0.0.2 127.0.0.3", found),
+            ("127.0.0.3 127.0.0.2", "NXDomain"),
+            ("127.0.0.4 127.0.0.5 127.0.0.2", found),
+            ("127.0.0.6 127.0.0.3", found),
+            ("127.0.0.7 127.0.0.8 127.0.0.2", found),
+            ("fe80::53%lan0", found),
+            ("", "ServFail"),
+        ] {
+            let lines = servers
+                .split_whitespace()
+                .map(|server| format!("nameserver {server}\n"));
+            std::fs::write(etc.join("new"), lines.collect::<String>()).unwrap();
+            std::fs::rename(etc.join("new"), etc.join("resolv.conf")).unwrap();
+            let answer = ask(machine, "a", "www.example.com.", RecordType::A).await;
+            assert_eq!(answer, expect, "{servers}");
+        }
+    });
+}
+
 /// The answer of the outside server: one name exists.
 fn resolve(packet: &[u8]) -> Vec<u8> {
+    answer_for("www.example.com.", ResponseCode::NXDomain, packet)
+}
+
+fn answer_for(known: &str, error: ResponseCode, packet: &[u8]) -> Vec<u8> {
     let request = Message::from_vec(packet).unwrap();
     let mut response = Message::response(request.metadata.id, request.metadata.op_code);
     response.add_queries(request.queries.iter().cloned());
     let name = request.queries[0].name().clone();
-    if name.to_lowercase().to_string() == "www.example.com." {
+    if name.to_lowercase().to_string() == known {
         response.add_answer(Record::from_rdata(name, 60, RData::A(A::new(192, 0, 2, 7))));
     } else {
-        response.metadata.response_code = ResponseCode::NXDomain;
+        response.metadata.response_code = error;
     }
     response.to_vec().unwrap()
 }

@@ -49,6 +49,7 @@ pub(super) struct Machine {
 
 /// Runs a test on a machine of its own.
 pub(super) fn on_a_machine(test: impl AsyncFnOnce(&Machine) + Send + 'static) {
+    skip::unless_privileged();
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let run_dir = std::env::temp_dir().join(format!("orc-net-{}-{number}", std::process::id()));

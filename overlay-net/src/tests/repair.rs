@@ -180,7 +180,7 @@ fn a_forward_chain_that_begins_to_drop_lets_us_pass() {
     });
 }
 
-/// Runs the program of the legacy packet filter; `false` where there is none.
+/// Runs the program of the legacy packet filter.
 fn iptables_legacy(arguments: &str) -> bool {
     let arguments = arguments.split(' ');
     Command::new("iptables-legacy")
@@ -190,15 +190,12 @@ fn iptables_legacy(arguments: &str) -> bool {
 }
 
 #[test]
-#[allow(clippy::print_stderr)] // A test has no other way to say that it did not look.
 fn a_legacy_filter_that_drops_packets_is_reported() {
+    skip::unless_installed(&["iptables-legacy"]);
     on_a_machine(async |machine| {
         let is_told = async || machine.net.forwarding_blocker().await.unwrap().is_some();
         assert!(!is_told().await, "there is no such filter");
-        if !iptables_legacy("-P FORWARD DROP") {
-            eprintln!("skipped: there is no `iptables-legacy`");
-            return;
-        }
+        assert!(iptables_legacy("-P FORWARD DROP"));
         assert!(is_told().await);
         assert!(iptables_legacy("-A FORWARD -p tcp -j DROP"));
         assert!(iptables_legacy("-A FORWARD -i eth0 -j ACCEPT"));

@@ -300,21 +300,35 @@ mod tests {
 
     #[test]
     fn the_kernel_accepts_and_enforces_the_program() {
+        skip::unless_privileged();
         let Some(root) = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"]
             .map(Path::new)
             .into_iter()
             .find(|root| {
                 root.join("cgroup.procs").exists() && root.join("cgroup.controllers").exists()
             })
-            .filter(|_| rustix::process::geteuid().is_root())
         else {
-            return crate::testing::skip("needs root and a cgroup2 hierarchy");
+            skip::kernel_lacks("a hierarchy of cgroup v2");
         };
         let directory = root.join(format!("orc/test-device-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
+        let opens = |device: &str| {
+            let script = format!(
+                "echo $$ >{}/cgroup.procs && : <{device}",
+                directory.display()
+            );
+            let shell = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output();
+            shell.is_ok_and(|shell| shell.status.success())
+        };
+        let devices = ["/dev/null", "/dev/kmsg"];
+        let before = devices.map(opens);
         let result = restrict(&directory, &[]);
+        let after = devices.map(opens);
         std::fs::remove_dir(&directory).unwrap();
         let _ = std::fs::remove_dir(root.join("orc"));
         result.unwrap();
+        assert_eq!((before, after), ([true, true], [true, false]));
     }
 }

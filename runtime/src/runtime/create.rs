@@ -232,6 +232,15 @@ fn content(file: &InjectedFile) -> Result<Cow<'_, [u8]>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         read => read.map_err(Error::file("cannot read", path))?,
     };
+    if !file.host_lines.is_empty() {
+        let is_wanted = |line: &&[u8]| {
+            file.host_lines
+                .iter()
+                .any(|word| line.starts_with(word.as_bytes()))
+        };
+        let lines = all.split_inclusive(|byte| *byte == b'\n');
+        all = lines.filter(is_wanted).flatten().copied().collect();
+    }
     if all.last().is_some_and(|last| *last != b'\n') {
         all.push(b'\n');
     }

@@ -40,9 +40,7 @@ fn engine<T>(work: impl Future<Output = T>) -> T {
 
 #[test]
 fn new_engines_adopt_running_containers_and_report_exited_ones() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let first = machine.config.clone();
     let (pid, started) = engine(async move {
         let runtime = Runtime::open(first).await.unwrap();
@@ -101,11 +99,9 @@ fn new_engines_adopt_running_containers_and_report_exited_ones() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn killing_a_shim_also_kills_its_container() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let pid = start(&runtime, config(&runtime, "c", &["exec", "stubborn"]).await).await;
     wait_for_line(&runtime, "c", "stubborn").await;
@@ -160,9 +156,7 @@ async fn check_death(runtime: &Runtime, id: &str, first: u32, shim: u32) {
 
 #[test]
 fn a_dead_main_process_is_reported_before_its_shim_records_the_exit() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let shim = || shims(machine.path())[0];
     let first = machine.config.clone();
     let adopted = engine(async {
@@ -189,11 +183,9 @@ fn a_dead_main_process_is_reported_before_its_shim_records_the_exit() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn shims_killed_while_no_engine_runs_are_detected() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let pid = start(&runtime, config(&runtime, "c", &["stubborn"]).await).await;
     let shim = shims(machine.path())[0];
@@ -214,11 +206,9 @@ async fn shims_killed_while_no_engine_runs_are_detected() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn incomplete_containers_are_removed_when_an_engine_opens() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     drop(machine.runtime().await);
     for directory in [
         "data/containers/half",
@@ -248,9 +238,7 @@ async fn incomplete_containers_are_removed_when_an_engine_opens() {
 
 #[test]
 fn logs_are_read_without_gaps_across_engines() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let first = machine.config.clone();
     let seen = engine(async move {
         let runtime = Runtime::open(first).await.unwrap();

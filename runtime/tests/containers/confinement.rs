@@ -50,11 +50,9 @@ fn confinement(status: &str) -> String {
         .join("\n")
 }
 
-#[tokio::test]
+#[test]
 async fn root_has_default_capabilities_and_a_filter() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(
         &runtime,
@@ -82,11 +80,9 @@ async fn root_has_default_capabilities_and_a_filter() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn other_users_have_no_capabilities_and_own_their_output() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let user = |c: &mut runtime::ContainerConfig| {
         c.user = Some("4242:4343".into());
@@ -112,11 +108,9 @@ async fn other_users_have_no_capabilities_and_own_their_output() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn the_filter_rejects_dangerous_calls() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let check = async |what: &str, expect: &str| {
         let text = both(&runtime, &["try", what], |_| {}).await;
@@ -153,11 +147,9 @@ async fn the_filter_rejects_dangerous_calls() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn services_can_change_their_restrictions() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let text = both(&runtime, &["try", "socket-packet"], |c| {
         c.cap_drop = vec!["NET_RAW".into()]
@@ -182,11 +174,9 @@ async fn services_can_change_their_restrictions() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn kernel_files_are_hidden_or_read_only() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let masked = [
         "/proc/kcore",
@@ -227,11 +217,9 @@ async fn kernel_files_are_hidden_or_read_only() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn resource_limits_are_enforced() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut small = config(&runtime, "memory", &["memory", "100"]).await;
     small.resources.memory_bytes = Some(32 << 20);
@@ -277,11 +265,9 @@ async fn resource_limits_are_enforced() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn processor_time_is_limited_and_measured() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut limited = config(&runtime, "c", &["stubborn"]).await;
     limited.resources.cpu_nanos = Some(200_000_000);
@@ -302,11 +288,9 @@ async fn processor_time_is_limited_and_measured() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn containers_cannot_overwrite_the_shims_executable() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     container.init = true;
@@ -329,11 +313,9 @@ async fn containers_cannot_overwrite_the_shims_executable() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn containers_inherit_no_signals_or_descriptors() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "c", &["sleep"]).await).await;
     wait_for_line(&runtime, "c", "sleeping").await;
@@ -367,11 +349,9 @@ async fn containers_inherit_no_signals_or_descriptors() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn missing_file_capabilities_are_explained() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let tools = machine.path().join("tools");
     std::fs::create_dir(&tools).unwrap();

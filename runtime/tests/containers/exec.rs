@@ -5,11 +5,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{Machine, config, exec, start, wait_for_line};
 
-#[tokio::test]
+#[test]
 async fn commands_inherit_namespaces_user_environment_and_directory() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     container.user = Some("nobody".into());
@@ -76,11 +74,9 @@ async fn commands_inherit_namespaces_user_environment_and_directory() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn streams_are_forwarded() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "c", &["stubborn"]).await).await;
 
@@ -131,11 +127,9 @@ async fn streams_are_forwarded() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn exit_codes_and_errors_are_reported() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "c", &["stubborn"]).await).await;
     assert_eq!(exec(&runtime, "c", &["exit", "42"], |_| {}).await.0, 42);
@@ -161,11 +155,9 @@ async fn exit_codes_and_errors_are_reported() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn timeouts_kill_a_command_with_its_children() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     // Without an init, nobody would reap the orphans of a killed command.
@@ -209,11 +201,9 @@ async fn wait_for_pids(runtime: &runtime::Runtime, expect: u64) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn concurrent_commands_get_their_own_exit_codes() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "c", &["stubborn"]).await).await;
     let commands = (0..20).map(async |number: i32| {

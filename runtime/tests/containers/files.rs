@@ -29,6 +29,7 @@ fn file(target: &str, content: &str, mode: u32, id: Option<u32>, writable: bool)
     InjectedFile {
         target: target.to_owned(),
         begins_with: None,
+        host_lines: Vec::new(),
         content: content.as_bytes().to_vec(),
         mode,
         uid: id,
@@ -37,11 +38,9 @@ fn file(target: &str, content: &str, mode: u32, id: Option<u32>, writable: bool)
     }
 }
 
-#[tokio::test]
+#[test]
 async fn mounts_have_their_configured_access_and_owner() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let host = machine.path().join("host");
     std::fs::create_dir(&host).unwrap();
@@ -101,11 +100,9 @@ async fn mounts_have_their_configured_access_and_owner() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn injected_files_can_be_updated_while_the_container_runs() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     container.read_only = true;
@@ -152,11 +149,9 @@ async fn injected_files_can_be_updated_while_the_container_runs() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn secrets_have_their_owner_and_stay_in_memory() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     container.read_only = true;
@@ -197,11 +192,9 @@ async fn secrets_have_their_owner_and_stay_in_memory() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn missing_working_directories_are_created_and_invalid_ones_reported() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["cwd"]).await;
     container.working_dir = Some("/not/yet/there".into());

@@ -5,11 +5,9 @@ use runtime::{Error, FoundState, LogQuery, Mount, MountSource};
 
 use crate::support::{Machine, config, output, run, start, wait_for_line};
 
-#[tokio::test]
+#[test]
 async fn containers_run_and_report_their_exit() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let (exit, text) = run(
         &runtime,
@@ -27,11 +25,9 @@ async fn containers_run_and_report_their_exit() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn signals_reach_the_main_process() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "polite", &["polite"]).await).await;
     wait_for_line(&runtime, "polite", "ready").await;
@@ -54,11 +50,9 @@ async fn signals_reach_the_main_process() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn restarts_keep_the_writable_layer_and_continue_the_log() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut config = config(&runtime, "again", &["write", "/tmp/kept", "one"]).await;
     start(&runtime, config.clone()).await;
@@ -73,11 +67,9 @@ async fn restarts_keep_the_writable_layer_and_continue_the_log() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn failed_commands_are_explained_and_cleaned_up() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let check = async |id: &str, args: &[&str], code: i32, words: &str| {
         let mut config = config(&runtime, id, &[]).await;
@@ -122,11 +114,9 @@ async fn failed_commands_are_explained_and_cleaned_up() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn failed_starts_are_cleaned_up_and_can_be_repeated() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let good = config(&runtime, "step", &["echo", "ran"]).await;
     let absent = MountSource::Bind {
@@ -182,11 +172,9 @@ async fn failed_starts_are_cleaned_up_and_can_be_repeated() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn followed_logs_end_when_the_container_is_removed() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut config = config(&runtime, "lines", &["lines", "20000"]).await;
     config.log = runtime::LogConfig {
@@ -218,11 +206,9 @@ async fn followed_logs_end_when_the_container_is_removed() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn init_forwards_signals_and_exit_codes() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut with_init = config(&runtime, "init", &["exit", "7"]).await;
     with_init.init = true;
@@ -245,11 +231,9 @@ async fn init_forwards_signals_and_exit_codes() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn running_and_paused_containers_can_be_removed() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     start(&runtime, config(&runtime, "a", &["stubborn"]).await).await;
     start(&runtime, config(&runtime, "b", &["stubborn"]).await).await;
@@ -260,11 +244,9 @@ async fn running_and_paused_containers_can_be_removed() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn create_is_idempotent_and_never_replaces_a_running_container() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let first = config(&runtime, "one", &["stubborn"]).await;
     runtime.create(first.clone()).await.unwrap();

@@ -1,8 +1,10 @@
 //! Tests containers through the crate's public interface.
 //!
-//! The image is the built-in demo image with this crate's test program, so nothing is downloaded. The tests require
-//! root, and print a message if they are skipped.
+//! The image is the built-in demo image with this crate's test program, so nothing is downloaded.
 #![allow(clippy::expect_used, clippy::unwrap_used)]
+
+#[macro_use]
+extern crate skip;
 
 mod adopt;
 mod confinement;

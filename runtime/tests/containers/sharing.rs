@@ -8,16 +8,15 @@ fn namespace(pid: u32, kind: &str) -> std::path::PathBuf {
     std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).unwrap()
 }
 
-#[tokio::test]
+#[test]
 async fn containers_can_join_namespaces_of_a_running_one() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut owner = config(&runtime, "owner", &["stubborn"]).await;
     owner.files = vec![InjectedFile {
         target: "/etc/hosts".into(),
         begins_with: None,
+        host_lines: Vec::new(),
         content: b"192.0.2.1 known".to_vec(),
         mode: 0o644,
         uid: Some(0),
@@ -71,11 +70,9 @@ async fn containers_can_join_namespaces_of_a_running_one() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn mounts_of_other_containers_do_not_replace_own_ones() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let volume = |name: &str, target: &str| Mount {
         source: MountSource::Volume {

@@ -19,13 +19,8 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Returns `None` and prints a message if this host cannot run containers.
-    #[allow(clippy::print_stderr)] // A test has no other way to say that it did not look.
-    pub(crate) fn new() -> Option<Machine> {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: needs root");
-            return None;
-        }
+    pub(crate) fn new() -> Machine {
+        skip::unless_privileged();
         remove_old_cgroups();
         let directory = tempfile::tempdir_in("/var/tmp").unwrap();
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
@@ -36,7 +31,7 @@ impl Machine {
             oci_runtime: None,
             program: Some(env!("CARGO_BIN_EXE_runtime-kit").into()),
         };
-        Some(Machine { config, directory })
+        Machine { config, directory }
     }
 
     pub(crate) fn path(&self) -> &Path {

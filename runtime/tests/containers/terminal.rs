@@ -19,11 +19,9 @@ async fn read_until(stream: &mut FdStream, words: &str) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-#[tokio::test]
+#[test]
 async fn commands_can_have_a_terminal() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
     container.user = Some("nobody".into());
@@ -53,11 +51,9 @@ async fn commands_can_have_a_terminal() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn the_main_process_can_have_a_terminal() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["tty"]).await;
     container.tty = true;
@@ -82,11 +78,9 @@ async fn the_main_process_can_have_a_terminal() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn attached_input_and_its_end_reach_the_program() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stdin"]).await;
     container.stdin_open = true;
@@ -117,11 +111,9 @@ async fn attached_input_and_its_end_reach_the_program() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn clients_attached_before_the_start_miss_no_output() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     for round in 0..20 {
         runtime
@@ -162,11 +154,9 @@ async fn clients_attached_before_the_start_miss_no_output() {
     machine.assert_clean();
 }
 
-#[tokio::test]
+#[test]
 async fn terminals_have_their_size_before_the_program_starts() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["tty"]).await;
     container.tty = true;

@@ -81,9 +81,7 @@ hint: `orc build --shell web` opens a shell in the state before this step; `orc
 
 #[test]
 fn a_full_disk_fails_the_step_and_keeps_earlier_ones() {
-    let Some(machine) = Machine::with_images("build-full") else {
-        return;
-    };
+    let machine = Machine::with_images("build-full");
     disk::mount_disk(&machine, 300, "");
     machine.compose(PROJECT).file(
         "Dockerfile",

@@ -37,9 +37,7 @@ networks: {{back: {{}}}}"
 
 #[test]
 fn privileges_need_an_entitlement() {
-    let Some(machine) = Machine::with_images("build-privileges") else {
-        return;
-    };
+    let machine = Machine::with_images("build-privileges");
     for (options, step, code) in [
         ("privileged: true", "unshare -n true", 1),
         ("privileged: true", "--security=insecure unshare -n true", 0),
@@ -63,9 +61,7 @@ fn privileges_need_an_entitlement() {
 
 #[test]
 fn secrets_and_proxies_reach_neither_the_disk_nor_the_image() {
-    let Some(machine) = Machine::with_images("build-secrets") else {
-        return;
-    };
+    let machine = Machine::with_images("build-secrets");
     machine
         .compose("services: {web: {build: {secrets: [token]}}}\nsecrets: {token: {file: token}}");
     machine.file("token", "very-private");
@@ -104,9 +100,7 @@ RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/context
 
 #[test]
 fn all_output_of_a_failed_step_is_kept() {
-    let Some(machine) = Machine::with_images("build-output") else {
-        return;
-    };
+    let machine = Machine::with_images("build-output");
     machine.compose("services: {web: {build: .}}");
     machine.file("Dockerfile", "FROM redis:7\nRUN echo a; echo a; printf a\n");
     assert_eq!(machine.orc(&["build"]).stderr.matches("| a\n").count(), 3);
@@ -125,9 +119,7 @@ fn all_output_of_a_failed_step_is_kept() {
 
 #[test]
 fn stages_run_at_the_same_time_unless_the_target_does_not_need_them() {
-    let Some(machine) = Machine::with_images("build-stages") else {
-        return;
-    };
+    let machine = Machine::with_images("build-stages");
     machine.compose("services: {web: {build: .}}");
     // Each stage waits for the other.
     machine.file("Dockerfile", "FROM redis:7 AS a

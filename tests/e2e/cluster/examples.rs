@@ -8,9 +8,7 @@ use crate::support::Cluster;
 #[test]
 fn all_examples_run_on_three_nodes() {
     let cluster = Cluster::machines("examples", 3);
-    if !cluster.serve_images() {
-        return;
-    }
+    cluster.serve_images();
     cluster.create(&[]);
     for number in 2..=3 {
         cluster.join(number, &[]).ok();

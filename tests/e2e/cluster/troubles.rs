@@ -49,7 +49,7 @@ fn f17_a_snapshot_reaches_a_manager_despite_lost_packets() {
         n1.orc(&["volume", "create", "--label", &label, &format!("v{number}")])
             .ok();
     }
-    let nft = |rules: &str| _ = n2.shell(&format!("! command -v nft || nft '{rules}'")).ok();
+    let nft = |rules: &str| _ = n2.shell(&format!("nft '{rules}'")).ok();
     nft(
         "table inet loss { chain in { type filter hook input priority 0; iifname eth0 numgen inc mod 10 0 drop; }; }",
     );

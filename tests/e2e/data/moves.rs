@@ -8,7 +8,7 @@ use crate::support::{Cluster, eventually};
 #[test]
 fn postgresql_moves_with_every_committed_row() {
     let cluster = Cluster::with_managers("move-postgres", 2, 0);
-    assert!(cluster.serve_images());
+    cluster.serve_images();
     let n2 = cluster.on(2);
     let db = "image: 'postgres:17', command: postgres, environment: [POSTGRES_PASSWORD=x], volumes: ['data:/var/lib/postgresql/data'], \
               healthcheck: {test: pg_isready -h 127.0.0.1, interval: 1s, start_period: 1m}";

@@ -1,7 +1,5 @@
 //! The engine checks a source at its interval and after a webhook.
 
-use std::io::Write;
-
 use super::{color, end, file};
 use crate::support::{GitServer, Machine, eventually};
 
@@ -38,11 +36,6 @@ fn send_webhook(machine: &Machine, source: &str, last_digit: char) -> String {
 #[test]
 fn a_webhook_with_the_right_secret_triggers_a_sync() {
     let machine = Machine::new("git-webhook");
-    if machine.shell("curl --version").code != 0 {
-        // Written directly, because the test harness hides the output of successful tests.
-        let _ = writeln!(std::io::stderr(), "skipped: `curl` is missing");
-        return;
-    }
     let server = GitServer::new(&machine, "127.0.0.1:3000");
     server.push(&file("red"), "Start in red");
     machine

@@ -68,9 +68,7 @@ fn a_repository_is_followed_over_one_ssh_connection() {
     let machine = Machine::new("git-ssh");
     let repository = GitServer::local(&machine);
     repository.push(&file("red"), "Start in red");
-    let Some(server) = GitDaemon::ssh(&machine, "127.0.0.1:22") else {
-        return;
-    };
+    let server = GitDaemon::ssh(&machine, "127.0.0.1:22");
     let old = server.greeting.clone();
     let add = |more: &[&str]| {
         machine.orc(
@@ -107,7 +105,7 @@ fn a_repository_is_followed_over_one_ssh_connection() {
     assert_eq!(machine.shell("grep -c Accepted served/ssh.log").ok(), "1");
 
     drop(server);
-    let server = GitDaemon::ssh(&machine, "127.0.0.1:22").expect("it ran before");
+    let server = GitDaemon::ssh(&machine, "127.0.0.1:22");
     repository.push(&file("green"), "Prefer green");
     let hint = format!("orc git set infra --host-key {}", server.greeting);
     machine

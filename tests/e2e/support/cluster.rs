@@ -68,8 +68,8 @@ impl Cluster {
     }
 
     /// Serves images of real programs to all machines. Returns whether they can be created.
-    pub(crate) fn serve_images(&self) -> bool {
-        self.machines.iter().all(Machine::serve_images)
+    pub(crate) fn serve_images(&self) {
+        self.machines.iter().for_each(Machine::serve_images);
     }
 
     /// Takes the link of a machine down.

@@ -1,6 +1,6 @@
 //! Real git servers in the network of a machine. Their scripts are in `tests/git`.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -71,25 +71,21 @@ impl GitDaemon {
         Self::start(machine, script(machine, "http-server").args(args))
     }
 
-    /// Starts `tests/git/ssh-server`. `None` if OpenSSH is unavailable.
-    pub(crate) fn ssh(machine: &Machine, address: &str) -> Option<Self> {
+    /// Starts `tests/git/ssh-server`.
+    pub(crate) fn ssh(machine: &Machine, address: &str) -> Self {
         if script(machine, "ssh-server")
             .status()
             .expect("bash runs")
             .code()
             == Some(75)
         {
-            // Written directly, because the test harness hides the output of successful tests.
-            let _ = writeln!(io::stderr(), "skipped: cannot get the packages of OpenSSH");
-            return None;
+            skip::needs("Debian's packages of OpenSSH");
         }
-        Some(Self::start(
-            machine,
-            script(machine, "ssh-server").arg(address),
-        ))
+        Self::start(machine, script(machine, "ssh-server").arg(address))
     }
 
     fn start(machine: &Machine, command: &mut Command) -> Self {
+        skip::unless_installed(&["git", "python3"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = machine
             .in_network(|| command.spawn())

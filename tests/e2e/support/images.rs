@@ -14,38 +14,28 @@ use serde_json::Value;
 /// The exit code of the script if Debian packages are unavailable.
 const UNAVAILABLE: i32 = 75;
 
-/// Returns the directory with the images, and creates them on the first call. `None` if they cannot
-/// be created. The reason is printed, because a skipped scenario must not look like a successful
-/// one.
-pub(super) fn directory() -> Option<&'static Path> {
+/// Returns the directory with the images, and creates them on the first call.
+pub(super) fn directory() -> &'static Path {
     static DIRECTORY: OnceLock<Option<PathBuf>> = OnceLock::new();
-    DIRECTORY.get_or_init(create).as_deref()
+    skip::unless_installed(&["python3"]);
+    let directory = DIRECTORY.get_or_init(create).as_deref();
+    directory.unwrap_or_else(|| skip::needs("Debian's packages, for images of real programs"))
 }
 
 fn create() -> Option<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/images/build");
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("images");
-    let output = match Command::new("python3").arg(&script).arg(target).output() {
-        Ok(output) => output,
-        Err(error) => return skip(&format!("python3: {error}")),
-    };
-    let messages = String::from_utf8_lossy(&output.stderr);
+    let output = Command::new("python3").arg(&script).arg(target).output();
+    let output = output.expect("python3 runs");
     match output.status.code() {
-        Some(0) => Some(PathBuf::from(
-            String::from_utf8_lossy(&output.stdout).trim_end(),
-        )),
-        Some(UNAVAILABLE) => skip(&messages),
-        _ => panic!("{} failed: {messages}", script.display()),
+        Some(0) => Some(String::from_utf8_lossy(&output.stdout).trim_end().into()),
+        Some(UNAVAILABLE) => None,
+        _ => panic!(
+            "{} failed: {}",
+            script.display(),
+            String::from_utf8_lossy(&output.stderr)
+        ),
     }
-}
-
-/// Writes to stderr directly, because the test harness hides the output of successful tests.
-fn skip(reason: &str) -> Option<PathBuf> {
-    let _ = writeln!(
-        io::stderr(),
-        "skipped scenarios with real programs: cannot create images: {reason}"
-    );
-    None
 }
 
 /// Serves the images until the test process exits.

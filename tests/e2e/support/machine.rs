@@ -14,6 +14,15 @@ use super::{Outcome, Response, eventually, eventually_some, http, images, leftov
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const OUTSIDE_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 
+/// Programs that scenarios use, and that a small system lacks.
+const TOOLS: &str = "curl firewall-cmd git ip mkfs.ext4 nft openssl ps python3 script setpriv ssh-keygen strace ufw xz";
+
+/// Skips the scenario if one of the words is such a program, and it is missing.
+fn skip_without_tools<'a>(words: impl IntoIterator<Item = &'a str>) {
+    let is_tool = |word: &&str| TOOLS.split(' ').any(|tool| tool == *word);
+    skip::unless_installed(&words.into_iter().filter(is_tool).collect::<Vec<_>>());
+}
+
 /// A machine with a work directory, and nothing else.
 pub(crate) struct Machine {
     name: String,
@@ -37,10 +46,7 @@ pub(super) struct Holder {
 impl Machine {
     /// Creates the machine of the scenario with this name.
     pub(crate) fn new(name: &str) -> Self {
-        assert!(
-            rustix::process::geteuid().is_root(),
-            "end-to-end scenarios create real containers: run them as root"
-        );
+        skip::unless_privileged();
         leftovers::sweep();
         let dir = tempfile::Builder::new()
             .prefix(&leftovers::dir_prefix(std::process::id()))
@@ -59,35 +65,32 @@ impl Machine {
     }
 
     /// Creates a machine that pulls images of real programs from a registry on its loopback
-    /// address. `None` if the images cannot be created.
-    pub(crate) fn with_images(name: &str) -> Option<Self> {
+    /// address.
+    pub(crate) fn with_images(name: &str) -> Self {
         let machine = Self::new(name);
-        machine.serve_images().then_some(machine)
+        machine.serve_images();
+        machine
     }
 
-    /// Serves images of real programs to this machine. Returns whether they can be created.
-    pub(super) fn serve_images(&self) -> bool {
-        let Some(dir) = images::directory() else {
-            return false;
-        };
-        images::serve(self.listen("127.0.0.1:5000"), dir);
+    /// Serves images of real programs to this machine.
+    pub(super) fn serve_images(&self) {
+        images::serve(self.listen("127.0.0.1:5000"), images::directory());
         let mirror = r#"{"registry-mirrors": ["http://127.0.0.1:5000"]}"#;
         self.own_etc(&format!(
             "mkdir -p etc/docker && echo '{mirror}' > etc/docker/daemon.json"
         ));
-        true
     }
 
     /// Creates a machine with a copy of a stack from `examples/stacks`.
-    pub(crate) fn with_example(name: &str) -> Option<Self> {
-        let machine = Self::with_images(name)?;
+    pub(crate) fn with_example(name: &str) -> Self {
+        let machine = Self::with_images(name);
         let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../examples/stacks")
             .join(name);
         machine
             .shell(&format!("cp -a '{}/.' .", dir.display()))
             .ok();
-        Some(machine)
+        machine
     }
 
     /// Kills everything on the machine at once, as a power failure does, and boots it again. Only
@@ -138,6 +141,7 @@ impl Machine {
 
     /// Returns a command for `orc` with these arguments.
     pub(crate) fn orc_command(&self, args: &[&str]) -> Command {
+        skip_without_tools(args.iter().copied().filter(|word| *word == "git"));
         let installed = fs::read_link(self.path("orc"));
         let mut command = self.command(&installed.unwrap_or(env!("CARGO_BIN_EXE_orc").into()));
         command.args(args);
@@ -159,6 +163,7 @@ impl Machine {
 
     /// Runs a shell script on the machine.
     pub(crate) fn shell(&self, script: &str) -> Outcome {
+        skip_without_tools(script.split([' ', '\n', '(', ';']));
         let output = self
             .command(Path::new("sh"))
             .args(["-c", script])
@@ -169,6 +174,7 @@ impl Machine {
 
     /// Returns a command that runs a program on the machine.
     pub(crate) fn command(&self, program: &Path) -> Command {
+        skip_without_tools(program.to_str());
         let mut command = Command::new("nsenter");
         // `nsenter` starts in the root directory of the mount namespace.
         command

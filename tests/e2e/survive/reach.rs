@@ -120,9 +120,6 @@ fn f51_the_host_does_not_become_a_router() {
 #[test]
 fn f51_firewall_rules_of_the_administrator_apply() {
     let machine = Machine::new("user-rules");
-    if machine.shell("command -v nft").code != 0 {
-        return;
-    }
     machine.compose(WEB);
     let outside = machine.outside();
     let reached = || outside.get("198.51.100.1:8080", "/").is_ok();

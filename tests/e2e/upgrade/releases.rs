@@ -58,7 +58,7 @@ volumes: {data: {}}
 
 fn upgrade_cluster(name: &str, order: [usize; 4]) {
     let cluster = Cluster::machines(name, 5);
-    assert!(cluster.serve_images());
+    cluster.serve_images();
     (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(FORMAT_2))));
     cluster.create_with_managers(3, 1);
     cluster.start_shop(4);

@@ -37,6 +37,7 @@ pub(crate) fn dns_view(task: &Task, networks: &BTreeMap<NetworkName, Network>) -
             .iter()
             .filter_map(|server| server.parse().ok())
             .collect(),
+        search: compose.dns_search.clone(),
         isolated: !own.iter().any(|name| {
             networks
                 .get(name)

@@ -439,10 +439,11 @@ fn host_networking_uses_the_names_of_the_host() {
                 .iter()
                 .find(|file| file.target == target)
                 .expect("the file");
-            assert_eq!(
-                (file(&config, target).as_str(), &found.begins_with),
-                (text, &base)
-            );
+            let whole = found
+                .begins_with
+                .clone()
+                .filter(|_| found.host_lines.is_empty());
+            assert_eq!((file(&config, target).as_str(), whole), (text, base));
         }
     };
     let plain = json!({"network_mode": "host", "command": ["x"]});

@@ -43,6 +43,7 @@ pub(crate) fn files(
         list.push(InjectedFile {
             target: file.target.clone(),
             begins_with: None,
+            host_lines: Vec::new(),
             content: content.clone(),
             mode: file.mode,
             uid: file.uid,
@@ -72,6 +73,7 @@ fn of_root(target: &str, content: String) -> InjectedFile {
     InjectedFile {
         target: target.to_owned(),
         begins_with: None,
+        host_lines: Vec::new(),
         content: content.into_bytes(),
         mode: 0o644,
         uid: Some(0),
@@ -146,36 +148,43 @@ fn line(text: &mut String, address: &str, names: &str) {
     let _ = writeln!(text, "{address}\t{names}");
 }
 
-/// Creates `/etc/resolv.conf`. Containers in the host's network use its resolvers, unless the
-/// service names others. Search domains and options are appended, because the last `search` counts
-/// (resolv.conf(5)).
+/// Creates `/etc/resolv.conf`. Containers in the host's network use its resolvers, unless the service names others.
 fn resolv_conf(task: &Task) -> InjectedFile {
-    let (path, compose) = ("/etc/resolv.conf", &task.spec.compose);
-    let host = uses_host_network(task);
-    let servers = if host {
-        compose.dns.clone()
-    } else {
-        vec![NAMESERVER.to_owned()]
-    };
-    let always = (!host).then_some("ndots:0");
-    let options: Vec<&str> = always
-        .into_iter()
-        .chain(compose.dns_opt.iter().map(String::as_str))
-        .collect();
+    let compose = &task.spec.compose;
+    let servers = uses_host_network(task).then_some(compose.dns.as_slice());
+    resolver_file(servers, &compose.dns_search, &compose.dns_opt)
+}
 
-    let mut text = String::new();
-    if !compose.dns_search.is_empty() {
-        let _ = writeln!(text, "search {}", compose.dns_search.join(" "));
+/// Creates `/etc/resolv.conf` from that of the host. Search domains and options are appended, because the last ones count
+/// (resolv.conf(5)). `servers` is `None` for the engine's server, and empty for those of the host.
+pub(crate) fn resolver_file(
+    servers: Option<&[String]>,
+    search: &[String],
+    options: &[String],
+) -> InjectedFile {
+    let (path, mut text) = ("/etc/resolv.conf", String::new());
+    if !search.is_empty() {
+        let _ = writeln!(text, "search {}", search.join(" "));
     }
-    for server in servers {
+    for server in servers.unwrap_or(&[NAMESERVER.to_owned()]) {
         let _ = writeln!(text, "nameserver {server}");
     }
+    // Names of services come before those in search domains.
+    let always = servers.is_none().then_some("ndots:0");
+    let options: Vec<&str> = always
+        .into_iter()
+        .chain(options.iter().map(String::as_str))
+        .collect();
     if !options.is_empty() {
         let _ = writeln!(text, "options {}", options.join(" "));
     }
-    let begins_with = (host && compose.dns.is_empty()).then(|| path.into());
+    let host_lines = match servers {
+        Some([]) => Vec::new(),
+        _ => ["search", "domain", "options"].map(str::to_owned).into(),
+    };
     InjectedFile {
-        begins_with,
+        begins_with: Some(path.into()),
+        host_lines,
         ..of_root(path, text)
     }
 }

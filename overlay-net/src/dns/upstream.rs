@@ -1,0 +1,122 @@
+//! One DNS server outside the engine, with a cache of its answers.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::time::Duration;
+
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, Record, RecordType};
+use hickory_resolver::Resolver;
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::net::runtime::{RuntimeProvider, TokioRuntimeProvider};
+use hickory_resolver::net::{DnsError, NetError};
+use tokio::net::UdpSocket;
+
+use crate::limits;
+
+/// Records, and whether the name exists.
+pub(super) type Reply = (ResponseCode, Vec<Record>);
+
+pub(super) const FAILURE: Reply = (ResponseCode::ServFail, Vec::new());
+
+pub(super) struct Upstream {
+    resolver: Resolver<Sockets>,
+}
+
+impl Upstream {
+    /// `interface` is the name or number of the link that has the server, for link-local addresses.
+    pub(super) fn new(
+        ip: IpAddr,
+        interface: Option<String>,
+        config: &resolv_conf::Config,
+    ) -> Option<Self> {
+        let server = match config.use_vc {
+            true => NameServerConfig::tcp(ip),
+            false => NameServerConfig::udp_and_tcp(ip),
+        };
+        let servers = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
+        let sockets = Sockets {
+            tokio: TokioRuntimeProvider::default(),
+            interface,
+        };
+        let mut builder = Resolver::builder_with_config(servers, sockets);
+        let options = builder.options_mut();
+        options.timeout = limits::DNS_FORWARD;
+        options.attempts = 0;
+        options.cache_size = limits::DNS_CACHE;
+        options.use_hosts_file = ResolveHosts::Never;
+        // The answer must contain the whole chain of aliases.
+        options.preserve_intermediates = true;
+        let resolver = builder.build().ok()?;
+        Some(Self { resolver })
+    }
+
+    pub(super) async fn ask(&self, name: &Name, kind: RecordType, patience: Duration) -> Reply {
+        match tokio::time::timeout(patience, self.resolver.lookup(name.clone(), kind)).await {
+            Ok(Ok(lookup)) => (ResponseCode::NoError, lookup.answers().to_vec()),
+            Ok(Err(NetError::Dns(DnsError::NoRecordsFound(none)))) => {
+                (none.response_code, Vec::new())
+            }
+            Ok(Err(NetError::Dns(DnsError::ResponseCode(code)))) => (code, Vec::new()),
+            Ok(Err(_)) | Err(_) => FAILURE,
+        }
+    }
+}
+
+/// Opens sockets on the server's link. The addresses of the resolver library cannot name one.
+#[derive(Clone)]
+struct Sockets {
+    tokio: TokioRuntimeProvider,
+    interface: Option<String>,
+}
+
+type Opening<T> = Pin<Box<dyn Send + Future<Output = io::Result<T>>>>;
+
+impl Sockets {
+    fn link(&self) -> Option<u32> {
+        let name = self.interface.as_ref()?;
+        name.parse().ok().or_else(|| {
+            let socket = std::os::unix::net::UnixDatagram::unbound().ok()?;
+            rustix::net::netdevice::name_to_index(socket, name).ok()
+        })
+    }
+}
+
+impl RuntimeProvider for Sockets {
+    type Handle = <TokioRuntimeProvider as RuntimeProvider>::Handle;
+    type Timer = <TokioRuntimeProvider as RuntimeProvider>::Timer;
+    type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
+    type Udp = UdpSocket;
+
+    fn create_handle(&self) -> Self::Handle {
+        self.tokio.create_handle()
+    }
+
+    fn connect_tcp(
+        &self,
+        server: SocketAddr,
+        own: Option<SocketAddr>,
+        wait: Option<Duration>,
+    ) -> Opening<Self::Tcp> {
+        self.tokio
+            .connect_tcp(on_link(server, self.link()), own, wait)
+    }
+
+    fn bind_udp(&self, own: SocketAddr, server: SocketAddr) -> Opening<UdpSocket> {
+        let server = on_link(server, self.link());
+        Box::pin(async move {
+            let socket = UdpSocket::bind(own).await?;
+            // This binds the socket to the link. It also makes a closed port an error at once.
+            socket.connect(server).await?;
+            Ok(socket)
+        })
+    }
+}
+
+fn on_link(mut server: SocketAddr, link: Option<u32>) -> SocketAddr {
+    if let (SocketAddr::V6(server), Some(link)) = (&mut server, link) {
+        server.set_scope_id(link);
+    }
+    server
+}

@@ -1,0 +1,107 @@
+//! Skips tests that a machine cannot run, and says so.
+//!
+//! Rust's test harness cannot skip a test that has started. With `#[macro_use] extern crate skip;`, `#[test]` declares tests
+//! that the functions here can end. The harness counts them as passed, so the program lists them when it exits.
+//!
+//! If `ORC_TESTS_MUST_RUN` is set, a test fails if it lacks something that can be installed or granted.
+#![allow(unsafe_code)] // atexit(3): the harness has no step after the last test.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::process::{Command, Stdio};
+use std::sync::{LazyLock, Mutex, PoisonError};
+
+pub use skip_attribute::test;
+
+/// How many names the list shows for each reason.
+const NAMES_SHOWN: usize = 3;
+
+/// The names of the skipped tests, by reason.
+static SKIPPED: Mutex<BTreeMap<String, Vec<String>>> = Mutex::new(BTreeMap::new());
+
+struct Skipped;
+
+/// Runs the body of a test.
+#[doc(hidden)]
+pub fn run(body: impl FnOnce()) {
+    match catch_unwind(AssertUnwindSafe(body)) {
+        Err(panic) if !panic.is::<Skipped>() => resume_unwind(panic),
+        _ => {}
+    }
+}
+
+/// Skips the test, because the kernel lacks something.
+pub fn kernel_lacks(what: &str) -> ! {
+    let name = std::thread::current().name().unwrap_or("?").to_owned();
+    let mut skipped = SKIPPED.lock().unwrap_or_else(PoisonError::into_inner);
+    if skipped.is_empty() {
+        // SAFETY: the function lives as long as the program, and does not unwind.
+        unsafe { libc::atexit(list_skipped) };
+    }
+    skipped.entry(what.to_owned()).or_default().push(name);
+    drop(skipped);
+    resume_unwind(Box::new(Skipped))
+}
+
+/// Skips the test, because it needs something that can be installed or granted.
+pub fn needs(what: &str) -> ! {
+    let must_run = std::env::var_os("ORC_TESTS_MUST_RUN").is_some();
+    assert!(!must_run, "this test needs {what}");
+    kernel_lacks(what)
+}
+
+/// Skips the test if one of the programs is missing.
+pub fn unless_installed(programs: &[&str]) {
+    let directories =
+        ["/usr/local", "/usr", ""].map(|top| ["sbin", "bin"].map(|bin| format!("{top}/{bin}")));
+    for program in programs {
+        let mut places = directories.as_flattened().iter();
+        if !places.any(|place| std::path::Path::new(place).join(program).exists()) {
+            needs(&format!("the program `{program}`"));
+        }
+    }
+}
+
+/// Skips the test unless it may create namespaces, mounts and cgroups.
+pub fn unless_privileged() {
+    static IS_PRIVILEGED: LazyLock<bool> = LazyLock::new(|| {
+        let unshare = Command::new("unshare")
+            .args([
+                "--net",
+                "--mount",
+                "--pid",
+                "--fork",
+                "--mount-proc",
+                "true",
+            ])
+            .stderr(Stdio::null())
+            .status();
+        // With cgroup v1, the top directory can be read-only.
+        let is_writable = |path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
+        unshare.is_ok_and(|status| status.success())
+            && (is_writable("/sys/fs/cgroup") || is_writable("/sys/fs/cgroup/pids"))
+    });
+    if !rustix::process::geteuid().is_root() {
+        needs("root");
+    }
+    if !*IS_PRIVILEGED {
+        needs("root with all privileges, which an unprivileged container lacks");
+    }
+}
+
+extern "C" fn list_skipped() {
+    let skipped = SKIPPED.lock().unwrap_or_else(PoisonError::into_inner);
+    let count: usize = skipped.values().map(Vec::len).sum();
+    let mut text = format!("SKIPPED: {count} of the tests that count as passed did not run\n");
+    for (what, names) in skipped.iter() {
+        let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
+        let more = if names.len() > NAMES_SHOWN {
+            ", ..."
+        } else {
+            ""
+        };
+        text += &format!("{:>6} need {what}: {shown}{more}\n", names.len());
+    }
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
