@@ -21,9 +21,8 @@ name: shop
 services:
   db:
     image: postgres:17
-    command: postgres
     restart: always
-    environment: {POSTGRES_PASSWORD: word}
+    environment: {POSTGRES_PASSWORD: word, PGPASSWORD: word}
     volumes: [data:/var/lib/postgresql/data]
     deploy: {placement: {constraints: [node.role == worker]}}
 volumes: {data: }

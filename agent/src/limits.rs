@@ -124,3 +124,5 @@ pub const COMMAND_CHARS: usize = 60;
 pub const NEWER_FILES_AT_LEAST: usize = 100;
 /// Milliseconds for which a shutdown waits for the networks of containers that were just adopted.
 pub(crate) const SHUTDOWN_NETWORK_MS: u64 = 10_000;
+/// Refused sessions after which a node believes that it was removed. A manager may not have heard of a new node yet.
+pub(crate) const REMOVED_AFTER_REFUSALS: u32 = 3;

@@ -61,9 +61,25 @@ impl Session {
 
     async fn keep_open(&mut self) {
         let (mut failures, mut incoming) = (0_u32, Incoming::default());
+        let mut refusals = 0_u32;
         loop {
             let mut connected = false;
-            match self.run_once(&mut incoming, &mut connected).await {
+            let result = self.run_once(&mut incoming, &mut connected).await;
+            let is_refused = result.as_ref().is_err_and(api::refusal::is_not_a_member);
+            refusals = if connected {
+                0
+            } else {
+                refusals.saturating_add(is_refused.into())
+            };
+            if is_refused && refusals == crate::limits::REMOVED_AFTER_REFUSALS {
+                tracing::warn!(
+                    "this node was removed from its cluster, so it removes its containers; volumes are kept"
+                );
+                let nothing = Update::Complete(Default::default());
+                // The receiver is dropped only when the agent stops.
+                let _ = self.events.send(Event::Assigned(nothing)).await;
+            }
+            match result {
                 Ok(()) => tracing::debug!("the manager closed the session"),
                 Err(status) => tracing::debug!(%status, "the session with the manager was lost"),
             }

@@ -11,6 +11,7 @@ use crate::control::set_run_request::Action;
 use crate::control::watch_event::Kind;
 use crate::control::{self, ServiceChanged, TaskChanged, WatchEvent};
 use crate::dispatch;
+use crate::views::{pack, unpack};
 
 /// Serializes a value for a `..._json` field.
 #[must_use]
@@ -111,7 +112,7 @@ impl WatchUpdate {
     #[must_use]
     pub fn to_event(&self, version: Version) -> WatchEvent {
         let kind = match self {
-            Self::Stack(view) => Kind::StackJson(to_json(view)),
+            Self::Stack(view) => Kind::StackJson(pack(&**view)),
             Self::Service {
                 stack,
                 service,
@@ -119,7 +120,7 @@ impl WatchUpdate {
             } => Kind::Service(ServiceChanged {
                 stack: stack.0.clone(),
                 service: service.clone(),
-                service_json: view.as_ref().map(to_json).unwrap_or_default(),
+                service_json: view.as_deref().map(pack).unwrap_or_default(),
             }),
             Self::Task {
                 stack,
@@ -155,7 +156,7 @@ impl WatchUpdate {
                 .kind
                 .ok_or_else(|| Status::invalid_argument("the event has no content"))?
             {
-                Kind::StackJson(json) => Self::Stack(from_json(&json, "a stack")?),
+                Kind::StackJson(json) => Self::Stack(Box::new(unpack(&json)?)),
                 Kind::Task(changed) => Self::Task {
                     stack: StackName(changed.stack),
                     service: changed.service,
@@ -170,7 +171,10 @@ impl WatchUpdate {
                 Kind::Service(changed) => Self::Service {
                     stack: StackName(changed.stack),
                     service: changed.service,
-                    view: optional(&changed.service_json, "a service")?,
+                    view: match changed.service_json.as_slice() {
+                        [] => None,
+                        json => Some(Box::new(unpack(json)?)),
+                    },
                 },
                 Kind::StackGone(stack) => Self::StackGone(StackName(stack)),
                 Kind::Synced(_) => Self::Synced,

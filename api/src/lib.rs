@@ -26,6 +26,7 @@ mod size;
 pub mod tls;
 pub mod token;
 pub mod unix;
+pub mod views;
 
 pub use clock::now_ms;
 pub use identity::{Identity, SharedIdentity};
@@ -116,15 +117,25 @@ pub mod health {
 mod limited {
     use tonic::transport::Channel;
 
-    use crate::limits::MAX_MESSAGE_BYTES;
+    use crate::limits::{MAX_LISTING_BYTES, MAX_MESSAGE_BYTES};
 
     macro_rules! limited {
         ($client:ident, $client_type:path, $server:ident, $server_type:ident, $trait:path) => {
+            limited!(
+                $client,
+                $client_type,
+                $server,
+                $server_type,
+                $trait,
+                MAX_MESSAGE_BYTES
+            );
+        };
+        ($client:ident, $client_type:path, $server:ident, $server_type:ident, $trait:path, $reply_bytes:expr) => {
             /// Creates a client with the limits of this crate.
             #[must_use]
             pub fn $client(channel: Channel) -> $client_type {
                 <$client_type>::new(channel)
-                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                    .max_decoding_message_size($reply_bytes)
                     .max_encoding_message_size(MAX_MESSAGE_BYTES)
             }
 
@@ -132,7 +143,7 @@ mod limited {
             pub fn $server<T: $trait>(service: T) -> $server_type<T> {
                 $server_type::new(service)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                    .max_encoding_message_size(MAX_MESSAGE_BYTES)
+                    .max_encoding_message_size($reply_bytes)
             }
         };
     }
@@ -167,7 +178,8 @@ mod limited {
         crate::control::control_client::ControlClient<Channel>,
         control_server,
         ControlServer,
-        crate::control::control_server::Control
+        crate::control::control_server::Control,
+        MAX_LISTING_BYTES
     );
     limited!(
         dispatch_client,

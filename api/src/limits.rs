@@ -3,8 +3,14 @@
 use std::time::Duration;
 
 /// Maximum size of a message in bytes. Images, blobs and logs are sent as streams of [`CHUNK_BYTES`], so the largest
-/// messages are the specs and views of stacks.
+/// messages are the specs of stacks.
 pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
+/// Maximum size of a stack's spec in bytes. Its log entry must fit into a message.
+pub const MAX_STACK_BYTES: usize = 30 * 1024 * 1024;
+/// Maximum size of a manager's answer to a command. It may list the whole state, which has the same limit.
+pub const MAX_LISTING_BYTES: usize = 2 * 1024 * 1024 * 1024 - 1;
+/// Bytes of specs up to which a view repeats them for each task.
+pub const REPEATED_SPEC_BYTES: usize = 1024 * 1024;
 /// Size of a chunk in a stream, in bytes.
 pub const CHUNK_BYTES: usize = 128 * 1024;
 /// Bytes of assignments in one message. Each session keeps a buffer for its largest message.

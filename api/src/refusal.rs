@@ -80,6 +80,12 @@ pub fn not_a_member() -> Status {
     )
 }
 
+/// Returns whether a status is [`not_a_member`].
+#[must_use]
+pub fn is_not_a_member(status: &Status) -> bool {
+    status.code() == Code::PermissionDenied && status.message() == not_a_member().message()
+}
+
 /// Returns the refusal in a status.
 #[must_use]
 pub fn from_status(status: &Status) -> Option<Refusal> {

@@ -280,10 +280,8 @@ impl Client {
             .await
             .map_err(|status| refusal("cannot list stacks", &status))?;
         let stacks = self.unpack(reply).stacks_json;
-        let views: Result<Vec<StackView>, Status> = stacks
-            .iter()
-            .map(|json| convert::from_json(json, "a stack"))
-            .collect();
+        let views: Result<Vec<StackView>, Status> =
+            stacks.iter().map(|json| api::views::unpack(json)).collect();
         views.map_err(|status| incompatible_reply(&status))
     }
 

@@ -50,6 +50,7 @@ fn wait(reason: &str) -> Wait {
     Wait {
         reason: reason.into(),
         permanent: false,
+        needs_node: false,
         since: Timestamp(0),
     }
 }

@@ -303,6 +303,7 @@ pub(crate) mod tests {
 
     pub(crate) fn cluster(nodes: Vec<NodeView>) -> ClusterView {
         ClusterView {
+            shortages: Vec::new(),
             id: "7c1f".into(),
             authority: String::new(),
             created_at: Timestamp(0),

@@ -59,6 +59,7 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
             foreign: false,
             exclusive: false,
             moves_to: None,
+            survives_reboots: false,
             warning: None,
             created_at: Timestamp(1_000),
             ready_at: None,
@@ -124,6 +125,7 @@ fn a_task_without_a_container_shows_why_it_waits() {
     view.waits = Some(Wait {
         reason: reason.clone(),
         permanent: false,
+        needs_node: false,
         since: Timestamp(51_000),
     });
     check(&view, "pending", "pending for 10s", &reason);

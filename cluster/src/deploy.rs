@@ -31,13 +31,27 @@ impl Constraint {
         let attributes = [
             "node.id",
             "node.hostname",
+            "node.ip",
             "node.role",
             "node.platform.os",
             "node.platform.arch",
         ];
+        // As in Swarm, case matters only in the name of a label.
+        let mut key = key.to_owned();
         let label = ["node.labels.", "engine.labels."]
             .iter()
-            .any(|prefix| key.starts_with(prefix));
+            .find(|prefix| key.to_ascii_lowercase().starts_with(**prefix));
+        let end = label.map_or(key.len(), |prefix| prefix.len());
+        key[..end].make_ascii_lowercase();
+        let (key, label) = (key.as_str(), label.is_some());
+        if key == "node.ip"
+            && value.parse::<std::net::IpAddr>().is_err()
+            && value.parse::<ipnet::IpNet>().is_err()
+        {
+            return Err(format!(
+                "`deploy.placement.constraints: {text}` has neither an address nor a subnet"
+            ));
+        }
         if value.is_empty() || !(label || attributes.contains(&key)) {
             let known = attributes.join("`, `");
             return Err(format!(

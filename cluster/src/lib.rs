@@ -45,6 +45,7 @@ mod state;
 pub mod step;
 mod stored_file;
 mod task;
+mod template;
 mod time;
 mod update;
 mod upgrade;
@@ -95,6 +96,7 @@ pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
     SentSignal, StopOptions, Task, TaskStatus,
 };
+pub use template::{TEMPLATE_LABEL, Templates, has_template};
 pub use time::{Timestamp, age};
 pub use update::{Update, UpdateState, UpdateStep};
 pub use upgrade::{ClusterVersion, NewerVersion};

@@ -49,7 +49,13 @@ impl ServiceSpec {
             let binds = self
                 .binds()
                 .filter(|(mount, kind)| *kind != PathKind::PerNode || !mount.creates_source());
-            needs.extend(binds.filter_map(|(mount, _)| mount.source.clone().map(HostNeed::Path)));
+            let is_fixed = |path: &&str| !crate::has_template(path);
+            let paths = binds.filter_map(|(mount, _)| {
+                let path = mount.source.as_deref()?;
+                let parents = path.rmatch_indices('/').map(|(end, _)| &path[..end.max(1)]);
+                [path].into_iter().chain(parents).find(is_fixed)
+            });
+            needs.extend(paths.map(|path| HostNeed::Path(path.to_owned())));
         }
         needs
     }

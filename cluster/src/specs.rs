@@ -42,6 +42,7 @@ impl<Spec> Task<Spec> {
             foreign: self.foreign,
             exclusive: self.exclusive,
             moves_to: self.moves_to,
+            survives_reboots: self.survives_reboots,
             warning: self.warning,
             created_at: self.created_at,
             ready_at: self.ready_at,

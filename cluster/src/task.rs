@@ -60,6 +60,10 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     /// The node that `orc rebalance` chose for the task's successor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<NodeId>,
+    /// Whether a container that the host has stopped starts again without a restart policy. The state sets it for followed
+    /// stacks, and the agents of a cluster for all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub survives_reboots: bool,
     /// Set if the task had to start without the anonymous volumes of its slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -160,6 +160,14 @@ impl Control for ControlService {
 
     async fn apply_stack(&self, request: Request<ApplyStackRequest>) -> Answer<ApplyStackReply> {
         let request = request.into_inner();
+        if request.apply_stack_json.len() > api::limits::MAX_STACK_BYTES {
+            let message = format!(
+                "the stack exceeds the limit of {} MiB",
+                api::limits::MAX_STACK_BYTES >> 20
+            );
+            let hint = "move large values into configs, or split the stack";
+            return Err(refusal::status(Code::InvalidArgument, &message, Some(hint)));
+        }
         let mut put: ApplyStack = from_json(&request.apply_stack_json, "the stack")?;
         // The client and its files are on this node.
         put.origin = u64::from_str_radix(&self.version.engine_id, 16)
@@ -285,7 +293,7 @@ impl Control for ControlService {
     async fn list(&self, request: Request<ListRequest>) -> Answer<ListReply> {
         let stack = request.into_inner().stack.map(StackName);
         let (version, stacks) = self.ask(|answer| Event::List { stack, answer }).await?;
-        let stacks_json = stacks.iter().map(to_json).collect();
+        let stacks_json = stacks.iter().map(api::views::pack).collect();
         Ok(Response::new(ListReply {
             version: version.0,
             stacks_json,

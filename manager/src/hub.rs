@@ -1,16 +1,17 @@
 //! Sends changes of the state to watchers. A slow watcher is disconnected, so that the state never waits for one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use api::control::WatchEvent;
 use api::convert::WatchUpdate;
 use cluster::view::{StackView, Waits};
 use cluster::{Event, ServiceKey, StackName, State, Version};
+use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use crate::core::StateChanges;
-use crate::limits::{MAX_WATCH_BACKLOG, MAX_WATCHERS};
+use crate::limits::{MAX_TASK_EVENT_BYTES, MAX_WATCH_BACKLOG, MAX_WATCH_BYTES, MAX_WATCHERS};
 
 /// A message to a watcher.
 pub(crate) type WatchResult = Result<WatchEvent, Status>;
@@ -28,6 +29,10 @@ struct Watcher {
     stack: Option<StackName>,
     /// The channel has room for the backlog and one more message, which reports that the watcher was disconnected.
     sender: mpsc::Sender<WatchResult>,
+    /// The sizes of the events in the channel.
+    sizes: VecDeque<usize>,
+    /// Their sum.
+    bytes: usize,
 }
 
 /// An event and its stack. Events without a stack go to all watchers.
@@ -43,19 +48,20 @@ impl Hub {
     ) -> mpsc::Receiver<WatchResult> {
         let (sender, receiver) = mpsc::channel(MAX_WATCH_BACKLOG + 1);
         self.watchers.retain(|watcher| !watcher.sender.is_closed());
-        let watcher = Watcher { stack, sender };
+        let mut watcher = Watcher {
+            stack,
+            sender,
+            sizes: VecDeque::new(),
+            bytes: 0,
+        };
         if self.watchers.len() >= MAX_WATCHERS {
             watcher.disconnect(Status::resource_exhausted(format!(
                 "there are already {MAX_WATCHERS} watchers"
             )));
             return receiver;
         }
-        let stacks = state
-            .stacks
-            .keys()
-            .filter(|name| is_selected(watcher.stack.as_ref(), name));
         let mut is_connected = true;
-        for view in stacks.filter_map(|name| state.stack_view(name, waits)) {
+        for view in list(watcher.stack.as_ref(), state, waits).1 {
             is_connected = is_connected
                 && watcher.send(&WatchUpdate::Stack(Box::new(view)).to_event(state.index));
         }
@@ -75,14 +81,15 @@ impl Hub {
         let messages = messages(changes, state, waits);
         let synced = WatchUpdate::Synced.to_event(state.index);
         self.watchers
-            .retain(|watcher| watcher.send_all(&messages, &synced));
+            .retain_mut(|watcher| watcher.send_all(&messages, &synced));
     }
 }
 
 impl Watcher {
     /// Sends the events that the watcher is interested in. Returns whether the watcher is still connected.
-    fn send_all(&self, messages: &[Message], synced: &WatchEvent) -> bool {
-        let concerns = |about: &Option<StackName>| match (&self.stack, about) {
+    fn send_all(&mut self, messages: &[Message], synced: &WatchEvent) -> bool {
+        let stack = self.stack.clone();
+        let concerns = |about: &Option<StackName>| match (&stack, about) {
             (own, Some(about)) => is_selected(own.as_ref(), about),
             (_, None) => true,
         };
@@ -94,16 +101,22 @@ impl Watcher {
         own.all(|event| self.send(event)) && self.send(synced)
     }
 
-    fn send(&self, event: &WatchEvent) -> bool {
+    fn send(&mut self, event: &WatchEvent) -> bool {
         if self.sender.is_closed() {
             return false;
         }
-        if self.sender.capacity() <= 1 {
+        let unread = self.sender.max_capacity() - self.sender.capacity();
+        let read = self.sizes.len().saturating_sub(unread);
+        self.bytes -= self.sizes.drain(..read).sum::<usize>();
+        // The first two may be the view of a whole stack, and a newer one.
+        if self.sender.capacity() <= 1 || self.bytes > MAX_WATCH_BYTES && unread > 2 {
             self.disconnect(Status::aborted(format!(
-                "this watcher is {MAX_WATCH_BACKLOG} events behind; start watching again"
+                "this watcher is {unread} events behind; start watching again"
             )));
             return false;
         }
+        self.sizes.push_back(event.encoded_len());
+        self.bytes += event.encoded_len();
         self.sender.try_send(Ok(event.clone())).is_ok()
     }
 
@@ -144,6 +157,13 @@ fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message
             | Event::SpecGone
             | Event::Source(_) => {}
         }
+    }
+    // The event of a task contains its spec, and that of its service contains each spec once.
+    let specs = tasks
+        .iter()
+        .filter_map(|(id, _)| Some(&state.tasks.get(id)?.spec));
+    if api::views::spec_bytes(specs) > MAX_TASK_EVENT_BYTES {
+        services.extend(tasks.drain(..).map(|(_, key)| key));
     }
     for name in &stacks {
         if let Some(view) = state.stack_view(name, waits) {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Changes in one log entry. Further changes go into the next entry.
 pub(crate) const MAX_BATCH_CHANGES: usize = 2_048;
+/// Bytes in one log entry, unless it has a single change.
+pub(crate) const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Queued requests and reports. Further requests are refused.
 pub(crate) const MAX_QUEUE: usize = 16_384;
 /// Log entries after which the changed rows are saved. A row that changes often is then written once.
@@ -103,6 +105,10 @@ pub(crate) const MAX_CLOCK_DIFFERENCE_MS: u64 = 24 * 60 * 60 * 1_000;
 pub(crate) const MAX_EVENTS: usize = 1_024;
 /// Queued events for one watcher. A slower watcher is disconnected and must start again.
 pub(crate) const MAX_WATCH_BACKLOG: usize = 4_096;
+/// The same in bytes.
+pub(crate) const MAX_WATCH_BYTES: usize = 1024 * 1024 * 1024;
+/// Bytes of specs in the events of the tasks that one log entry has changed. Beyond that, their services are sent.
+pub(crate) const MAX_TASK_EVENT_BYTES: usize = 8 * 1024 * 1024;
 /// Concurrent watchers.
 pub(crate) const MAX_WATCHERS: usize = 256;
 /// Milliseconds for which the leader collects changes of endpoints before it sends them.

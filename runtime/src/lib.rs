@@ -60,3 +60,7 @@ pub use status::{
     Exit, Found, FoundState, JoinedRuns, LogLine, LogQuery, ProcessStatus, Started, Stats, Stream,
 };
 pub use user::find_owner;
+
+/// The [`Exit::error`] of a container that was found dead.
+pub const INTERRUPTED: &str =
+    "its shim was killed, or the host went down; remaining processes were killed";

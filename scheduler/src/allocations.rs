@@ -81,11 +81,18 @@ impl<'a> Allocations<'a> {
 
     /// Returns the node that has a volume's data, or will have it after this round. A volume on a server has none.
     pub(crate) fn volume_node(&self, volume: &VolumeName) -> Option<NodeId> {
-        let found = self.state.volumes.get(volume)?;
-        if !found.spec.has_one_home() {
+        let found = self.state.volumes.get(volume);
+        if found.is_some_and(|found| !found.spec.has_one_home()) {
             return None;
         }
-        found.node.or_else(|| self.volumes.get(volume).copied())
+        found
+            .and_then(|found| found.node)
+            .or_else(|| self.volumes.get(volume).copied())
+    }
+
+    /// Registers that a volume comes to a node, unless it has one.
+    pub(crate) fn place_volume(&mut self, volume: VolumeName, node: NodeId) {
+        self.volumes.entry(volume).or_insert(node);
     }
 
     /// Returns the node of the first task that this round created for a service.
@@ -101,7 +108,7 @@ impl<'a> Allocations<'a> {
         volumes: impl Iterator<Item = &'v VolumeName>,
     ) {
         self.placed.insert(service.clone(), node);
-        for volume in volumes {
+        for volume in volumes.filter(|name| self.state.volumes.contains_key(name)) {
             self.volumes.entry(volume.clone()).or_insert(node);
         }
     }

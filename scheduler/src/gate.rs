@@ -60,6 +60,7 @@ impl Blocker {
 
     fn reason(&self, text: String) -> WaitReason {
         WaitReason {
+            needs_node: false,
             text,
             permanent: self.permanent,
         }

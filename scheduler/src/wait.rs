@@ -9,6 +9,7 @@ pub(crate) struct WaitReason {
     pub(crate) text: String,
     /// Whether only a new spec can help.
     pub(crate) permanent: bool,
+    pub(crate) needs_node: bool,
 }
 
 impl WaitReason {
@@ -17,6 +18,7 @@ impl WaitReason {
         Self {
             text: text.into(),
             permanent: false,
+            needs_node: false,
         }
     }
 
@@ -25,6 +27,15 @@ impl WaitReason {
         Self {
             text: text.into(),
             permanent: true,
+            needs_node: false,
+        }
+    }
+
+    /// Marks a reason that lasts until a node returns, joins or gets room. Commands do not wait for that.
+    pub(crate) fn until_a_node_fits(self) -> Self {
+        Self {
+            needs_node: true,
+            ..self
         }
     }
 
@@ -32,6 +43,7 @@ impl WaitReason {
         Wait {
             reason: self.text,
             permanent: self.permanent,
+            needs_node: self.needs_node,
             since,
         }
     }

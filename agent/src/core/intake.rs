@@ -152,7 +152,14 @@ impl AgentCore {
     /// afterwards.
     fn apply(&mut self, delta: AssignmentsDelta, now: Timestamp) {
         self.touch_names(&delta);
-        for (id, task) in delta.tasks {
+        let knows_nodes = self
+            .assigned
+            .as_ref()
+            .is_some_and(|assigned| !assigned.nodes.is_empty());
+        for (id, mut task) in delta.tasks {
+            if let Some(task) = &mut task {
+                task.survives_reboots |= knows_nodes || !delta.nodes.is_empty();
+            }
             self.assign(id, task, now);
         }
         for (name, network) in delta.networks {

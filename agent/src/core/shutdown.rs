@@ -138,7 +138,7 @@ impl LocalTask {
         let generation = self.record.generation;
         let returns = self.task.as_ref().is_some_and(|task| {
             task.generation == generation
-                && (Policy::of(&task.spec).ever_restarts()
+                && (Policy::after_reboot(task).ever_restarts()
                     || shutdown.awaited.contains(&task.service))
         });
         if !returns || self.start_recorded || self.retry.is_some() {

@@ -38,7 +38,7 @@ impl NodeService {
             .await
             .map_err(|_| denied())?;
         for json in stacks.into_inner().stacks_json {
-            let stack: StackView = api::convert::from_json(&json, "a stack")?;
+            let stack: StackView = api::views::unpack(&json)?;
             let mut tasks = stack
                 .services
                 .values()

@@ -98,10 +98,48 @@ async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Repo
             }
             Some(_) => {}
         }
-        wait::changed(&mut watch, renderer.as_mut()).await?;
+        // Changes of nodes are not part of the view.
+        let patience = std::time::Duration::from_millis(crate::limits::STALL_MS);
+        match tokio::time::timeout(patience, wait::changed(&mut watch, renderer.as_mut())).await {
+            Ok(changed) => changed?,
+            Err(_) => check_nodes(&mut client, watch.view())
+                .await
+                .inspect_err(|_| renderer.finish())?,
+        }
     }
     renderer.finish();
     remove_images(&mut client, images(before.as_ref(), options.images), output).await;
+    Ok(())
+}
+
+/// Fails if only volumes are left of a stack, and a node that is down has one.
+async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outcome {
+    let has_no_tasks = |view: &&StackView| view.services.is_empty();
+    let volumes = view
+        .filter(has_no_tasks)
+        .into_iter()
+        .flat_map(|view| view.volumes.values());
+    let volumes: Vec<_> = volumes.filter(|volume| volume.removing).collect();
+    // A single machine has no list of nodes.
+    let (false, Ok(cluster)) = (volumes.is_empty(), client.cluster().await) else {
+        return Ok(());
+    };
+    let down = cluster
+        .nodes
+        .iter()
+        .map(|view| &view.node)
+        .filter(|node| node.state.is_down());
+    for node in down {
+        if let Some(volume) = volumes.iter().find(|volume| volume.is_on(node.id)) {
+            let message = format!(
+                "cannot remove volume `{}` now: node {} is down",
+                volume.spec.name,
+                node.name()
+            );
+            return Err(Failure::new(message)
+                .hint("the containers are gone; the removal ends when the node returns"));
+        }
+    }
     Ok(())
 }
 
@@ -121,7 +159,10 @@ async fn volumes_to_remove(
         let name = volume.spec.name;
         let own = match &stack.volumes {
             Some(declared) if volume.tracking.owner.is_none() => {
-                declared.contains(&name) && !volume.stack.is_standalone()
+                let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
+                let is_of_template =
+                    template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
+                (declared.contains(&name) || is_of_template) && !volume.stack.is_standalone()
             }
             _ => volume.stack.0 == stack.name,
         };

@@ -8,6 +8,7 @@ use cluster::{ContainerStatus, TaskId, Timestamp};
 
 use crate::convergence::{self, Convergence, Goal};
 use crate::failure::{Failure, Outcome};
+use crate::limits::STALL_MS;
 use crate::nodes::node_name;
 use crate::progress::{Renderer, Status, Step, Widths, ticking};
 use crate::pulls::Pulls;
@@ -319,16 +320,29 @@ async fn until_verdict(
     condition: &WaitCondition,
     renderer: &mut dyn Renderer,
 ) -> Outcome<bool> {
+    let mut gives_up_at = None;
     loop {
         let look_again = match condition.show(watch, renderer) {
             Convergence::Reached => return Ok(true),
             Convergence::Failed => return Ok(false),
             Convergence::Pending { look_again } => look_again,
         };
+        let is_stalled =
+            |view| cluster::convergence::is_stalled(view, &condition.names, condition.goal);
+        gives_up_at = gives_up_at
+            .or(Some(now().plus_ms(STALL_MS)))
+            .filter(|_| watch.view().is_some_and(is_stalled));
+        if gives_up_at.is_some_and(|at| at <= now()) {
+            return Ok(false);
+        }
         // After this time, the result may have changed although nothing else has.
-        let pause = look_again.map_or(Duration::MAX, |at| {
-            Duration::from_millis(at.ms_since(now()))
-        });
+        let pause = look_again
+            .into_iter()
+            .chain(gives_up_at)
+            .min()
+            .map_or(Duration::MAX, |at| {
+                Duration::from_millis(at.ms_since(now()))
+            });
         if let Ok(result) = tokio::time::timeout(pause, changed(watch, renderer)).await {
             result?;
         }

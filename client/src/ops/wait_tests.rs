@@ -27,6 +27,7 @@ fn the_reason_is_shown_at_the_moment_when_only_a_blocked_replica_is_left() {
     let wait = Wait {
         reason: "its port is taken".into(),
         permanent: false,
+        needs_node: false,
         since: Timestamp(0),
     };
     service.pending = [(2, wait)].into();

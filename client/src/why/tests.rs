@@ -164,6 +164,7 @@ fn dependencies_come_before_the_service_that_waits_for_them() {
     let wait = |reason: &str| Wait {
         reason: reason.into(),
         permanent: false,
+        needs_node: false,
         since: Timestamp(51_000),
     };
     let mut web = task(1, None);

@@ -285,7 +285,9 @@ fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
     for spec in request.spec.volumes.values() {
         let name = &spec.name;
         match state.volumes.get(name) {
-            None if spec.compose.external => {
+            None if spec.compose.external
+                && !(state.tracks_data() && crate::has_template(&name.0)) =>
+            {
                 return Err(conflict_with_hint(
                     format!("external volume `{name}` does not exist"),
                     &format!(

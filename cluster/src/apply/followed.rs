@@ -54,6 +54,21 @@ impl Step<'_> {
         self.complete_request(&mut request, stack);
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request)?;
+        let adopted = self
+            .state
+            .tasks
+            .values()
+            .filter(|task| task.service.stack == name && !task.survives_reboots);
+        let adopted: Vec<_> = adopted
+            .filter(|_| self.state.tracks_data())
+            .map(|task| task.id)
+            .collect();
+        for id in adopted {
+            if let Some(task) = self.state.tasks.get_mut(&id) {
+                task.survives_reboots = true;
+            }
+            self.mark_task_changed(id);
+        }
         let former_owner = former_owner.filter(|owner| *owner != source);
         if let Some(other) = former_owner.and_then(|owner| self.state.sources.get_mut(&owner)) {
             other.stacks.remove(&name);

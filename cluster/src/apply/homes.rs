@@ -22,7 +22,15 @@ impl Step<'_> {
         else {
             return;
         };
-        let (stack, spec) = (task.service.stack.clone(), &task.spec);
+        // All replicas share a home, also if templates give each its own directory.
+        let declared = self
+            .state
+            .service(&task.service)
+            .map(|service| &service.spec);
+        let spec = declared
+            .filter(|spec| spec.hash == task.spec.hash)
+            .unwrap_or(&task.spec);
+        let stack = task.service.stack.clone();
         let service = spec
             .one_off
             .as_ref()

@@ -16,6 +16,7 @@ mod homes;
 mod import;
 mod managers;
 mod membership;
+mod new_task;
 mod node;
 mod one_off;
 mod replica;
@@ -154,7 +155,7 @@ impl Step<'_> {
                 beside,
                 replaces,
             } => {
-                let task = decision::NewTask {
+                let task = new_task::NewTask {
                     slot,
                     node,
                     gate,

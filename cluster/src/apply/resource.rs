@@ -202,14 +202,18 @@ impl State {
             };
             return Vec::from_iter((has_slot && tasks.any(uses)).then(|| owner.service.clone()));
         }
-        let mounts = |service: &Service| {
-            service
-                .specs()
-                .any(|spec| spec.volumes.values().any(|v| v == name))
+        let mounts = |key: &ServiceKey, service: &Service| {
+            let mut names = service.specs().flat_map(|spec| spec.volumes.values());
+            let is_of_task = || {
+                self.tasks_of(key)
+                    .flat_map(|task| task.spec.volumes.values())
+                    .any(|used| used == name)
+            };
+            names.any(|used| used == name || crate::has_template(&used.0) && is_of_task())
         };
         let users = self
             .services()
-            .filter(|(_, service)| !service.removing && mounts(service));
+            .filter(|(key, service)| !service.removing && mounts(key, service));
         users.map(|(key, _)| key).collect()
     }
 

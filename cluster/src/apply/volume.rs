@@ -27,7 +27,13 @@ impl Step<'_> {
         }
         let mut changed = stack.volumes != volumes;
         stack.volumes.clone_from(&volumes);
-        for spec in volumes.into_values().filter(|spec| !spec.compose.external) {
+        // Each task creates the volume that a template names.
+        let expands = self.state.tracks_data();
+        let is_template = |spec: &VolumeSpec| expands && crate::has_template(&spec.name.0);
+        for spec in volumes
+            .into_values()
+            .filter(|spec| !spec.compose.external && !is_template(spec))
+        {
             let old = self.state.volumes.get(&spec.name);
             // A working directory outlives all stacks.
             let owner = if spec.is_working_directory() {

@@ -97,14 +97,25 @@ pub(crate) fn task_progress(
     )
 }
 
-/// Does the same as [`task_progress`], but a task on a node that is down is not healthy. Global services do not wait for
-/// such nodes.
+/// Does the same as [`task_progress`], but the status of a task on a node that is down is unknown. Global services start
+/// without such nodes.
 pub(super) fn view_progress(
     view: &crate::view::TaskView,
     goal: Goal,
     now: Timestamp,
 ) -> TaskProgress {
-    let is_lost = view.is_node_down && view.task.is_running() && !view.task.spec.is_global();
+    if is_unknown(view, goal) {
+        let down = format!("its node `{}` is down", view.node);
+        let unknown = |class| TaskProgress::new(class, "unknown");
+        return match &view.waits {
+            _ if goal == Goal::Stopped => {
+                unknown(Class::Waiting).note(&format!("{down}; it stops when the node returns"))
+            }
+            _ if view.task.spec.is_global() => unknown(Class::Done).note(&down).bad(),
+            Some(wait) => pending(wait),
+            None => unknown(Class::Waiting).note(&down),
+        };
+    }
     // A power cut or a killed shim says nothing about the next start.
     let is_recovering = view.task.container().is_some_and(|container| {
         let was_killed = |exit: &Exit| exit.code == KILLED && exit.error.is_some();
@@ -115,9 +126,19 @@ pub(super) fn view_progress(
         _ if is_recovering && goal.is_start() && view.task.problem().is_none() => {
             TaskProgress::new(Class::Working, "restarting")
         }
-        Some(wait) if is_lost && goal == Goal::Healthy => pending(wait),
         wait => task_progress(&view.task, wait.as_ref(), goal, now),
     }
+}
+
+/// Returns whether only a node that is down knows if a task has reached the goal.
+pub(super) fn is_unknown(view: &crate::view::TaskView, goal: Goal) -> bool {
+    let task = &view.task;
+    let is_known = match goal {
+        Goal::Stopped => task.is_at_rest(),
+        Goal::Created => task.status.phase >= Phase::Prepared,
+        _ => task.final_exit().is_some(),
+    };
+    view.is_node_down && !is_known
 }
 
 fn pending(wait: &Wait) -> TaskProgress {

@@ -89,10 +89,12 @@ impl ServiceSpec {
             self.marked(label)
                 .any(|target| *Path::new(target) == mount.target)
         };
+        let source = mount.source.as_deref().unwrap_or_default();
         match (has(SHARED_LABEL), has(PER_NODE_LABEL)) {
             (_, true) => PathKind::PerNode,
             (true, _) if mount.kind == MountKind::Bind => PathKind::Shared,
-            _ => PathKind::of(Path::new(mount.source.as_deref().unwrap_or_default())),
+            _ if crate::template::has_node_template(source) => PathKind::PerNode,
+            _ => PathKind::of(Path::new(source)),
         }
     }
 

@@ -9,7 +9,9 @@ use super::{DEFAULT_NETWORK, FileDigests, Names};
 use crate::hash::mix;
 use crate::limits;
 use crate::options::EndpointOptions;
-use crate::{Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec};
+use crate::{
+    Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
+};
 
 /// The permission bits of secrets and configs without `mode`.
 const DEFAULT_FILE_MODE: u32 = 0o444;
@@ -41,6 +43,14 @@ pub(super) fn service_spec(
         return Err(format!("`{}` is not a valid container port", port.target));
     }
     let volumes = named_volumes(names, &service)?;
+    for (key, volume) in &volumes {
+        let mut options = volume.compose.driver_opts.values();
+        if options.any(|text| has_template(text)) && !has_template(&volume.name.0) {
+            return Err(format!(
+                "the `driver_opts` of volume `{key}` have a template, so its `name` needs one, too"
+            ));
+        }
+    }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
     let files = file_mounts(&service, files)?;
     let hash = container_hash(names, name, &networks, &volumes, &files)?;

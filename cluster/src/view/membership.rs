@@ -28,6 +28,9 @@ pub struct ClusterView {
     /// The settings of its certificates.
     #[serde(default)]
     pub certificates: CertificatesView,
+    /// The services that have fewer replicas than they should: `shop/web runs 1 of 3 replicas`.
+    #[serde(default)]
+    pub shortages: Vec<String>,
 }
 
 /// [`crate::Certificates`] without the keys.
@@ -132,6 +135,29 @@ impl State {
         self.cluster.is_none() || self.nodes.contains_key(&node)
     }
 
+    /// Describes a service that lacks replicas. Those that have completed, or that a user has stopped, are not missing.
+    fn shortage(&self, key: &crate::ServiceKey, service: &crate::Service) -> Option<String> {
+        if service.run != crate::RunState::Started
+            || service.removing
+            || service.spec.one_off.is_some()
+        {
+            return None;
+        }
+        let works =
+            |task: &Task| task.has_completed() || task.is_running() && self.is_up(task.node);
+        let wanted = service.started_slots().count();
+        let found = service
+            .started_slots()
+            .filter(|slot| self.tasks_in_slot(key, *slot).any(works))
+            .count();
+        (found < wanted).then(|| {
+            format!(
+                "{key} runs {found} of {wanted} replicas; `orc -p {} why` says why",
+                key.stack
+            )
+        })
+    }
+
     /// Returns the cluster for users, or `None` on a single machine.
     #[must_use]
     pub fn cluster_view(&self, waits: &Waits) -> Option<ClusterView> {
@@ -170,6 +196,10 @@ impl State {
             nodes,
             group: GroupView::default(),
             version: self.cluster_version,
+            shortages: self
+                .services()
+                .filter_map(|(key, service)| self.shortage(&key, service))
+                .collect(),
             certificates: CertificatesView {
                 life_ms: Some(certificates.life_ms),
                 generation: cluster.managers.generation(),

@@ -184,9 +184,9 @@ pub struct ServiceView {
 
 /// A task as users see it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct TaskView {
+pub struct TaskView<Spec = std::sync::Arc<crate::ServiceSpec>> {
     /// The task itself.
-    pub task: Task,
+    pub task: Task<Spec>,
     /// The container's name.
     pub container_name: String,
     /// The name of the task's node; empty on a single machine.
@@ -208,6 +208,9 @@ pub struct Wait {
     pub reason: String,
     /// Whether only a new spec can help, for example because a dependency has failed or no node fits.
     pub permanent: bool,
+    /// Whether it lasts until a node returns, joins or gets room.
+    #[serde(default)]
+    pub needs_node: bool,
     /// When the wait began.
     pub since: Timestamp,
 }

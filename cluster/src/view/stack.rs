@@ -11,6 +11,20 @@ impl ServiceView {
     }
 }
 
+impl<Spec> TaskView<Spec> {
+    /// Replaces the spec of the task, as [`Task::with_spec`] does.
+    pub fn with_spec<New>(self, spec: New) -> TaskView<New> {
+        TaskView {
+            task: self.task.with_spec(spec),
+            container_name: self.container_name,
+            node: self.node,
+            is_node_down: self.is_node_down,
+            current: self.current,
+            waits: self.waits,
+        }
+    }
+}
+
 impl State {
     /// Returns a stack with its services, tasks, networks and volumes. `waits` provides the reasons for waiting.
     #[must_use]

@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 
-use cluster::{ChangeKind, NodeId};
+use cluster::{Change, ChangeKind, NodeId, Timestamp};
 
 use super::io::{RequestId, SessionId};
-use crate::limits::{MAX_BATCH_CHANGES, MAX_QUEUE};
+use super::stored::encode;
+use crate::limits::{MAX_BATCH_BYTES, MAX_BATCH_CHANGES, MAX_QUEUE};
 
 /// The client or node that must be informed of a change's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,18 +57,33 @@ impl Queue {
         self.decisions.extend(decisions);
     }
 
-    /// Returns the changes of the next entry with their origins. Decisions come first, because they are based on the
+    /// Returns the next entry, a list of changes, with their origins. Decisions come first, because they are based on the
     /// current state, which requests may change.
-    pub(super) fn next_batch(&mut self) -> Option<(Vec<ChangeKind>, Vec<Origin>)> {
-        let decisions = self.decisions.len().min(MAX_BATCH_CHANGES);
-        let waiting = self.waiting.len().min(MAX_BATCH_CHANGES - decisions);
-        let batch: (Vec<_>, Vec<_>) = self
-            .decisions
-            .drain(..decisions)
-            .map(|kind| (kind, Origin::Decision))
-            .chain(self.waiting.drain(..waiting))
-            .unzip();
-        (!batch.0.is_empty()).then_some(batch)
+    pub(super) fn next_batch(&mut self, at: Timestamp) -> Option<(Vec<u8>, Vec<Origin>)> {
+        let (mut entry, mut origins) = (vec![b'['], Vec::new());
+        while origins.len() < MAX_BATCH_CHANGES {
+            let decision = self
+                .decisions
+                .pop_front()
+                .map(|kind| (kind, Origin::Decision));
+            let Some((kind, origin)) = decision.or_else(|| self.waiting.pop_front()) else {
+                break;
+            };
+            let change = Change { at, kind };
+            let json = encode(&change);
+            if entry.len() + json.len() > MAX_BATCH_BYTES && !origins.is_empty() {
+                match origin {
+                    Origin::Decision => self.decisions.push_front(change.kind),
+                    origin => self.waiting.push_front((change.kind, origin)),
+                }
+                break;
+            }
+            entry.extend(json);
+            entry.push(b',');
+            origins.push(origin);
+        }
+        *entry.last_mut()? = b']';
+        (!origins.is_empty()).then_some((entry, origins))
     }
 
     /// Clears the queue and returns the origins of its changes.
@@ -75,5 +91,43 @@ impl Queue {
         self.decisions.clear();
         self.all_refused = false;
         self.waiting.drain(..).map(|(_, origin)| origin).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_limited_in_bytes_and_keep_the_order() {
+        let mut queue = Queue::default();
+        let sizes = [
+            3,
+            MAX_BATCH_BYTES / 2,
+            MAX_BATCH_BYTES / 2,
+            MAX_BATCH_BYTES,
+            1,
+        ];
+        let kinds = sizes.map(|size| {
+            ChangeKind::Forget(cluster::Forgotten::Stack(cluster::StackName(
+                "s".repeat(size),
+            )))
+        });
+        queue.decide(kinds[..3].to_vec());
+        kinds[3..]
+            .iter()
+            .for_each(|kind| queue.push(kind.clone(), Origin::Manager));
+        let entries = std::iter::from_fn(|| queue.next_batch(Timestamp(1)));
+        let entries: Vec<Vec<Change>> = entries
+            .map(|(entry, _)| serde_json::from_slice(&entry).unwrap())
+            .collect();
+        assert_eq!(Vec::from_iter(entries.iter().map(Vec::len)), [2, 1, 1, 1]);
+        assert!(
+            entries
+                .into_iter()
+                .flatten()
+                .map(|change| change.kind)
+                .eq(kinds)
+        );
     }
 }

@@ -1,10 +1,9 @@
 //! Runs the scheduler, and proposes its decisions and queued changes as log entries.
 
-use cluster::{CertificatesAction, Change, ChangeKind, ManagersAction, Timestamp};
+use cluster::{CertificatesAction, ChangeKind, ManagersAction, Timestamp};
 
 use super::batch::InFlight;
 use super::io::{Failure, Output, StateChanges};
-use super::stored::encode;
 use super::{ManagerCore, fail_requests};
 use crate::limits::DECIDE_AGAIN_AFTER_MS;
 
@@ -18,14 +17,10 @@ impl ManagerCore {
         if !self.queue.has_decisions() {
             self.decide(now, out);
         }
-        let Some((kinds, origins)) = self.queue.next_batch() else {
+        let Some((entry, origins)) = self.queue.next_batch(now) else {
             return false;
         };
-        let changes: Vec<Change> = kinds
-            .into_iter()
-            .map(|kind| Change { at: now, kind })
-            .collect();
-        match self.group.propose(encode(&changes)) {
+        match self.group.propose(entry) {
             Some((index, term)) => {
                 self.in_flight = Some(InFlight {
                     index,

@@ -275,6 +275,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     problems.extend(cluster.group.problem_texts());
     problems.extend(membership::problems(&cluster, now));
     problems.extend(client::certificates::problems(&cluster, now));
+    problems.extend(cluster.shortages.iter().cloned());
     if !matches!(format, Form::Table) {
         let nodes: Value = cluster
             .nodes

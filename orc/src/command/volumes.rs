@@ -32,7 +32,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let services = pick::services(&stack, view.as_ref(), &args.services)?;
     let used: BTreeSet<_> = services
         .iter()
-        .flat_map(|(_, service)| service.spec.volumes.values())
+        .flat_map(|(_, service)| {
+            service
+                .tasks
+                .values()
+                .map(|view| &view.task.spec)
+                .chain([&service.spec])
+        })
+        .flat_map(|spec| spec.volumes.values())
         .collect();
     resources.volumes.retain(|view| {
         let name = &view.volume.spec.name;

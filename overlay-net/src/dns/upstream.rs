@@ -3,13 +3,14 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use hickory_resolver::Resolver;
 use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::{RuntimeProvider, TokioRuntimeProvider};
+use hickory_resolver::net::runtime::{DnsUdpSocket, RuntimeProvider, TokioRuntimeProvider};
 use hickory_resolver::net::{DnsError, NetError};
 use tokio::net::UdpSocket;
 
@@ -87,7 +88,7 @@ impl RuntimeProvider for Sockets {
     type Handle = <TokioRuntimeProvider as RuntimeProvider>::Handle;
     type Timer = <TokioRuntimeProvider as RuntimeProvider>::Timer;
     type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
-    type Udp = UdpSocket;
+    type Udp = Connected;
 
     fn create_handle(&self) -> Self::Handle {
         self.tokio.create_handle()
@@ -103,14 +104,43 @@ impl RuntimeProvider for Sockets {
             .connect_tcp(on_link(server, self.link()), own, wait)
     }
 
-    fn bind_udp(&self, own: SocketAddr, server: SocketAddr) -> Opening<UdpSocket> {
+    fn bind_udp(&self, own: SocketAddr, server: SocketAddr) -> Opening<Connected> {
         let server = on_link(server, self.link());
         Box::pin(async move {
             let socket = UdpSocket::bind(own).await?;
-            // This binds the socket to the link. It also makes a closed port an error at once.
+            // This also binds the socket to the link.
             socket.connect(server).await?;
-            Ok(socket)
+            Ok(Connected(socket))
         })
+    }
+}
+
+/// A socket that reports a closed port at once. Those of the resolver library wait for their time limit.
+struct Connected(UdpSocket);
+
+#[async_trait::async_trait]
+impl DnsUdpSocket for Connected {
+    type Time = <UdpSocket as DnsUdpSocket>::Time;
+
+    fn poll_recv_from(
+        &self,
+        context: &mut Context<'_>,
+        bytes: &mut [u8],
+    ) -> Poll<io::Result<(usize, SocketAddr)>> {
+        DnsUdpSocket::poll_recv_from(&self.0, context, bytes)
+    }
+
+    async fn recv_from(&self, bytes: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.0.recv_from(bytes).await
+    }
+
+    fn poll_send_to(
+        &self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+        _: SocketAddr,
+    ) -> Poll<io::Result<usize>> {
+        self.0.poll_send(context, bytes)
     }
 }
 

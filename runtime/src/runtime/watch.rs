@@ -127,9 +127,8 @@ pub(super) fn outcome(inner: &Inner, id: &str) -> Result<Exit> {
     let cgroup = inner.cgroup(id)?;
     clean_up(&directories, &cgroup)?;
     let started: Option<Started> = container_dirs::read_json(&directories.started())?;
-    let reason = "its shim was killed, or the host went down; remaining processes were killed";
     let exit = killed_exit(
-        reason.to_owned(),
+        crate::INTERRUPTED.to_owned(),
         started.map_or(0, |started| started.started_at_ms),
     );
     container_dirs::write_json(&directories.exit(), &exit, true)?;

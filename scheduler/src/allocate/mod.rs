@@ -73,7 +73,7 @@ impl NewAllocations {
         service: &Service,
         (slot, is_beside, starts_later): (u32, bool, bool),
     ) -> Result<NewAllocations, WaitReason> {
-        check_volumes(round, service)?;
+        check_volumes(round, key, service, slot)?;
         let mut new = NewAllocations::default();
         let mut addresses = BTreeMap::new();
         for (name, attachment) in &service.spec.networks {
@@ -157,10 +157,42 @@ impl NewAllocations {
     }
 }
 
-fn check_volumes(round: &Round<'_>, service: &Service) -> Result<(), WaitReason> {
-    for name in service.spec.volumes.values() {
+fn check_volumes(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    slot: u32,
+) -> Result<(), WaitReason> {
+    let own = cluster::Templates {
+        key,
+        spec: &service.spec,
+        slot,
+        place: None,
+    };
+    let own: BTreeMap<_, _> = own
+        .volumes()
+        .filter(|_| round.state.tracks_data())
+        .collect();
+    for declared in service.spec.volumes.values() {
+        let name = own.get(declared).unwrap_or(declared);
+        let is_external = || {
+            let mut volumes = round
+                .state
+                .stacks
+                .get(&key.stack)
+                .into_iter()
+                .flat_map(|stack| stack.volumes.values());
+            volumes.any(|spec| spec.name == *declared && spec.compose.external)
+                && !cluster::has_template(&name.0)
+        };
         match round.state.volumes.get(name) {
             Some(volume) if !volume.removing => {}
+            None if own.contains_key(declared) && is_external() => {
+                return Err(WaitReason::permanent(format!(
+                    "external volume `{name}` does not exist"
+                )));
+            }
+            None if own.contains_key(declared) => {}
             Some(_) => {
                 return Err(WaitReason::transient(format!(
                     "waiting for volume `{name}` to be deleted"

@@ -71,6 +71,7 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
                 .map(|(name, _)| name.clone()),
         );
         services.extend(state.global_services().cloned());
+        services.extend(crate::place::misplaced_services(&round));
     }
     if is_due || touched.capacity_freed {
         services.extend(state.services_updating().cloned());

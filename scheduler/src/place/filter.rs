@@ -150,6 +150,13 @@ impl Selector {
         }
     }
 
+    /// Returns the first constraint that a node does not meet.
+    pub(crate) fn unmet(&self, node: &Node) -> Option<&Constraint> {
+        self.constraints
+            .iter()
+            .find(|constraint| !meets(node, constraint))
+    }
+
     /// Checks whether a node has these properties.
     pub(crate) fn check(&self, node: &Node) -> Result<(), Reason> {
         if let Some(platform) = &self.platform
@@ -159,8 +166,7 @@ impl Selector {
             let found = format!("{}/{machine}", node.description.os);
             return Err(Reason::Platform(found));
         }
-        let mut constraints = self.constraints.iter();
-        if let Some(constraint) = constraints.find(|constraint| !meets(node, constraint)) {
+        if let Some(constraint) = self.unmet(node) {
             return Err(Reason::Constraint(constraint.to_string()));
         }
         let mut addresses = self.addresses.iter();
@@ -248,18 +254,28 @@ fn runs(node: &Node, platform: &Platform) -> bool {
         && is_baseline(&machine, variant)
 }
 
+/// Compares as Swarm does, without regard to case.
 fn meets(node: &Node, constraint: &Constraint) -> bool {
-    let id = node.id.to_string();
-    let role = node.member.role.to_string();
-    let value = match constraint.key.as_str() {
-        "node.hostname" => Some(node.name()),
-        "node.id" => Some(id.as_str()),
-        "node.role" => Some(role.as_str()),
-        "node.platform.os" => Some(node.description.os.as_str()),
-        "node.platform.arch" => Some(node.description.architecture.as_str()),
-        key => label(node, key),
+    let (machine, wanted) = (&node.description, constraint.value.to_lowercase());
+    let is = |value: &str| value.to_lowercase() == wanted;
+    let matches = match constraint.key.as_str() {
+        "node.hostname" => is(node.name()),
+        "node.id" => is(&node.id.to_string()),
+        "node.ip" => {
+            let subnet = wanted
+                .parse()
+                .or_else(|_| wanted.parse::<IpAddr>().map(ipnet::IpNet::from));
+            let own = machine
+                .control
+                .map_or(machine.addresses.clone(), |own| vec![own.ip()]);
+            subnet.is_ok_and(|subnet| own.iter().any(|ip| subnet.contains(ip)))
+        }
+        "node.role" => is(&node.member.role.to_string()),
+        "node.platform.os" => is(&machine.os),
+        "node.platform.arch" => architecture(&machine.architecture) == architecture(&wanted),
+        key => label(node, key).is_some_and(is),
     };
-    (value == Some(constraint.value.as_str())) == constraint.equal
+    matches == constraint.equal
 }
 
 /// Returns the value of a node's label by its name in constraints and preferences.

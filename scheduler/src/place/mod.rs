@@ -124,6 +124,23 @@ pub(crate) fn choose(
     })
 }
 
+/// Returns the services with a task on a node that no longer meets their constraints. Another node may do so now.
+pub(crate) fn misplaced_services(round: &Round<'_>) -> Vec<ServiceKey> {
+    let state = round.state;
+    let misplaced = state.services().filter(|(key, service)| {
+        let has_constraints = service
+            .spec
+            .constraints()
+            .is_ok_and(|list| !list.is_empty());
+        let mut nodes = state
+            .tasks_of(key)
+            .filter_map(|task| state.nodes.get(&task.node));
+        let selector = has_constraints.then(|| Selector::of(round, &service.spec));
+        selector.is_some_and(|selector| nodes.any(|node| selector.unmet(node).is_some()))
+    });
+    misplaced.map(|(key, _)| key).collect()
+}
+
 /// Returns whether a node can run another task of a service.
 pub(crate) fn fits(
     round: &mut Round<'_>,

@@ -101,12 +101,20 @@ pub(crate) fn data_pins(round: &Round<'_>, key: &ServiceKey, service: &Service) 
     }
 }
 
-/// Returns whether a task must move to another node: its node is being drained, or the service's data is elsewhere.
-pub(crate) fn must_leave(round: &Round<'_>, pins: &[Pin], task: &Task) -> bool {
+/// Returns whether a task must move to another node: its node is being drained or no longer meets its constraints, or the
+/// service's data is elsewhere.
+pub(crate) fn must_leave(
+    round: &Round<'_>,
+    pins: &[Pin],
+    selector: &super::Selector,
+    task: &Task,
+) -> bool {
     let node = round.state.nodes.get(&task.node);
-    let is_drained = node.is_some_and(|node| node.member.availability == Availability::Drained);
+    let is_unfit = |node: &cluster::Node| {
+        node.member.availability == Availability::Drained || selector.unmet(node).is_some()
+    };
     let stays = task.spec.is_global() || task.spec.one_off.is_some();
-    !stays && (is_drained || pins.iter().any(|pin| pin.node != task.node))
+    !stays && (node.is_some_and(is_unfit) || pins.iter().any(|pin| pin.node != task.node))
 }
 
 /// Returns the nodes that a group of services is bound to by its data.
@@ -151,13 +159,29 @@ pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Ve
     pins
 }
 
-/// Returns the node that has the anonymous volumes of a slot. The slot does not wait for a node that is lost.
+/// Returns the node that has the volumes of a slot: those that templates name, or else the anonymous ones. For those, the slot
+/// does not wait for a node that is lost.
 pub(crate) fn slot_pin(
     round: &Round<'_>,
     key: &ServiceKey,
     service: &Service,
     slot: u32,
 ) -> Option<Pin> {
+    let own = cluster::Templates {
+        key,
+        spec: &service.spec,
+        slot,
+        place: None,
+    };
+    let named = own
+        .volumes()
+        .find_map(|(_, name)| Some((round.allocations.volume_node(&name)?, name)));
+    if let Some((node, name)) = named.filter(|_| !service.spec.is_global()) {
+        return Some(Pin {
+            node,
+            cause: Cause::Volume(name),
+        });
+    }
     let volume = round
         .state
         .slot_home(key, service, slot)
@@ -271,7 +295,7 @@ impl Cause {
     }
 }
 
-/// Explains why only the node of a slot's anonymous volumes was considered.
+/// Explains why only the node of a slot's volumes was considered.
 pub(super) fn unfit(round: &Round<'_>, pin: &Pin, mut reason: WaitReason) -> WaitReason {
     reason.text = format!(
         "{}: {}; `orc volume move` moves the data",

@@ -57,7 +57,7 @@ impl ServicePass<'_> {
                     |reason| {
                         let node = self.node_after_failed_move(round, slot);
                         node.filter(|_| matches!(vacancy, Vacancy::Empty))
-                            .ok_or(reason)
+                            .ok_or(reason.until_a_node_fits())
                     },
                 )?,
             };
@@ -73,6 +73,18 @@ impl ServicePass<'_> {
         };
         self.allocated.reserve(round, allocations);
         place::commit(round, self.key, self.service, (node, replaces));
+        let own = cluster::Templates {
+            key: self.key,
+            spec: &self.service.spec,
+            slot,
+            place: None,
+        };
+        for (_, name) in own
+            .volumes()
+            .filter(|(_, name)| !cluster::has_template(&name.0))
+        {
+            round.allocations.place_volume(name, node);
+        }
         let is_started = *self.service.run_of(slot) == RunState::Started;
         let blocker = if is_started { self.gate(round) } else { None };
         let starts = is_started
@@ -112,8 +124,12 @@ impl ServicePass<'_> {
                 if place::blocker(round, &self.pins).is_none() {
                     let node = round.name_of(task.node);
                     let text = format!("its node `{node}` is down, and {}", reason.text);
-                    reason = WaitReason::transient(text);
+                    reason = WaitReason::transient(text).until_a_node_fits();
                 }
+                Some(*task)
+            }
+            Vacancy::Beside(task) if reason.needs_node && !task.outdated => {
+                reason.text += "; `order: start-first` needs room for one more replica";
                 Some(*task)
             }
             Vacancy::Lost(task) | Vacancy::Beside(task) | Vacancy::Replacing(task) => Some(*task),

@@ -86,7 +86,11 @@ impl ServicePass<'_> {
             return false;
         };
         let text = format!("its node `{}` is down{detail}", round.name_of(task.node));
-        self.add_task_wait(round, task, WaitReason::transient(text));
+        let reason = WaitReason {
+            needs_node: self.service.spec.is_global() || !round.has_lease(task),
+            ..WaitReason::transient(text)
+        };
+        self.add_task_wait(round, task, reason);
         true
     }
 }

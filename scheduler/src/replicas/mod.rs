@@ -16,7 +16,7 @@ use cluster::{
 
 use crate::allocate::NewAllocations;
 use crate::decide::Round;
-use crate::place::{Pin, data_pins};
+use crate::place::{Pin, Selector, data_pins};
 use crate::update::{self, Rollout};
 use crate::wait::WaitReason;
 use crate::{gate, order, reap};
@@ -48,6 +48,7 @@ pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {
         service,
         rollout,
         pins: data_pins(round, &key, service),
+        selector: Selector::of(round, &service.spec),
         gate: None,
         allocated: NewAllocations::default(),
         created: BTreeMap::new(),
@@ -103,6 +104,7 @@ struct ServicePass<'a> {
     rollout: Rollout,
     /// The nodes that the service is bound to by its data.
     pins: Vec<Pin>,
+    selector: Selector,
     /// The result of [`gate::check`], which is the same for all tasks; `None` until it is needed.
     gate: Option<Option<gate::Blocker>>,
     /// Addresses and ports that this pass allocated.

@@ -14,7 +14,7 @@ impl ServicePass<'_> {
         if !self.service.wants_slot(task.slot) || round.is_lost(task.node) {
             return false;
         }
-        let leaves_node = place::must_leave(round, &self.pins, task);
+        let leaves_node = place::must_leave(round, &self.pins, &self.selector, task);
         let leaves_network = replace::outdated_networks(round, task).next().is_some();
         if task.outdated {
             let leaves = leaves_node || leaves_network || task.moves_to.is_some();
@@ -57,7 +57,7 @@ impl ServicePass<'_> {
             && next.desired == DesiredState::Run
             && *self.service.run_of(next.slot) == cluster::RunState::Started
             && !round.is_lost(next.node)
-            && !place::must_leave(round, &self.pins, next)
+            && !place::must_leave(round, &self.pins, &self.selector, next)
             && !replace::uses_removed_volume(round, next)
     }
 

@@ -16,6 +16,7 @@ mod managers;
 mod moves;
 mod refusals;
 mod renewal;
+mod swarm;
 mod troubles;
 mod volumes;
 mod waiting;

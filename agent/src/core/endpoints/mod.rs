@@ -125,6 +125,9 @@ impl NodeView<'_> {
             for name in own.into_iter().chain(aliases.iter().cloned()) {
                 names.add(key, name, &resolved);
             }
+            // Like host names, those of Swarm give way to a service that has the same name.
+            let in_swarm = format!("{}_{}", key.stack, key.service);
+            host_names.add(key, in_swarm.clone(), &resolved);
             for (id, endpoint) in &service.tasks {
                 if !self.status_of(*id, endpoint).running {
                     continue;
@@ -134,7 +137,11 @@ impl NodeView<'_> {
                 for name in [tasks, endpoint.container_name.clone(), short_id(*id)] {
                     names.add(key, name, &own);
                 }
-                for name in &endpoint.host_names {
+                for name in endpoint
+                    .host_names
+                    .iter()
+                    .chain([&format!("tasks.{in_swarm}")])
+                {
                     host_names.add(key, name.clone(), &own);
                 }
                 let name = format!("{}.{network}", endpoint.container_name);

@@ -137,5 +137,9 @@ pub(crate) fn restart_decision(
         unhealthy: ended.exit.unhealthy,
         seed: task.id.0,
     };
-    Policy::of(&task.spec).decide(record, run)
+    let policy = match ended.exit.error.as_deref() {
+        Some(runtime::INTERRUPTED) => Policy::after_reboot(task),
+        _ => Policy::of(&task.spec),
+    };
+    policy.decide(record, run)
 }

@@ -66,6 +66,23 @@ impl Policy {
         self.when != When::Never
     }
 
+    /// Returns the policy for a container that the host has stopped.
+    #[must_use]
+    pub(crate) fn after_reboot(task: &cluster::Task) -> Policy {
+        let (own, deploy) = (Policy::of(&task.spec), task.spec.compose.deploy.as_ref());
+        // As in Swarm, only `condition: none` keeps it stopped.
+        let is_ruled_out =
+            !own.ever_restarts() && deploy.is_some_and(|deploy| deploy.restart_policy.is_some());
+        match task.survives_reboots && task.spec.one_off.is_none() && !is_ruled_out {
+            true => Policy {
+                when: When::Always,
+                attempts: None,
+                ..own
+            },
+            false => own,
+        }
+    }
+
     /// Returns the policy of a service. Compose accepts invalid values such as `restart: wat`,
     /// which mean `no`. By default, a job is restarted until it succeeds, as in Swarm.
     #[must_use]

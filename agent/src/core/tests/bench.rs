@@ -91,6 +91,7 @@ impl Bench {
             foreign: false,
             exclusive: false,
             moves_to: None,
+            survives_reboots: false,
             warning: None,
             created_at: Timestamp(START),
             ready_at: None,

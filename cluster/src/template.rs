@@ -1,0 +1,253 @@
+//! Expands Swarm's templates, such as `{{.Task.Slot}}`, when a task is created. Other text in braces stays as it is, because
+//! many programs have templates of their own.
+
+use std::sync::Arc;
+
+use crate::{Node, ServiceKey, ServiceSpec, TaskId, VolumeName, VolumeSpec, stable_hash};
+
+/// The label of a volume that has got its name from a template, with that template.
+pub const TEMPLATE_LABEL: &str = "dev.orc.template";
+/// The bytes of a label that a template can insert.
+const LABEL_BYTES: usize = 1_024;
+
+/// The fields of Swarm, without labels.
+const FIELDS: [&str; 9] = [
+    ".Service.ID",
+    ".Service.Name",
+    ".Node.ID",
+    ".Node.Hostname",
+    ".Node.Platform.Architecture",
+    ".Node.Platform.OS",
+    ".Task.ID",
+    ".Task.Name",
+    ".Task.Slot",
+];
+
+/// Returns the label in `.Service.Labels.NAME` or `index .Service.Labels "NAME"`.
+fn label_in(action: &str) -> Option<&str> {
+    let indexed = || {
+        let name = action
+            .strip_prefix("index")?
+            .trim_start()
+            .strip_prefix(".Service.Labels")?;
+        name.trim_start().strip_prefix('"')?.strip_suffix('"')
+    };
+    let name = action.strip_prefix(".Service.Labels.").or_else(indexed);
+    name.filter(|name| !name.contains([' ', '"']))
+}
+
+/// Replaces each action in braces for which `value` has a text.
+fn replace(text: &str, mut value: impl FnMut(&str) -> Option<String>) -> String {
+    let mut result = String::new();
+    for part in text.split_inclusive("}}") {
+        let found = part
+            .strip_suffix("}}")
+            .and_then(|part| part.rsplit_once("{{"));
+        let replaced = found.and_then(|(before, action)| {
+            Some((before, value(action.trim_matches([' ', '\t', '-']))?))
+        });
+        match replaced {
+            Some((before, value)) => result.extend([before, &value]),
+            None => result.push_str(part),
+        }
+    }
+    result
+}
+
+fn has_action(text: &str, is_wanted: impl Fn(&str) -> bool) -> bool {
+    let mut is_found = false;
+    if text.contains("{{") {
+        replace(text, |action| {
+            is_found |= is_wanted(action);
+            None
+        });
+    }
+    is_found
+}
+
+/// Returns whether a text differs from task to task.
+#[must_use]
+pub fn has_template(text: &str) -> bool {
+    has_action(text, |action| {
+        FIELDS.contains(&action) || label_in(action).is_some()
+    })
+}
+
+/// Returns whether a text names a node.
+pub(crate) fn has_node_template(text: &str) -> bool {
+    has_action(text, |action| {
+        matches!(action, ".Node.ID" | ".Node.Hostname")
+    })
+}
+
+/// The task that templates refer to.
+pub struct Templates<'a> {
+    /// Its service.
+    pub key: &'a ServiceKey,
+    /// The spec of its service.
+    pub spec: &'a Arc<ServiceSpec>,
+    /// Its slot.
+    pub slot: u32,
+    /// Its id and node. Until it is placed, templates for them stay.
+    pub place: Option<(TaskId, &'a Node)>,
+}
+
+impl Templates<'_> {
+    fn value(&self, action: &str) -> Option<String> {
+        let one_off = self.spec.one_off.as_ref();
+        let service = one_off.map_or(&self.key.service, |one_off| &one_off.service);
+        let name = format!("{}_{service}", self.key.stack);
+        let node = self.place.map(|(_, node)| node);
+        Some(match action {
+            ".Service.ID" => format!("{:016x}", stable_hash(name.bytes())),
+            ".Service.Name" => name,
+            ".Node.ID" => node?.id.to_string(),
+            ".Node.Hostname" => node?.name().to_owned(),
+            ".Node.Platform.OS" => node?.description.os.clone(),
+            // Swarm has the names of uname(1).
+            ".Node.Platform.Architecture" => match node?.description.architecture.as_str() {
+                "amd64" => "x86_64".to_owned(),
+                "arm64" => "aarch64".to_owned(),
+                other => other.to_owned(),
+            },
+            ".Task.ID" => self.place?.0.to_string(),
+            ".Task.Name" => format!("{name}.{}.{}", self.value(".Task.Slot")?, self.place?.0),
+            ".Task.Slot" if self.spec.is_global() => node?.id.to_string(),
+            ".Task.Slot" => self.slot.to_string(),
+            _ => {
+                let compose = &self.spec.compose;
+                let label = match label_in(action)? {
+                    "com.docker.stack.namespace" => Some(&self.key.stack.0),
+                    "com.docker.stack.image" => compose.image.as_ref(),
+                    name => compose
+                        .deploy
+                        .as_ref()
+                        .and_then(|deploy| deploy.labels.get(name)),
+                };
+                Some(label.cloned().unwrap_or_default())
+                    .filter(|label| label.len() <= LABEL_BYTES)?
+            }
+        })
+    }
+
+    fn expand(&self, text: &mut String) {
+        *text = replace(text, |action| self.value(action));
+    }
+
+    /// Returns the volumes whose names come from templates.
+    pub fn volumes(&self) -> impl Iterator<Item = (&VolumeName, VolumeName)> {
+        let templates = self
+            .spec
+            .volumes
+            .values()
+            .filter(|name| has_template(&name.0));
+        templates.map(|name| {
+            (
+                name,
+                VolumeName(replace(&name.0, |action| self.value(action))),
+            )
+        })
+    }
+
+    /// Returns the spec of the task: its host name, variables and mounts are expanded.
+    pub(crate) fn spec(&self) -> Arc<ServiceSpec> {
+        let (compose, volumes) = (&self.spec.compose, self.spec.volumes.values());
+        let of_mounts = compose.volumes.iter().flat_map(|mount| {
+            let subpath = mount.volume.iter().flat_map(|options| &options.subpath);
+            mount.source.iter().chain([&mount.target]).chain(subpath)
+        });
+        let texts = compose
+            .hostname
+            .iter()
+            .chain(compose.environment.values().flatten());
+        let mut texts = texts.chain(of_mounts).chain(volumes.map(|name| &name.0));
+        if !texts.any(|text| has_template(text)) {
+            return self.spec.clone();
+        }
+        let mut spec = ServiceSpec::clone(self.spec);
+        let compose = &mut spec.compose;
+        for mount in &mut compose.volumes {
+            // The source of a volume is its key in the file.
+            let is_bind = mount.kind == compose_spec::MountKind::Bind;
+            let source = mount.source.iter_mut().filter(|_| is_bind);
+            let subpath = mount
+                .volume
+                .iter_mut()
+                .flat_map(|options| &mut options.subpath);
+            source
+                .chain([&mut mount.target])
+                .chain(subpath)
+                .for_each(|text| self.expand(text));
+        }
+        let texts = compose
+            .hostname
+            .iter_mut()
+            .chain(compose.environment.values_mut().flatten());
+        let names = spec.volumes.values_mut().map(|name| &mut name.0);
+        texts.chain(names).for_each(|text| self.expand(text));
+        Arc::new(spec)
+    }
+
+    /// Returns the task's own volume for one that a stack declares.
+    pub(crate) fn volume(&self, declared: &VolumeSpec) -> VolumeSpec {
+        let mut own = declared.clone();
+        let compose = &mut own.compose;
+        let texts = compose
+            .labels
+            .values_mut()
+            .chain(compose.driver_opts.values_mut());
+        let texts = texts.chain(&mut compose.name).chain([&mut own.name.0]);
+        texts.for_each(|text| self.expand(text));
+        compose
+            .labels
+            .insert(TEMPLATE_LABEL.to_owned(), declared.name.0.clone());
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_fields_of_swarm_are_expanded() {
+        let compose = serde_json::json!({"deploy": {"labels": {"tier": "gold"}}});
+        let spec = Arc::new(ServiceSpec {
+            compose: serde_json::from_value(compose).unwrap(),
+            ..ServiceSpec::default()
+        });
+        let key = ServiceKey::new(&crate::StackName("shop".to_owned()), "db");
+        let templates = Templates {
+            key: &key,
+            spec: &spec,
+            slot: 2,
+            place: None,
+        };
+        let expand = |text: &str| replace(text, |action| templates.value(action));
+        for (text, expect) in [
+            ("{{.Service.Name}}-{{ .Task.Slot }}", "shop_db-2"),
+            (
+                "{{{.Task.Slot}}} {{.Name}} {{- .Task.Slot -}}",
+                "{2} {{.Name}} 2",
+            ),
+            (
+                r#"{{index .Service.Labels "com.docker.stack.namespace"}}"#,
+                "shop",
+            ),
+            ("{{.Service.Labels.tier}}/{{.Service.Labels.none}}", "gold/"),
+        ] {
+            assert!(has_template(text));
+            assert_eq!(expand(text), expect);
+        }
+        for text in [
+            "{{.Task}}",
+            "{{ json . }}",
+            "{{.Task.Slot",
+            "}}{{",
+            "{{.Service.Labels.a | b}}",
+        ] {
+            assert!(!has_template(text));
+            assert_eq!(expand(text), text);
+        }
+    }
+}
