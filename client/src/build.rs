@@ -1,5 +1,6 @@
 //! Builds images: reads the Dockerfile, and follows the engine while it runs the steps.
 
+mod bases;
 mod context;
 mod files;
 mod proxies;
@@ -21,6 +22,7 @@ use crate::limits::{FAILED_STEP_BYTES, FAILED_STEP_LINES};
 use crate::project::docker_config_text;
 use crate::report::Report;
 
+pub use bases::link_builds;
 pub use context::{absolute_context, is_remote};
 
 pub(crate) use service::name_images;

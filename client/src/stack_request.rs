@@ -52,6 +52,7 @@ impl StackRequest {
             .collect();
         let put = ApplyStack {
             config_files,
+            fixed_addresses: Some(loaded.fixed_addresses.clone()),
             ..ApplyStack::new(spec)
         };
         Ok(Self {

@@ -22,6 +22,9 @@ pub struct ApplyStack {
     /// nobody asked for them. They are not orphans.
     #[serde(default)]
     pub declared_services: BTreeSet<String>,
+    /// See [`crate::Stack::fixed_addresses`]. `None` changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fixed_addresses: Option<BTreeMap<String, BTreeSet<std::net::IpAddr>>>,
     /// The replicas given with `--scale`, by service.
     pub scale: BTreeMap<String, u32>,
     /// Services whose containers are recreated even if nothing changed (`--force-recreate`,
@@ -74,6 +77,7 @@ impl ApplyStack {
             services: Vec::new(),
             partial: false,
             declared_services: BTreeSet::new(),
+            fixed_addresses: None,
             scale: BTreeMap::new(),
             force_recreate: BTreeSet::new(),
             newer_images: BTreeSet::new(),

@@ -145,6 +145,9 @@ pub struct Stack {
     /// The node where the last `orc up` ran.
     #[serde(default)]
     pub origin: Option<NodeId>,
+    /// The fixed addresses in the file, also those of services that were not started, by the key of their network.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fixed_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Stack {
@@ -160,6 +163,7 @@ impl Stack {
             created_at,
             config_files: Vec::new(),
             origin: None,
+            fixed_addresses: BTreeMap::new(),
         }
     }
 }

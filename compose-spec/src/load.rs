@@ -259,6 +259,7 @@ fn build_project(
         return Some(());
     }
     let mut profiles = loader.profiles(&scope.environment);
+    loaded.fixed_addresses = select::fixed_addresses(tree);
     profiles.extend(select::profiles_of_named(
         tree,
         &loader.request.services,

@@ -74,6 +74,8 @@ pub struct Loaded {
     pub disabled: BTreeSet<String>,
     /// All services in the files, including disabled and unselected ones.
     pub named: BTreeSet<String>,
+    /// The fixed addresses of all those services, by the key of their network.
+    pub fixed_addresses: std::collections::BTreeMap<String, BTreeSet<std::net::IpAddr>>,
     /// The profiles of all services.
     pub profiles: BTreeSet<String>,
     /// The variables that the files use.

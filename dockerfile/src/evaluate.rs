@@ -34,11 +34,14 @@ impl Plan<'_> {
         // The first stage on top of an image or stage runs its triggers, and does not pass them on.
         let triggers = std::mem::take(&mut base.on_build);
         let inherited_variables = base.env.iter().map(|(name, _)| name.clone()).collect();
+        // In a later stage, `ENV` wins over `ARG`, whichever came last.
+        let mut args = inherited.cloned().unwrap_or_default();
+        args.retain(|name, _| base.variable(name).is_none());
         let mut state = State {
             plan: self,
             stage,
             config: base,
-            args: inherited.cloned().unwrap_or_default(),
+            args,
             used: inherited_variables,
             cmd_is_own: false,
             steps: Vec::new(),
@@ -71,6 +74,31 @@ impl Plan<'_> {
             args,
             warnings,
         })
+    }
+}
+
+impl Plan<'_> {
+    /// Returns the images that the stages up to the target build on or take files from, as they are written.
+    #[must_use]
+    pub fn images(&self) -> BTreeSet<String> {
+        let mut images = BTreeSet::new();
+        for stage in 0..self.file.stages.len().min(self.target + 1) {
+            if let Ok(crate::Base::Image { name, .. }) = self.base(stage) {
+                images.insert(name);
+            }
+            // Sources contain no variables, so the base does not matter.
+            let evaluated = self.evaluate(stage, ImageConfig::default(), None);
+            for source in evaluated
+                .iter()
+                .flat_map(|stage| &stage.steps)
+                .flat_map(Step::sources)
+            {
+                if let crate::Source::Image(name) = source {
+                    images.insert(name.clone());
+                }
+            }
+        }
+        images
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn expand(
     variables: &dyn Variables,
 ) -> Result<Expanded, String> {
     let mut expander = Expander::new(word, escape, variables, Mode::Word, 0);
-    expander.run(None)?;
+    expander.run(&[])?;
     Ok(expander.out)
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn expand_text(
     variables: &dyn Variables,
 ) -> Result<Expanded, String> {
     let mut expander = Expander::new(text, escape, variables, Mode::Text, 0);
-    expander.run(None)?;
+    expander.run(&[])?;
     Ok(expander.out)
 }
 
@@ -54,6 +54,8 @@ enum Mode {
     Word,
     /// Quotes are text.
     Text,
+    /// A part of `${name#...}`, `${name%...}` or `${name/.../...}`: quotes are removed, and escapes stay.
+    Pattern,
 }
 
 struct Expander<'a> {
@@ -89,16 +91,16 @@ impl<'a> Expander<'a> {
         Some(character)
     }
 
-    /// Expands up to `end`, which is read, or to the end of the word.
-    fn run(&mut self, end: Option<char>) -> Result<(), String> {
+    /// Expands up to one of `ends`, which is read and returned. Without any, it expands the whole word.
+    fn run(&mut self, ends: &[char]) -> Result<Option<char>, String> {
         while let Some(character) = self.next() {
             match character {
-                _ if Some(character) == end => return Ok(()),
-                '\'' if self.mode == Mode::Word => self.single_quotes()?,
-                '"' if self.mode == Mode::Word => self.double_quotes()?,
+                _ if ends.contains(&character) => return Ok(Some(character)),
+                '\'' if self.mode != Mode::Text => self.single_quotes()?,
+                '"' if self.mode != Mode::Text => self.double_quotes()?,
                 '$' => self.dollar()?,
                 _ if character == self.escape => match (self.mode, self.next()) {
-                    (Mode::Word, Some(next)) => self.out.text.push(next),
+                    (Mode::Word, next) => self.out.text.extend(next),
                     (Mode::Text, Some(next)) if next == '$' || next == self.escape => {
                         self.out.text.push(next)
                     }
@@ -115,10 +117,9 @@ impl<'a> Expander<'a> {
                 ));
             }
         }
-        if end.is_some() {
-            Err("a `${` has no `}`".to_owned())
-        } else {
-            Ok(())
+        match ends {
+            [] => Ok(None),
+            _ => Err("a `${` has no `}`".to_owned()),
         }
     }
 
@@ -164,12 +165,16 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
-    /// Reads a name, a single digit or one of the shell's special parameters.
+    /// Reads a name, a number or one of the shell's special parameters.
     fn name(&mut self) -> &'a str {
-        let is_name = |character: char| character == '_' || character.is_ascii_alphanumeric();
-        let length = match self.rest.chars().next() {
-            Some(first) if first.is_ascii_digit() || "@*#?-!".contains(first) => 1,
-            _ => self
+        let is_name: fn(char) -> bool =
+            match self.rest.starts_with(|first: char| first.is_ascii_digit()) {
+                true => |character| character.is_ascii_digit(),
+                false => |character| character == '_' || character.is_alphanumeric(),
+            };
+        let length = match self.rest.starts_with(['@', '*', '#', '?', '-', '!', '$']) {
+            true => 1,
+            false => self
                 .rest
                 .find(|character| !is_name(character))
                 .unwrap_or(self.rest.len()),
@@ -206,7 +211,7 @@ impl<'a> Expander<'a> {
             Some(modifier @ ('#' | '%')) => {
                 let longest = self.rest.starts_with(modifier);
                 self.rest = self.rest.strip_prefix(modifier).unwrap_or(self.rest);
-                let pattern = self.word()?;
+                let (pattern, _) = self.word(Mode::Pattern, &['}'])?;
                 let value = value.unwrap_or_default();
                 self.out
                     .text
@@ -215,7 +220,11 @@ impl<'a> Expander<'a> {
             Some('/') => {
                 let all = self.rest.starts_with('/');
                 self.rest = self.rest.strip_prefix('/').unwrap_or(self.rest);
-                let (pattern, new) = self.replacement()?;
+                let (pattern, end) = self.word(Mode::Pattern, &['/', '}'])?;
+                let new = match end {
+                    Some('/') => self.word(Mode::Pattern, &['}'])?.0,
+                    _ => String::new(),
+                };
                 let text = replace(value.unwrap_or_default(), &pattern, &new, all);
                 self.out.text.push_str(&text);
             }
@@ -233,7 +242,7 @@ impl<'a> Expander<'a> {
         value: Option<&str>,
     ) -> Result<(), String> {
         let before = self.out.undefined.clone();
-        let word = self.word()?;
+        let (word, _) = self.word(self.mode, &['}'])?;
         match (modifier, value) {
             ('+', Some(_)) | ('-', None) => self.out.text.push_str(&word),
             ('?', None) => {
@@ -251,34 +260,18 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
-    /// Expands the word up to the closing brace.
-    fn word(&mut self) -> Result<String, String> {
+    /// Expands a word in braces. Also returns which of `ends` follows it.
+    fn word(&mut self, mode: Mode, ends: &[char]) -> Result<(String, Option<char>), String> {
         if self.depth == MAX_EXPANSION_DEPTH {
             return Err(format!(
                 "there are more than {MAX_EXPANSION_DEPTH} `${{` inside each other"
             ));
         }
-        let mut inner = Expander::new(
-            self.rest,
-            self.escape,
-            self.variables,
-            Mode::Word,
-            self.depth + 1,
-        );
-        inner.run(Some('}'))?;
+        let mut inner = Expander::new(self.rest, self.escape, self.variables, mode, self.depth + 1);
+        let end = inner.run(ends)?;
         self.rest = inner.rest;
         self.out.undefined.extend(inner.out.undefined);
-        Ok(inner.out.text)
-    }
-
-    /// Reads `pattern/new}`. The new text may be missing.
-    fn replacement(&mut self) -> Result<(String, String), String> {
-        let end = self.rest.find('}').ok_or("a `${` has no `}`")?;
-        let slash = self.rest[..end].find('/').unwrap_or(end);
-        let pattern = expand(&self.rest[..slash], self.escape, self.variables)?.text;
-        self.rest = &self.rest[slash..];
-        self.rest = self.rest.strip_prefix('/').unwrap_or(self.rest);
-        Ok((pattern, self.word()?))
+        Ok((inner.out.text, end))
     }
 }
 
@@ -339,7 +332,9 @@ fn matches(pattern: &str, text: &str) -> bool {
             Some('\\') if pattern.get(at + 1) == Some(&text[seen]) => {
                 (at, seen) = (at + 2, seen + 1)
             }
-            Some(character) if *character == text[seen] => (at, seen) = (at + 1, seen + 1),
+            Some(character) if *character == text[seen] && *character != '\\' => {
+                (at, seen) = (at + 1, seen + 1)
+            }
             // The last star takes one more character.
             _ => match star {
                 Some((start, taken)) => {

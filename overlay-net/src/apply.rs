@@ -258,7 +258,8 @@ impl Host {
         let best = endpoints
             .iter()
             .rev()
-            .max_by_key(|spec| (spec.gateway_priority, leads_out(spec)));
+            .filter(|spec| leads_out(spec))
+            .max_by_key(|spec| spec.gateway_priority);
         let default = best.map(|endpoint| &endpoint.interface);
         let interfaces: Vec<_> = endpoints
             .iter()

@@ -4,6 +4,7 @@
 #[macro_use]
 extern crate skip;
 
+mod addresses;
 mod attributes;
 mod building;
 mod cluster;

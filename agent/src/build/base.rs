@@ -32,7 +32,12 @@ impl Build {
                     return Ok(unknown);
                 }
                 let files = self
-                    .image(&name, &architecture, self.request.pull, location)
+                    .image(
+                        &name,
+                        &architecture,
+                        self.request.pull && !self.request.check,
+                        location,
+                    )
                     .await;
                 (name, files)
             }
@@ -113,7 +118,9 @@ impl Build {
         if let Some(name) = self.context_image_name(context) {
             // No registry has the image that was just built for another service.
             let known = self.builder.images.get(name).ok().flatten();
-            let pull = self.request.pull && known.is_some_and(|image| image.digest.is_some());
+            let pull = self.request.pull
+                && !self.request.check
+                && known.is_some_and(|image| image.digest.is_some());
             return self.image_for_target(name, pull, location).await;
         }
         let value = self.request.contexts.get(context);

@@ -88,7 +88,12 @@ impl<'a> Sources<'a> {
             return Ok(false);
         }
         let (step, tree) = (self.step, self.origin.tree);
-        let owner = self.owner(to)?;
+        let owner = step
+            .owner
+            .as_ref()
+            .map(|owner| find_owner(owner, to))
+            .transpose()?;
+        let owner = owner.map(|(ids, _)| ids).or(self.origin.owner);
         let destination = &to.follow_links(Path::new(&step.destination));
         let is_directory = |path: &String| tree.is_directory(Path::new(path)) == Some(true);
         let into_directory = step.into_directory
@@ -178,20 +183,6 @@ impl<'a> Sources<'a> {
             .map_err(|error| chain(&error))
     }
 
-    /// Returns the owner of the copies. `None` keeps that of the sources.
-    fn owner(&self, to: &Tree) -> Result<Option<(u32, u32)>, String> {
-        let Some(owner) = &self.step.owner else {
-            return Ok(self.origin.owner);
-        };
-        // Root needs no `/etc/passwd`.
-        let number = |name: &str| if name == "root" { "0" } else { name }.to_owned();
-        let (user, group) = (number(&owner.user), owner.group.as_deref().map(number));
-        // A number without a group stands for both.
-        let group = group.or_else(|| user.parse::<u32>().is_ok().then(|| user.clone()));
-        let user = group.map_or_else(|| user.clone(), |group| format!("{user}:{group}"));
-        runtime::find_owner(to, &user).map(Some)
-    }
-
     fn select<T>(
         &self,
         files: &[(PathBuf, PathBuf)],
@@ -233,6 +224,30 @@ impl<'a> Sources<'a> {
                     .iter()
                     .any(|source| is_excluded(source) == Some(true)))
     }
+}
+
+/// Returns the ids for `--chown`, and the reason if a name is unknown. As in Docker, root takes its place.
+pub(super) fn find_owner(
+    owner: &dockerfile::Owner,
+    files: &Tree,
+) -> Result<((u32, u32), Option<String>), String> {
+    let mut unknown = None;
+    let mut find = |name: &str, text: String| match runtime::find_owner(files, &text) {
+        Err(reason) if name.parse::<u64>().is_err() => {
+            // Root needs no `/etc/passwd`.
+            unknown = unknown.take().or(Some(reason).filter(|_| name != "root"));
+            Ok((0, 0))
+        }
+        found => found,
+    };
+    let (uid, gid) = find(&owner.user, owner.user.clone())?;
+    let gid = match &owner.group {
+        Some(group) => find(group, format!("0:{group}"))?.1,
+        // A number without a group stands for both.
+        None if owner.user.parse::<u32>().is_ok() => uid,
+        None => gid,
+    };
+    Ok(((uid, gid), unknown))
 }
 
 /// Copies the files of heredocs.

@@ -141,7 +141,11 @@ impl Build {
         if let Operation::Copy(copy) = &step.operation
             && copy.source == Source::Context
         {
-            for part in self.parts(copy, step).await? {
+            let mut local = copy.clone();
+            local
+                .paths
+                .retain(|(text, _)| !copy.add || dockerfile::Remote::parse(text).is_none());
+            for part in self.parts(&local, step).await? {
                 if let OpenOrigin::Context(_) = part.origin {
                     self.sources(&part.copy, &part.origin)?;
                 }
@@ -193,7 +197,13 @@ impl Build {
                 for part in parts {
                     fetched.push(self.fetch(part).await?);
                 }
-                self.change_files(step, &built.files, name, |files| {
+                let mut unknown = None;
+                let id = self.change_files(step, &built.files, name, |files| {
+                    let owner = copy
+                        .owner
+                        .as_ref()
+                        .map(|owner| copy::find_owner(owner, &files.tree));
+                    unknown = owner.and_then(|found| found.ok()?.1);
                     // With `--link`, the files below do not matter, unless they must explain the name of an owner.
                     let alone = (copy.link && copy.owner.is_none()).then(|| files.top_layer());
                     let alone = alone.transpose().map_err(|error| failed(step, &error))?;
@@ -209,7 +219,16 @@ impl Build {
                     let directory = self.builder.temporary().map_err(error)?;
                     let written = copy::write_inline_files(copy, files, directory.path());
                     written.map(|()| true).map_err(error)
-                })
+                });
+                let warn = |reason| {
+                    Diagnostic::warning(
+                        "UnknownOwner",
+                        step.location,
+                        format!("{reason}; using root"),
+                    )
+                };
+                self.report(Vec::from_iter(unknown.map(warn))).await;
+                id
             }
             Operation::Workdir { path, user } => {
                 self.change_files(step, &built.files, name, |files| {

@@ -52,6 +52,9 @@ impl NeededImages<'_> {
         let Some(project) = self.loaded.project_for_builds() else {
             return Ok(());
         };
+        let mut project = project.clone();
+        crate::build::link_builds(self.loaded, &mut project, &DiskFiles::default());
+        let project = &project;
         let names = in_build_order(project, &self.services)?;
         let services = names
             .iter()

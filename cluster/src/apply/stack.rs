@@ -20,6 +20,7 @@ impl Step<'_> {
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
         let rollout = self.rollout_before(&name);
+        let keeps_addresses = self.state.tracks_data();
         let stack = self
             .state
             .stacks
@@ -32,6 +33,9 @@ impl Step<'_> {
         }
         if request.origin.is_some() {
             stack.origin = request.origin;
+        }
+        if let Some(fixed) = request.fixed_addresses.as_ref().filter(|_| keeps_addresses) {
+            stack.fixed_addresses.clone_from(fixed);
         }
         let mut changed = is_new || stack.removing || files_changed;
         stack.removing = false;

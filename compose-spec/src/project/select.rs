@@ -1,6 +1,6 @@
 //! Selects services by profile and name, and removes resources that they do not use.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnostic::report::Report;
 use crate::diagnostic::suggest;
@@ -46,6 +46,25 @@ pub(crate) fn profiles_of_named(tree: &Node, named: &[String], wanted: &[String]
         .collect()
 }
 
+/// Returns the fixed addresses of all services, by the key of their network.
+pub(crate) fn fixed_addresses(tree: &Node) -> BTreeMap<String, BTreeSet<std::net::IpAddr>> {
+    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+    let networks =
+        services_of(tree).filter_map(|(_, service)| service.node.get("networks")?.as_map());
+    for (key, entry) in networks.flat_map(|networks| networks.iter()) {
+        for family in ["ipv4_address", "ipv6_address"] {
+            if let Some(address) = entry
+                .node
+                .get_str(family)
+                .and_then(|text| text.parse().ok())
+            {
+                found.entry(key.to_string()).or_default().insert(address);
+            }
+        }
+    }
+    found
+}
+
 /// Removes disabled services from the tree, and returns their names.
 pub(crate) fn remove_disabled(tree: &mut Node, wanted: &[String]) -> BTreeSet<String> {
     let mut disabled = BTreeSet::new();
@@ -61,10 +80,11 @@ pub(crate) fn remove_disabled(tree: &mut Node, wanted: &[String]) -> BTreeSet<St
     disabled
 }
 
-/// Returns whether a build needs another service or a network.
+/// Returns whether a build may need another service or a network.
 pub(crate) fn has_linked_builds(project: &Project) -> bool {
     let mut builds = project.services.values().flat_map(|service| &service.build);
-    builds.any(|build| build.network.is_some() || build.service_contexts().next().is_some())
+    builds.clone().count() > 1
+        || builds.any(|build| build.network.is_some() || build.service_contexts().next().is_some())
 }
 
 /// Keeps only the named services and their dependencies. Does nothing without names.

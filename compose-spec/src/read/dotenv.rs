@@ -62,7 +62,10 @@ pub(crate) fn parse(
 pub(crate) fn parse_raw(text: &str, file: FileId) -> Result<Vec<Assignment>, Diagnostic> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut found = Vec::new();
-    for (index, line) in text.lines().enumerate() {
+    let lines = text.lines().enumerate();
+    for (index, line) in
+        lines.flat_map(|(index, line)| line.split('\r').map(move |line| (index, line)))
+    {
         let trimmed = line.trim_start();
         if trimmed.is_empty() || trimmed.starts_with('#') {
             continue;
@@ -131,9 +134,11 @@ impl<'a> Parser<'a> {
     /// Returns the number of bytes up to the end of the line.
     fn line_end(&mut self) -> usize {
         let (text, at) = (self.text, self.at);
-        let end = self
-            .line_end
-            .get_or_insert_with(|| text[at..].find('\n').map_or(text.len(), |end| at + end));
+        let end = self.line_end.get_or_insert_with(|| {
+            text[at..]
+                .find(['\n', '\r'])
+                .map_or(text.len(), |end| at + end)
+        });
         *end - at
     }
 

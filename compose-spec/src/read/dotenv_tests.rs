@@ -35,6 +35,10 @@ fn names_and_values_are_separated_in_many_ways() {
     one("\u{feff}A=1\r\n", "1");
     one("A=", "");
     check(
+        "# old Mac\rA=1\rB='2'\rC\r",
+        &[("A", Some("1")), ("B", Some("2")), ("C", None)],
+    );
+    check(
         "A=1\n\n# comment\nB=2",
         &[("A", Some("1")), ("B", Some("2"))],
     );

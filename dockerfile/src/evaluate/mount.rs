@@ -77,7 +77,7 @@ impl State<'_> {
                     .mount_source(&options, flag)?
                     .unwrap_or((Source::Context, "/".to_owned()));
                 (
-                    target.ok_or_else(needs_target)?,
+                    target.unwrap_or_else(|| self.config.absolute(".")),
                     MountKind::Bind { source, path },
                 )
             }

@@ -357,3 +357,22 @@ fn the_later_one_of_arg_and_env_counts() {
     assert!(env("FROM x\nENV V=1\nARG V=2\nARG V\nENV W=$V", &[]).contains("W=2"));
     assert!(env("FROM x\nARG V\nENV V=1\nENV W=$V", &[("V", "2")]).contains("W=1"));
 }
+
+#[test]
+fn in_the_next_stage_a_variable_wins_over_an_argument() {
+    let text =
+        "FROM x AS a\nENV M=env\nARG M=arg N=arg\nLABEL one=$M\nFROM a\nLABEL two=$M three=$N";
+    let labels = evaluate(text, &[]).unwrap().config.labels;
+    assert_eq!(
+        ["one", "two", "three"].map(|name| &labels[name]),
+        ["arg", "env", "arg"]
+    );
+}
+
+#[test]
+fn a_bind_mount_without_a_target_is_at_the_working_directory() {
+    let steps = evaluate("FROM x\nWORKDIR /src\nRUN --mount=type=bind make", &[])
+        .unwrap()
+        .steps;
+    assert!(matches!(&steps[1].operation, Operation::Run(run) if run.mounts[0].target == "/src"));
+}

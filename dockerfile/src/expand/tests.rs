@@ -7,6 +7,7 @@ fn variables(name: &str) -> Option<&'static str> {
         "a" => Some("1"),
         "empty" => Some(""),
         "path" => Some("/usr/lib/x.tar.gz"),
+        "stars" => Some("*a*?"),
         _ => None,
     }
 }
@@ -36,7 +37,12 @@ fn words_are_expanded_as_in_a_shell() {
         "${path/lib/bin}|${path//./-}|${path/x.*}",
         "/usr/bin/x.tar.gz|/usr/lib/x-tar-gz|/usr/lib/",
     );
-    check("$10", "0");
+    check("a$$b|$10|$1x|$äb.c|a\\", "ab||x|.c|a");
+    check(
+        r"${path//\//-}|${stars#\*}|${stars//\*/+}|${stars/\?/}",
+        "-usr-lib-x.tar.gz|a*?|+a+?|*a*",
+    );
+    check("${path/${n:-lib}/${a}}", "/usr/1/x.tar.gz");
 }
 
 #[test]

@@ -41,6 +41,7 @@ pub(super) struct Build {
 
 /// Replaces the `build` section of each service by the name of its image. Returns the builds in their order.
 pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<Build>, String> {
+    client::build::link_builds(origin.loaded, project, origin.files);
     let names: Vec<String> = project.services.keys().cloned().collect();
     let (mut builds, mut renamed) = (Vec::new(), BTreeMap::new());
     let use_image = |service: &mut compose_spec::Service, image: &String| {

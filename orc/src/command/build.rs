@@ -164,8 +164,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         true => selected.services.keys().cloned().collect(),
         false => args.services.clone(),
     };
-    let project = loaded.project_for_builds().unwrap_or(selected);
+    let project = &mut loaded.project_for_builds().unwrap_or(selected).clone();
     let files = DiskFiles::new(&request);
+    client::build::link_builds(&loaded, project, &files);
     let current = current_directory()?;
     let mut builds = Vec::new();
     for name in in_build_order(project, &services)? {

@@ -81,5 +81,22 @@ fn reserved_addresses(state: &State, network: &Network) -> BTreeSet<IpAddr> {
     let aux = pools
         .flat_map(|pool| pool.aux_addresses.values())
         .filter_map(|text| text.parse().ok());
+    let stacks: BTreeSet<_> = state.services_in(name).map(|key| &key.stack).collect();
+    let in_files = stacks
+        .into_iter()
+        .filter_map(|stack| state.stacks.get(stack))
+        .flat_map(|stack| {
+            let is_here = |key: &String| {
+                stack
+                    .networks
+                    .get(key)
+                    .is_some_and(|spec| spec.name == *name)
+            };
+            stack
+                .fixed_addresses
+                .iter()
+                .filter(move |(key, _)| is_here(key))
+        });
+    let asked = asked.chain(in_files.flat_map(|(_, addresses)| addresses.iter().copied()));
     aux.chain(asked).chain(network.gateways()).collect()
 }

@@ -133,3 +133,42 @@ COPY --from=b /etc/passwd /
     machine.orc(&["build"]).ok();
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_build_uses_the_new_image_of_another_service() {
+    let machine = Machine::new("build-on-service");
+    machine.compose("services: {app: {build: app, command: [demo, sleep]}, base: {build: base, image: 'own/base:latest', scale: 0}}");
+    machine.file("app/Dockerfile", "ARG BASE=own/base\nFROM $BASE\nVOLUME ./data\nCOPY --chown=later:root --from=own/base /version /copy\n");
+    machine.file("base/Dockerfile", "FROM orc/demo\nCOPY version /\n");
+    for version in ["1", "2"] {
+        machine.file("base/version", version);
+        machine
+            .run("up -d --build -t 0 app")
+            .says("user `later` is not in")
+            .ok();
+        for file in ["/version", "/copy"] {
+            assert_eq!(
+                machine.run(&format!("exec -T app demo cat {file}")).ok(),
+                version
+            );
+        }
+    }
+    machine
+        .run("exec -T app demo cat /proc/mounts")
+        .says(" /data ");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_check_downloads_nothing() {
+    let machine = Machine::new("check-offline");
+    let server = machine.listen("127.0.0.1:5000");
+    server.set_nonblocking(true).expect("a socket");
+    let steps = "FROM 127.0.0.1:5000/a\nADD http://127.0.0.1:5000/b.git http://127.0.0.1:5000/c /\nCOPY --from=127.0.0.1:5000/d / /\n";
+    machine
+        .file("Dockerfile", steps)
+        .compose("services: {app: {build: .}}");
+    machine.run("build --check --pull").ok();
+    assert!(server.accept().is_err());
+    machine.leaves_nothing();
+}

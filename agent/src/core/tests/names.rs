@@ -144,6 +144,8 @@ fn services_and_tasks_have_names() {
          front.example.org 2 3
          shop-web-1 2
          shop-web-2 3
+         shop_web 2
+         tasks.shop_web 2 3
          tasks.web 2 3
          web 2
          web.shop 2

@@ -61,12 +61,28 @@ pub(super) fn anonymous_volumes(task: &Task, image: &ImageConfig) -> BTreeMap<St
         .iter()
         .filter(|mount| mount.kind == MountKind::Volume && mount.source.is_none())
         .map(|mount| trimmed(&mount.target));
-    let of_image = image.volumes.iter().map(|path| trimmed(path));
+    let of_image: Vec<String> = image.volumes.iter().map(|path| absolute(path)).collect();
+    let of_image = of_image.iter().map(|path| trimmed(path));
     sourceless
         .chain(of_image)
         .filter(|target| !taken.contains(target))
         .map(|target| (target.to_owned(), anonymous_name(task, target)))
         .collect()
+}
+
+/// Returns the path of a `VOLUME`. As in Docker, a relative one starts at `/`.
+fn absolute(path: &str) -> String {
+    if path.starts_with('/') && !path.contains("..") {
+        return path.to_owned();
+    }
+    let mut parts = Vec::new();
+    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        match part {
+            ".." => drop(parts.pop()),
+            part => parts.push(part),
+        }
+    }
+    format!("/{}", parts.join("/"))
 }
 
 /// Returns the labels of an anonymous volume.
