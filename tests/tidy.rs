@@ -358,7 +358,7 @@ fn dependencies_in_manifests(metadata: &Value) -> BTreeMap<String, BTreeSet<Stri
     };
     packages
         .into_iter()
-        .filter(|package| text(package, "name") != "orc-tests")
+        .filter(|package| !["orc-tests", "skip", "skip-attribute"].contains(&text(package, "name")))
         .map(|package| (text(package, "name").to_owned(), dependencies_of(package)))
         .collect()
 }

@@ -153,7 +153,7 @@ pub(crate) enum Command {
     Scale(Lazy<scale::Args>),
     /// Show the host port of a container port
     Port(Lazy<port::Args>),
-    /// List the stacks on this machine
+    /// List the stacks of this machine or cluster
     Ls(Lazy<ls::Args>),
     /// List the stack's images
     Images(Lazy<images::Args>),
@@ -165,10 +165,10 @@ pub(crate) enum Command {
     /// Manage all images on this machine
     #[command(subcommand)]
     Image(Box<image::Command>),
-    /// Manage all networks on this machine
+    /// Manage all networks of this machine or cluster
     #[command(subcommand)]
     Network(network::Command),
-    /// Manage all volumes on this machine
+    /// Manage all volumes of this machine or cluster
     #[command(subcommand)]
     Volume(volume::Command),
     /// Manage secrets and configs that files declare as `external`

@@ -11,6 +11,8 @@ mod global;
 mod help;
 mod lazy;
 mod limits;
+#[cfg(test)]
+mod manual;
 mod output;
 mod project;
 mod terminal;

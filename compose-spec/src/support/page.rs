@@ -42,6 +42,7 @@ This page is generated from `compose-spec/src/support/table.rs`. To update it, r
 
 - **supported**: works as the Compose format specifies.
 - **supported; requires ...**: works if the host has what is named.
+- **accepted without effect**: `orc up` runs the file and names the attribute, because containers do not depend on it.
 - **not yet**: `orc up` rejects the attribute and shows its location. Support is planned.
 - **refused**: `orc up` rejects the attribute and shows its location, for the reason given.
 

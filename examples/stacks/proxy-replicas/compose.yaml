@@ -8,7 +8,7 @@
 #     orc down
 #
 # orc itself spreads connections over replicas. Use a proxy for TLS, caching, or several applications behind one port.
-# nginx looks up the name every second (`resolver`), and finds only ready replicas.
+# nginx looks up the name every second (`resolver`), and prefers ready replicas.
 
 name: proxy
 

@@ -1,6 +1,5 @@
-//! Faults that stacks must survive. The name of each scenario begins with the number of its fault.
-//! Its comment says what happens and what must hold; `docs/what-we-survive.md` is generated from
-//! both.
+//! Faults that stacks must survive. `docs/what-we-survive.md` lists the scenarios whose names begin with `f` and a
+//! number, which orders them there. Their comments say what happens and what must hold.
 
 mod clients;
 mod confinement;

@@ -25,20 +25,28 @@ fn the_page_lists_all_scenarios() {
     }
     rows.sort();
     let mut page = String::from(HEAD);
-    for (number, description, name, file) in &rows {
-        let _ = writeln!(
+    for (heading, files) in TOPICS {
+        let _ = write!(
             page,
-            "| F{number} | {description} | `{name}` in [{file}](../tests/e2e/{file}) |"
+            "
+## {heading}
+
+| what happens: what must hold | scenario |
+|---|---|
+"
         );
+        let is_here = |row: &mut (_, _, _, String)| {
+            files.split(' ').any(|file| row.3 == format!("{file}.rs"))
+        };
+        for (_, description, name, file) in rows.extract_if(.., is_here) {
+            let _ = writeln!(page, "| {description} | [`{name}`](../tests/e2e/{file}) |");
+        }
     }
+    assert_eq!(rows, [], "`TOPICS` lacks the files of these scenarios");
     page.push_str(SIMULATED);
     for fault in scenarios(&fs::read_to_string(root.join("tests/sim/faults.rs")).expect("a source"))
     {
-        let _ = writeln!(
-            page,
-            "| F{} | {} | `{}` |",
-            fault.number, fault.description, fault.name
-        );
+        let _ = writeln!(page, "| {} | `{}` |", fault.description, fault.name);
     }
     let path = root.join("docs/what-we-survive.md");
     if std::env::var_os("BLESS").is_some() {
@@ -56,10 +64,41 @@ const HEAD: &str = "\
 
 Each row is an end-to-end scenario with real containers. Run them with `cargo test -p orc --test e2e -- survive cluster`.
 The test `the_page_lists_all_scenarios` generates this page from their names and comments.
-
-| fault | what happens: what must hold | scenario |
-|---|---|---|
 ";
+
+/// The headings of the page, with the files of their scenarios.
+const TOPICS: [(&str, &str); 9] = [
+    (
+        "Killed processes and reboots",
+        "survive/kills survive/engines survive/reboot",
+    ),
+    ("Disks", "survive/disk"),
+    (
+        "Networks",
+        "survive/networks survive/reach survive/names cluster/links",
+    ),
+    (
+        "Registries and images",
+        "survive/registries survive/images cluster/images",
+    ),
+    ("Git", "survive/git_servers survive/syncs"),
+    (
+        "Containers and clients that misbehave",
+        "survive/containers survive/confinement survive/secrets survive/clients",
+    ),
+    (
+        "Mistakes of people",
+        "survive/people cluster/refusals cluster/joining",
+    ),
+    (
+        "Failures in a cluster",
+        "cluster/failures cluster/managers cluster/troubles cluster/disasters",
+    ),
+    (
+        "Attacks on a cluster",
+        "cluster/attacks cluster/certificates",
+    ),
+];
 
 const SIMULATED: &str = "
 ## Simulated faults
@@ -67,8 +106,8 @@ const SIMULATED: &str = "
 The simulator mixes these faults in a cluster of 50 nodes, and checks its rules after every step. Run it with
 `cargo test -p orc-tests --test sim`.
 
-| fault | what happens | function in [sim/faults.rs](../tests/sim/faults.rs) |
-|---|---|---|
+| what happens | function in [sim/faults.rs](../tests/sim/faults.rs) |
+|---|---|
 ";
 
 struct Scenario {
@@ -98,7 +137,7 @@ fn scenarios(source: &str) -> impl Iterator<Item = Scenario> {
                 found.push(Scenario {
                     number,
                     description: comment.join(" "),
-                    name: format!("f{name}"),
+                    name: name[digits.len() + 1..].to_owned(),
                 });
             }
             comment.clear();
