@@ -40,6 +40,8 @@ await sql "create table rows as select n, repeat(md5(n::text), 31) as text from 
 echo "the table has $(sql "select pg_size_pretty(pg_table_size('rows'))")"
 sum="select count(*), sum(hashtext(text)) from rows"
 expected=$(sql "$sum")
+# Otherwise PostgreSQL would write the whole new table when it stops for the first move.
+sql checkpoint
 
 # Changes the large table, too, so that each pass of a move must compare its files.
 tick() { sql "update rows set n = n where ctid = '($RANDOM,1)'; insert into ticks values (clock_timestamp())" && ticks=$((ticks + 1)); }

@@ -11,6 +11,10 @@
 //!                                       └───────done───────┘
 //! ```
 
+#[cfg(test)]
+#[macro_use]
+extern crate skip;
+
 mod adopt;
 mod backend;
 mod blobs;

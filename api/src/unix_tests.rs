@@ -132,7 +132,7 @@ async fn as_a_foreigner() {
 async fn a_foreigner_is_refused() {
     use std::os::unix::fs::PermissionsExt;
 
-    skip::unless_privileged();
+    skip::unless_root();
     let served = serve_as(0);
     let socket = served.directory.path().join("socket");
     for (path, mode) in [(served.directory.path(), 0o755), (socket.as_path(), 0o777)] {

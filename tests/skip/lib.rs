@@ -63,6 +63,13 @@ pub fn unless_installed(programs: &[&str]) {
     }
 }
 
+/// Skips the test unless it may give files to other users.
+pub fn unless_root() {
+    if !rustix::process::geteuid().is_root() {
+        needs("root");
+    }
+}
+
 /// Skips the test unless it may create namespaces, mounts and cgroups.
 pub fn unless_privileged() {
     static IS_PRIVILEGED: LazyLock<bool> = LazyLock::new(|| {
@@ -82,9 +89,7 @@ pub fn unless_privileged() {
         unshare.is_ok_and(|status| status.success())
             && (is_writable("/sys/fs/cgroup") || is_writable("/sys/fs/cgroup/pids"))
     });
-    if !rustix::process::geteuid().is_root() {
-        needs("root");
-    }
+    unless_root();
     if !*IS_PRIVILEGED {
         needs("root with all privileges, which an unprivileged container lacks");
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 
 use cluster::compose_spec::{LoadRequest, MemoryFiles, load};
@@ -11,6 +11,7 @@ use cluster::feed::{Publisher, Reader};
 use cluster::rows::Rows;
 use cluster::view::ClusterView;
 use cluster::{Change, ClusterVersion, NodeId, StackSpec, State};
+use lzma_rust2::XzReader;
 use regex::Regex;
 use serde_json::{Value, from_value, json};
 
@@ -23,13 +24,8 @@ const KEEP_MESSAGES: &str = "Nodes of the last release would misread this messag
 
 static SAMPLES: LazyLock<Vec<Value>> = LazyLock::new(|| {
     let file = root().join("tests/upgrade/samples/b5db2ec/logs.jsonl.xz");
-    let lines = Command::new("xz")
-        .arg("-dc")
-        .arg(file)
-        .output()
-        .expect("xz is installed")
-        .stdout;
-    let samples = serde_json::Deserializer::from_slice(&lines).into_iter();
+    let lines = BufReader::new(XzReader::new(fs::File::open(file).expect("samples"), true));
+    let samples = serde_json::Deserializer::from_reader(lines).into_iter();
     let samples: Vec<Value> = samples.map(|sample| sample.expect("JSON")).collect();
     assert!(samples.len() >= 20);
     samples

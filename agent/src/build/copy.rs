@@ -329,6 +329,7 @@ mod tests {
 
     #[test]
     fn parents_are_kept_after_the_pivot() {
+        skip::unless_root();
         for (source, expected) in [
             ("a/b/c.txt", &["x/a/b/c.txt"][..]),
             ("a/./b/c.txt", &["x/b/c.txt"]),
@@ -344,6 +345,7 @@ mod tests {
 
     #[test]
     fn links_to_missing_directories_are_followed() {
+        skip::unless_root();
         assert_eq!(copied("a/f.js", "/link", false), ["made/later"]);
         assert_eq!(copied("a/f.js", "/link/", false), ["made/later/f.js"]);
         assert_eq!(copied("a/f.js", "/link/x/", false), ["made/later/x/f.js"]);

@@ -43,6 +43,7 @@ fn in_namespace<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 fn set_up() -> (TempDir, Snapshots) {
+    skip::unless_root();
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     (dir, snapshots)
@@ -50,6 +51,7 @@ fn set_up() -> (TempDir, Snapshots) {
 
 #[test]
 fn layers_are_merged_and_never_written() {
+    skip::unless_privileged();
     let (dir, snapshots) = set_up();
     let bottom = |tree: &Path| {
         fs::write(tree.join("both"), "bottom").unwrap();
@@ -84,6 +86,7 @@ fn layers_are_merged_and_never_written() {
 
 #[test]
 fn many_layers_under_a_long_path_can_be_mounted() {
+    skip::unless_privileged();
     let dir = tempfile::tempdir().unwrap();
     let long = dir.path().join("x".repeat(200)).join("y".repeat(200));
     fs::create_dir_all(&long).unwrap();

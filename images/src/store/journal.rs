@@ -231,6 +231,7 @@ mod tests {
 
     #[test]
     fn steps_survive_the_engine_but_not_the_machine() {
+        skip::unless_privileged();
         let directory = tempfile::tempdir().unwrap();
         let open = || ImageStore::open(directory.path()).unwrap();
         let build = |name: &str| {

@@ -15,6 +15,7 @@ struct TestDir {
 
 impl TestDir {
     fn new() -> TestDir {
+        skip::unless_root();
         let test = TestDir {
             dir: tempfile::tempdir().unwrap(),
         };

@@ -246,6 +246,7 @@ fn the_built_in_image_cannot_be_saved() {
 
 #[test]
 fn the_built_in_image_runs_a_dynamically_linked_program() {
+    skip::unless_root();
     let dir = tempfile::tempdir().unwrap();
     let store = crate::ImageStore::open(dir.path())
         .unwrap()

@@ -23,6 +23,7 @@ struct TestStore {
 
 impl TestStore {
     fn new() -> TestStore {
+        skip::unless_root();
         let dir = tempfile::tempdir().unwrap();
         let store = ImageStore::open(dir.path()).unwrap();
         TestStore {

@@ -8,6 +8,7 @@ use super::*;
 
 /// Creates an image with a file from a layer that has no archive, as builds do it. Returns its name.
 fn build(test: &TestStore, server: &Server, content: &[u8]) -> String {
+    skip::unless_privileged();
     let name = server.reference("app:new");
     let empty = test.store.empty_image("amd64").unwrap();
     let files = test.store.open_files(&empty, "build").unwrap();

@@ -12,6 +12,7 @@ mod checkout;
 mod transfer;
 
 fn set_up() -> (TempDir, Volumes, PathBuf) {
+    skip::unless_root();
     let dir = tempfile::tempdir().unwrap();
     let volumes = Volumes::open(&dir.path().join("data")).unwrap();
     let root = dir.path().join("root");

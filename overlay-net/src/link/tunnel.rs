@@ -171,6 +171,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 mod tests {
     #[test]
     fn a_missing_kind_of_device_is_noticed() {
+        skip::unless_privileged();
         assert!(super::has_vxlan() && !super::has_link_kind("no-such-kind"));
     }
 }

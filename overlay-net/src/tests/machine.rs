@@ -246,6 +246,19 @@ impl Machine {
     }
 
     /// Where the engine keeps its namespaces.
+    /// Does what a container with `NET_ADMIN` can do to leave an internal network.
+    pub(super) fn add_default_routes(&self, name: &str, gateways: &[&str]) {
+        let add = || {
+            let (mut links, mut requests) = (Links::open().unwrap(), Requests::default());
+            for gateway in gateways.iter().map(|text| text.parse::<IpAddr>().unwrap()) {
+                let all = ipnet::IpNet::new_assert(gateway, 0).trunc();
+                requests.route(all, Some(gateway), links.get("eth0")?.index, None);
+            }
+            links.apply(requests)
+        };
+        Namespaces::new(&self.run_dir).within(name, add).unwrap();
+    }
+
     pub(super) fn run_dir(&self) -> &Path {
         &self.run_dir
     }

@@ -127,6 +127,8 @@ fn an_internal_network_has_no_way_out() {
         machine.container("b", &[1], 11).await;
         machine.serve(LAN, "lan", 80);
         check(machine, "a", "10.1.0.11:80", "b 10.1.0.10").await;
+        check(machine, "a", &format!("{LAN_IP}:80"), "network unreachable").await;
+        machine.add_default_routes("a", &["10.1.0.1"]);
         check(machine, "a", &format!("{LAN_IP}:80"), "host unreachable").await;
     });
 }

@@ -152,8 +152,10 @@ fn hosts_can_be_connected_over_ipv6() {
 fn members_of_internal_networks_reach_each_other_and_nothing_else() {
     on_three_hosts(None, false, async |cluster| {
         cluster.three_containers(|spec| spec.internal = true).await;
-        members_are_connected(cluster).await;
         let [one, _, three] = cluster.hosts;
+        one.add_default_routes("a", &["10.1.0.1"]);
+        three.add_default_routes("c", &["10.2.0.1", "fd10:2::1"]);
+        members_are_connected(cluster).await;
         for host in cluster.hosts {
             host.publish(None, 8080, Tcp, &["10.1.0.11"]).await;
         }

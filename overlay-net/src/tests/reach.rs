@@ -108,6 +108,7 @@ fn members_of_internal_networks_reach_nothing_on_the_host() {
         machine.container("a", &[2], 11).await;
         machine.container("b", &[2], 12).await;
         machine.vip(2, "10.2.0.200", &["10.2.0.12"]).await;
+        machine.add_default_routes("a", &["10.2.0.1", "fd10:2::1"]);
         machine.serve(HOST, "host", 7000);
         for (address, port) in [
             (HOST_IP, 7000),

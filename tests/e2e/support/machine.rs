@@ -46,7 +46,6 @@ pub(super) struct Holder {
 impl Machine {
     /// Creates the machine of the scenario with this name.
     pub(crate) fn new(name: &str) -> Self {
-        skip::unless_privileged();
         leftovers::sweep();
         let dir = tempfile::Builder::new()
             .prefix(&leftovers::dir_prefix(std::process::id()))
@@ -476,6 +475,7 @@ impl Machine {
 impl Holder {
     /// Starts a shell as init process, which runs `cat` on a pipe and reaps orphaned processes.
     fn start(namespaces: &[&str]) -> Self {
+        skip::unless_privileged();
         let unshare = Command::new("unshare")
             .args(namespaces)
             .args([

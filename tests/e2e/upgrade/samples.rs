@@ -7,6 +7,7 @@ use super::{FORMAT_1, FORMAT_2, check, go_through_daily_work, prepare, sample};
 use crate::support::{Cluster, Machine, eventually};
 
 fn unpack(machine: &Machine, release: &str, name: &str) {
+    skip::unless_installed(&["xz"]);
     prepare(machine);
     machine
         .shell(&format!("tar -xf {} -C /run/data", sample(release, name)))

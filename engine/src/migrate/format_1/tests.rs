@@ -22,6 +22,7 @@ fn lines(path: &str, value: &Value) -> Vec<String> {
 
 #[test]
 fn random_logs_lead_to_the_states_that_the_release_had() {
+    skip::unless_installed(&["xz"]);
     let sample = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../tests/upgrade/samples/256e6b9/logs.jsonl.xz"

@@ -79,6 +79,7 @@ fn compression_is_detected_from_the_content() {
 
 #[test]
 fn deletions_become_whiteouts_of_overlayfs() {
+    skip::unless_privileged();
     let test = TestDir::new();
     let archive = Archive::default()
         .file("etc/.wh.gone", "")
@@ -96,6 +97,7 @@ fn deletions_become_whiteouts_of_overlayfs() {
 
 #[test]
 fn files_can_be_deleted_and_recreated_in_any_order() {
+    skip::unless_privileged();
     let test = TestDir::new();
     let archive = Archive::default()
         .file(".wh.a", "")

@@ -6,6 +6,7 @@ use super::*;
 /// Checks out the files `a` and `d/b`, lets a container and a commit change them, and checks out again. `expect` has all
 /// files, the saved ones with `!`.
 fn check(container: &str, commit: &str, expect: &str) {
+    skip::unless_root();
     let (dir, volumes, _) = set_up();
     let (volume, source) = (
         volumes.create("git.infra", &labels(&[])).unwrap().path,
