@@ -3,10 +3,13 @@
 use cluster::view::TaskView;
 use cluster::{ContainerState, DesiredState, Gate, Health, Phase, Task, Timestamp};
 
+/// The state of a container that was running when its node went down.
+pub const UNKNOWN: &str = "unknown";
+
 /// The description of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskText {
-    /// One of Docker's states (`running`, `exited`, ...), or `pending` while there is no container.
+    /// One of Docker's states (`running`, `exited`, ...), `pending` while there is no container, or [`UNKNOWN`].
     pub state: &'static str,
     /// The state with details, such as `running for 5m (healthy)`.
     pub status: String,
@@ -31,6 +34,9 @@ fn state_of(view: &TaskView, now: Timestamp) -> (&'static str, String) {
     let task = &view.task;
     if matches!(task.desired, cluster::DesiredState::Remove(_)) {
         return ("removing", "removing".to_owned());
+    }
+    if view.is_node_down && task.is_alive() {
+        return (UNKNOWN, UNKNOWN.to_owned());
     }
     let Some(container) = task.container() else {
         let since = view
@@ -95,6 +101,9 @@ fn detail_of(view: &TaskView) -> String {
     }
     if let Some(wait) = &view.waits {
         return wait.reason.clone();
+    }
+    if view.is_node_down {
+        return format!("its node `{}` is down", view.node);
     }
     if let Some(reason) = waiting_for_owner(&view.task) {
         return reason;

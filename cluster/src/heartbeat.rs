@@ -80,15 +80,26 @@ impl State {
         if let Some(choice) = deploy.and_then(|deploy| deploy.labels.get(EXCLUSIVE_LABEL)) {
             return choice == "true";
         }
-        let mut volumes = spec
-            .volumes
-            .values()
-            .filter_map(|name| self.volumes.get(name));
+        // A name with a template has no volume of its own.
+        let declared = |name: &crate::VolumeName| {
+            let stacks = self
+                .stacks
+                .values()
+                .filter(|_| self.tracks_data() && crate::has_template(&name.0));
+            let mut own =
+                stacks.filter(|stack| stack.services.values().any(|other| other.spec == *spec));
+            own.find_map(|stack| stack.volumes.values().find(|volume| volume.name == *name))
+        };
+        let find = |name| {
+            self.volumes
+                .get(name)
+                .map(|volume| &volume.spec)
+                .or_else(|| declared(name))
+        };
+        let mut volumes = spec.volumes.values().filter_map(find);
         let shares_path = self.tracks_data() && spec.writes_to(crate::PathKind::Shared);
         service.replicas == 1
             && (shares_path
-                || volumes.any(|volume| {
-                    volume.spec.is_remote() && spec.writes_to_volume(&volume.spec.name)
-                }))
+                || volumes.any(|volume| volume.is_remote() && spec.writes_to_volume(&volume.name)))
     }
 }

@@ -80,6 +80,39 @@ pub(crate) fn has_node_template(text: &str) -> bool {
     })
 }
 
+impl ServiceSpec {
+    /// Returns the texts in which templates count.
+    fn expandable(&self) -> impl Iterator<Item = &String> {
+        let compose = &self.compose;
+        let of_mounts = compose.volumes.iter().flat_map(|mount| {
+            let subpath = mount.volume.iter().flat_map(|options| &options.subpath);
+            mount.source.iter().chain([&mount.target]).chain(subpath)
+        });
+        let texts = compose
+            .hostname
+            .iter()
+            .chain(compose.environment.values().flatten());
+        texts
+            .chain(of_mounts)
+            .chain(self.volumes.values().map(|name| &name.0))
+    }
+
+    /// Adds the labels that templates insert to the hash. Other labels do not affect a container.
+    pub(crate) fn hash_inserted_labels(&mut self) {
+        let mut inserted = Vec::new();
+        let labels = self.compose.deploy.as_ref().map(|deploy| &deploy.labels);
+        for text in self.expandable().filter(|text| text.contains("{{")) {
+            replace(text, |action| {
+                inserted.extend(labels?.get(label_in(action)?));
+                None
+            });
+        }
+        for label in inserted {
+            self.hash = crate::hash::mix(&self.hash, &[label]);
+        }
+    }
+}
+
 /// The task that templates refer to.
 pub struct Templates<'a> {
     /// Its service.
@@ -92,7 +125,18 @@ pub struct Templates<'a> {
     pub place: Option<(TaskId, &'a Node)>,
 }
 
-impl Templates<'_> {
+impl<'a> Templates<'a> {
+    /// Returns the templates of a slot whose task is not placed yet.
+    #[must_use]
+    pub fn of_slot(key: &'a ServiceKey, spec: &'a Arc<ServiceSpec>, slot: u32) -> Self {
+        Self {
+            key,
+            spec,
+            slot,
+            place: None,
+        }
+    }
+
     fn value(&self, action: &str) -> Option<String> {
         let one_off = self.spec.one_off.as_ref();
         let service = one_off.map_or(&self.key.service, |one_off| &one_off.service);
@@ -150,18 +194,9 @@ impl Templates<'_> {
     }
 
     /// Returns the spec of the task: its host name, variables and mounts are expanded.
-    pub(crate) fn spec(&self) -> Arc<ServiceSpec> {
-        let (compose, volumes) = (&self.spec.compose, self.spec.volumes.values());
-        let of_mounts = compose.volumes.iter().flat_map(|mount| {
-            let subpath = mount.volume.iter().flat_map(|options| &options.subpath);
-            mount.source.iter().chain([&mount.target]).chain(subpath)
-        });
-        let texts = compose
-            .hostname
-            .iter()
-            .chain(compose.environment.values().flatten());
-        let mut texts = texts.chain(of_mounts).chain(volumes.map(|name| &name.0));
-        if !texts.any(|text| has_template(text)) {
+    #[must_use]
+    pub fn spec(&self) -> Arc<ServiceSpec> {
+        if !self.spec.expandable().any(|text| has_template(text)) {
             return self.spec.clone();
         }
         let mut spec = ServiceSpec::clone(self.spec);
@@ -217,12 +252,7 @@ mod tests {
             ..ServiceSpec::default()
         });
         let key = ServiceKey::new(&crate::StackName("shop".to_owned()), "db");
-        let templates = Templates {
-            key: &key,
-            spec: &spec,
-            slot: 2,
-            place: None,
-        };
+        let templates = Templates::of_slot(&key, &spec, 2);
         let expand = |text: &str| replace(text, |action| templates.value(action));
         for (text, expect) in [
             ("{{.Service.Name}}-{{ .Task.Slot }}", "shop_db-2"),

@@ -294,6 +294,10 @@ fn trim<'a>(value: &'a str, pattern: &str, from_end: bool, longest: bool) -> &'a
 }
 
 fn replace(value: &str, pattern: &str, new: &str, all: bool) -> String {
+    // As in Docker, empty texts can match.
+    if pattern.is_empty() || value.is_empty() && matches(pattern, "") {
+        return value.replacen("", new, if all { usize::MAX } else { 1 });
+    }
     let (mut out, mut rest) = (String::new(), value);
     while !rest.is_empty() {
         let ends = rest

@@ -71,13 +71,15 @@ impl Names {
                 let anonymous = state.anonymous_volumes(&key, None);
                 let anonymous =
                     anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
-                names
-                    .data
-                    .extend(places(&service.spec).chain(anonymous).map(|place| Data {
-                        key: key.clone(),
-                        image: repository(&service.spec, &key.stack),
-                        place,
-                    }));
+                names.data.extend(
+                    places(&first_spec(&key, &service.spec))
+                        .chain(anonymous)
+                        .map(|place| Data {
+                            key: key.clone(),
+                            image: repository(&service.spec, &key.stack),
+                            place,
+                        }),
+                );
             }
         }
         names
@@ -123,7 +125,8 @@ impl Names {
             adoptable.is_none_or(|services| services.iter().eq(new.services.keys()))
                 && new.services.get(&key.service).is_some_and(|service| {
                     repository(service, name) == *image
-                        && places(service).all(|found| found != *place)
+                        && places(&first_spec(&ServiceKey::new(name, &key.service), service))
+                            .all(|found| found != *place)
                 })
         };
         let mut dropped = self
@@ -153,6 +156,11 @@ pub(crate) fn directory_of(file: &str) -> &Path {
     Path::new(path.map_or(file, |(_, path)| path))
         .parent()
         .unwrap_or(Path::new(""))
+}
+
+/// Returns the spec of the first replica, because templates can put the name of the stack into that of a volume.
+fn first_spec(key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) -> std::sync::Arc<ServiceSpec> {
+    cluster::Templates::of_slot(key, spec, 1).spec()
 }
 
 /// Returns the named volumes and the writable paths of a service.

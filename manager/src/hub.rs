@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use api::control::WatchEvent;
 use api::convert::WatchUpdate;
 use cluster::view::{StackView, Waits};
-use cluster::{Event, ServiceKey, StackName, State, Version};
+use cluster::{Event, NodeId, ServiceKey, StackName, State, TaskId, Version};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
@@ -20,6 +20,8 @@ pub(crate) type WatchResult = Result<WatchEvent, Status>;
 #[derive(Default)]
 pub(crate) struct Hub {
     watchers: Vec<Watcher>,
+    /// The nodes that were down at the last change. The views of their tasks say so.
+    down: BTreeSet<NodeId>,
     /// Wakes parts of the engine that read the state themselves.
     pub(crate) changed: watch::Sender<()>,
 }
@@ -48,6 +50,8 @@ impl Hub {
     ) -> mpsc::Receiver<WatchResult> {
         let (sender, receiver) = mpsc::channel(MAX_WATCH_BACKLOG + 1);
         self.watchers.retain(|watcher| !watcher.sender.is_closed());
+        self.down
+            .extend(state.nodes.keys().filter(|node| !state.is_up(**node)));
         let mut watcher = Watcher {
             stack,
             sender,
@@ -75,10 +79,18 @@ impl Hub {
     /// it.
     pub(crate) fn publish(&mut self, changes: &StateChanges, state: &State, waits: &Waits) {
         self.changed.send_replace(());
+        let nodes = changes.events.iter().filter_map(|event| match event {
+            Event::Node(node) if state.is_up(*node) => self.down.take(node),
+            Event::Node(node) => self.down.insert(*node).then_some(*node),
+            _ => None,
+        });
+        let tasks = nodes.flat_map(|node| state.tasks_on(node));
+        let tasks = tasks.map(|task| (task.id, task.service.clone())).collect();
+        self.down.retain(|node| state.nodes.contains_key(node));
         if self.watchers.is_empty() {
             return;
         }
-        let messages = messages(changes, state, waits);
+        let messages = messages(changes, tasks, state, waits);
         let synced = WatchUpdate::Synced.to_event(state.index);
         self.watchers
             .retain_mut(|watcher| watcher.send_all(&messages, &synced));
@@ -127,11 +139,15 @@ impl Watcher {
 }
 
 /// Translates changes to events, without duplicates. Stacks come before their services, and services before their
-/// tasks.
-fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message> {
+/// tasks. `tasks` are further ones whose views have changed.
+fn messages(
+    changes: &StateChanges,
+    mut tasks: BTreeSet<(TaskId, ServiceKey)>,
+    state: &State,
+    waits: &Waits,
+) -> Vec<Message> {
     let mut stacks = BTreeSet::new();
     let mut services: BTreeSet<ServiceKey> = changes.waits.clone();
-    let mut tasks = Vec::new();
     let mut messages = Vec::new();
     for event in &changes.events {
         match event {
@@ -141,7 +157,7 @@ fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message
                 messages.push((Some(name.clone()), gone));
             }
             Event::Service(key) | Event::ServiceGone(key) => _ = services.insert(key.clone()),
-            Event::Task(id, key) | Event::TaskGone(id, key) => tasks.push((*id, key.clone())),
+            Event::Task(id, key) | Event::TaskGone(id, key) => _ = tasks.insert((*id, key.clone())),
             Event::Network(name) => match state.networks.get(name) {
                 Some(network) => _ = stacks.insert(network.stack.clone()),
                 None => stacks.extend(state.stacks.keys().cloned()),
@@ -162,8 +178,8 @@ fn messages(changes: &StateChanges, state: &State, waits: &Waits) -> Vec<Message
     let specs = tasks
         .iter()
         .filter_map(|(id, _)| Some(&state.tasks.get(id)?.spec));
-    if api::views::spec_bytes(specs) > MAX_TASK_EVENT_BYTES {
-        services.extend(tasks.drain(..).map(|(_, key)| key));
+    if tasks.len() > MAX_WATCH_BACKLOG / 2 || api::views::spec_bytes(specs) > MAX_TASK_EVENT_BYTES {
+        services.extend(std::mem::take(&mut tasks).into_iter().map(|(_, key)| key));
     }
     for name in &stacks {
         if let Some(view) = state.stack_view(name, waits) {

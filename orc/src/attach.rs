@@ -211,10 +211,10 @@ impl AttachSession<'_> {
     /// Returns the result of the command once it is complete.
     async fn step(&mut self) -> Outcome<Option<Outcome>> {
         if let Some(why) = self.stopping {
-            if matches!(
-                self.stop_condition().convergence(self.watch.view()),
-                Convergence::Pending { .. }
-            ) {
+            let (stop, view) = (self.stop_condition(), self.watch.view());
+            if matches!(stop.convergence(view), Convergence::Pending { .. })
+                && !stop.is_stalled(view)
+            {
                 return Ok(None);
             }
             return Ok(Some(match why {

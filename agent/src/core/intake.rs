@@ -156,6 +156,10 @@ impl AgentCore {
             .assigned
             .as_ref()
             .is_some_and(|assigned| !assigned.nodes.is_empty());
+        if !knows_nodes && !delta.nodes.is_empty() {
+            let tasks = self.tasks.values_mut().flat_map(|local| &mut local.task);
+            tasks.for_each(|task| task.survives_reboots = true);
+        }
         for (id, mut task) in delta.tasks {
             if let Some(task) = &mut task {
                 task.survives_reboots |= knows_nodes || !delta.nodes.is_empty();

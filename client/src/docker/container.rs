@@ -222,6 +222,8 @@ fn status(row: &Row<'_>, now: Timestamp) -> String {
     let task = &row.task.task;
     if row.words.state == "removing" {
         return "Removal In Progress".to_owned();
+    } else if row.words.state == crate::task_text::UNKNOWN {
+        return "Unknown".to_owned();
     }
     let Some(container) = task.container() else {
         return "Created".to_owned();
@@ -250,6 +252,7 @@ fn status(row: &Row<'_>, now: Timestamp) -> String {
 
 fn health(row: &Row<'_>) -> &'static str {
     match row.task.task.container().map(|container| &container.health) {
+        _ if row.task.is_node_down => "",
         Some(Health::Starting) => "starting",
         Some(Health::Healthy) => "healthy",
         Some(Health::Unhealthy { .. }) => "unhealthy",

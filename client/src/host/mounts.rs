@@ -63,6 +63,20 @@ pub(super) fn check(project: &Project, findings: &mut Findings<'_>) {
         let source = bind.source.display();
         let path = ["volumes", &bind.index.to_string(), "source"];
         let name = bind.service;
+        if cluster::has_template(&source.to_string()) {
+            if std::fs::read_dir(bind.source).is_ok_and(|mut entries| entries.next().is_some()) {
+                let message = format!(
+                    "service `{name}` would start without the files in `{source}`, because orc now expands this path"
+                );
+                findings.error(
+                    name,
+                    &path,
+                    message,
+                    "rename the directory to the expanded path",
+                );
+            }
+            continue;
+        }
         match file_kind(bind.source) {
             FileKind::Directory if is_socket(bind.source) => {
                 let message =

@@ -98,27 +98,43 @@ async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Repo
             }
             Some(_) => {}
         }
-        // Changes of nodes are not part of the view.
-        let patience = std::time::Duration::from_millis(crate::limits::STALL_MS);
-        match tokio::time::timeout(patience, wait::changed(&mut watch, renderer.as_mut())).await {
-            Ok(changed) => changed?,
-            Err(_) => check_nodes(&mut client, watch.view())
+        let changed = wait::changed(&mut watch, renderer.as_mut());
+        let left = match tokio::time::timeout(STALL, changed).await {
+            Ok(changed) => changed,
+            Err(_) => {
+                check_nodes(
+                    &mut client,
+                    watch.view().filter(|view| view.services.is_empty()),
+                )
                 .await
-                .inspect_err(|_| renderer.finish())?,
-        }
+            }
+        };
+        left.inspect_err(|_| renderer.finish())?;
     }
     renderer.finish();
+    let tasks = before
+        .iter()
+        .flat_map(|view| view.services.values())
+        .flat_map(|service| service.tasks.values());
+    for node in tasks
+        .filter(|view| view.is_node_down)
+        .map(|view| &view.node)
+        .collect::<BTreeSet<_>>()
+    {
+        output.warning(&format!(
+            "node {node} is down, and its containers may still run; it removes them when it returns"
+        ));
+    }
     remove_images(&mut client, images(before.as_ref(), options.images), output).await;
     Ok(())
 }
 
-/// Fails if only volumes are left of a stack, and a node that is down has one.
-async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outcome {
-    let has_no_tasks = |view: &&StackView| view.services.is_empty();
-    let volumes = view
-        .filter(has_no_tasks)
-        .into_iter()
-        .flat_map(|view| view.volumes.values());
+/// How long a removal may be silent before [`check_nodes`] is due. The states of nodes are not part of a view.
+pub const STALL: std::time::Duration = std::time::Duration::from_millis(crate::limits::STALL_MS);
+
+/// Fails if a node that is down has a volume that is being removed.
+pub async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outcome {
+    let volumes = view.into_iter().flat_map(|view| view.volumes.values());
     let volumes: Vec<_> = volumes.filter(|volume| volume.removing).collect();
     // A single machine has no list of nodes.
     let (false, Ok(cluster)) = (volumes.is_empty(), client.cluster().await) else {
@@ -136,8 +152,7 @@ async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outcome {
                 volume.spec.name,
                 node.name()
             );
-            return Err(Failure::new(message)
-                .hint("the containers are gone; the removal ends when the node returns"));
+            return Err(Failure::new(message).hint("the removal ends when the node returns"));
         }
     }
     Ok(())
@@ -162,7 +177,8 @@ async fn volumes_to_remove(
                 let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
                 let is_of_template =
                     template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
-                (declared.contains(&name) || is_of_template) && !volume.stack.is_standalone()
+                (declared.contains(&name) || is_of_template && volume.stack.0 == stack.name)
+                    && !volume.stack.is_standalone()
             }
             _ => volume.stack.0 == stack.name,
         };

@@ -48,6 +48,11 @@ impl WaitCondition {
         self.convergence_at(view, now())
     }
 
+    /// Returns whether only a node that is down or has no room is left to wait for.
+    pub fn is_stalled(&self, view: Option<&StackView>) -> bool {
+        view.is_some_and(|view| cluster::convergence::is_stalled(view, &self.names, self.goal))
+    }
+
     fn convergence_at(&self, view: Option<&StackView>, now: Timestamp) -> Convergence {
         let Some(view) = view else {
             // The stack was removed, perhaps by another command.
@@ -327,11 +332,9 @@ async fn until_verdict(
             Convergence::Failed => return Ok(false),
             Convergence::Pending { look_again } => look_again,
         };
-        let is_stalled =
-            |view| cluster::convergence::is_stalled(view, &condition.names, condition.goal);
         gives_up_at = gives_up_at
             .or(Some(now().plus_ms(STALL_MS)))
-            .filter(|_| watch.view().is_some_and(is_stalled));
+            .filter(|_| condition.is_stalled(watch.view()));
         if gives_up_at.is_some_and(|at| at <= now()) {
             return Ok(false);
         }

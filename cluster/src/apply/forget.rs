@@ -168,6 +168,8 @@ impl Step<'_> {
         self.state.volumes.remove(name);
         let whole = crate::Place::Volume(name.clone());
         self.forget_homes(|_, home| whole.contains(&home.place));
+        // A slot may have waited for the name, which comes from a template.
+        self.state.touched.capacity_freed = true;
         self.state.touched.stacks.insert(stack);
         self.touch_volume(name);
         Ok(())

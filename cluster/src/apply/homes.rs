@@ -75,9 +75,17 @@ impl Step<'_> {
                 None => homes.extend(new),
             }
         }
+        self.drop_surplus_homes(&stack, &mut homes);
+        if homes != known {
+            self.store_homes(&stack, homes);
+        }
+    }
+
+    /// Drops the oldest homes of removed services, if there are more homes than a stack may have.
+    fn drop_surplus_homes(&self, stack: &StackName, homes: &mut Vec<Home>) {
         let is_removed = |home: &mut Home| {
             self.state
-                .service(&ServiceKey::new(&stack, &home.service))
+                .service(&ServiceKey::new(stack, &home.service))
                 .is_none()
         };
         let surplus = homes.len().saturating_sub(limits::HOMES);
@@ -85,9 +93,6 @@ impl Step<'_> {
             .extract_if(.., is_removed)
             .take(surplus)
             .for_each(drop);
-        if homes != known {
-            self.store_homes(&stack, homes);
-        }
     }
 
     fn store_homes(&mut self, stack: &StackName, homes: Vec<Home>) {
@@ -221,7 +226,9 @@ impl Step<'_> {
                 format!(
                     "service `{service}` has its data for `{target}` in `{place}`{node}, and would start without it"
                 ),
-                &format!("{advice}; or copy the data, and run `orc volume forget {place}`"),
+                &format!(
+                    "{advice}; or stop the service, copy the data, and run `orc volume forget {place}`"
+                ),
             ))
         };
         let is_affected = |home: &&Home| {
@@ -232,7 +239,9 @@ impl Step<'_> {
                 home,
                 match (&home.place, &request.note.origin) {
                     (Place::Host(_), _) => "write this absolute path in the Compose file",
-                    (_, RevisionOrigin::Up) => "let its source run the stack",
+                    (_, RevisionOrigin::Up) => {
+                        "follow the repository again, or find the data with `orc volume ls --paths`"
+                    }
                     (Place::Checkout(..), _) => {
                         "keep the old path, or `mv` the directory that `orc git ls` shows"
                     }

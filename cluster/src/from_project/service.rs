@@ -69,6 +69,7 @@ pub(super) fn service_spec(
         compose: service,
     };
     bind_ports(names, &mut spec)?;
+    spec.hash_inserted_labels();
     spec.probe()?;
     spec.on_unhealthy()?;
     spec.check_deploy()?;

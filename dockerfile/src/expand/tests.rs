@@ -42,6 +42,7 @@ fn words_are_expanded_as_in_a_shell() {
         r"${path//\//-}|${stars#\*}|${stars//\*/+}|${stars/\?/}",
         "-usr-lib-x.tar.gz|a*?|+a+?|*a*",
     );
+    check("${empty//*/x}|${a//$empty/-}|${empty/?/x}", "x|-1-|");
     check("${path/${n:-lib}/${a}}", "/usr/1/x.tar.gz");
 }
 

@@ -115,6 +115,13 @@ impl Mounts {
     ) -> io::Result<()> {
         let key = (service.to_owned(), mount.target.clone());
         let path = self.paths[&key].clone();
+        if cluster::has_template(&mount.target)
+            || mount.read_only && cluster::has_template(&path.to_string_lossy())
+        {
+            return Err(io::Error::other(
+                "templates cannot choose the files of a commit, or their place in the container",
+            ));
+        }
         (mount.kind, mount.source, mount.bind, mount.volume) = (MountKind::Bind, None, None, None);
         let mut copy = None;
         match location {

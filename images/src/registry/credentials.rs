@@ -31,7 +31,13 @@ pub(super) async fn find(registry: &str, settings: &Credentials) -> Result<(Auth
             file: path.clone(),
             reason,
         };
-        let file = ConfigFile::open(path, registry, settings).map_err(failed)?;
+        let file = match ConfigFile::open(path, registry, settings) {
+            Err(reason) if Some(path) == of_user.as_ref() => {
+                problem = Some(format!("cannot read `{}`: {reason}", path.display()));
+                continue;
+            }
+            file => file.map_err(failed)?,
+        };
         match file.ask_helper().await {
             Ok(Some(auth)) => return Ok((auth, None)),
             Ok(None) => {}
@@ -89,24 +95,17 @@ impl<'a> ConfigFile<'a> {
 
     /// Returns the credentials that are in the file itself.
     fn stored(&self) -> Result<Option<Auth>, String> {
-        let entries = self.fields.get("auths").and_then(Value::as_object);
-        let host_of = |key: &str| {
-            key.split("://")
-                .last()?
-                .split('/')
-                .next()
-                .map(str::to_owned)
-        };
-        let is_for_registry = |key: &str| {
-            self.servers
-                .iter()
-                .any(|server| host_of(server) == host_of(key))
-        };
-        for (_, entry) in entries
+        let mut entries: Vec<_> = self
+            .fields
+            .get("auths")
+            .and_then(Value::as_object)
             .into_iter()
             .flatten()
-            .filter(|(key, _)| is_for_registry(key))
-        {
+            .collect();
+        entries.retain(|(key, _)| is_key_of(key, &self.servers));
+        // `login` writes the first key.
+        entries.sort_by_key(|(key, _)| **key != self.servers[0]);
+        for (_, entry) in entries {
             let text = |name: &str| entry[name].as_str().filter(|text| !text.is_empty());
             let (user, password) = match (
                 text("identitytoken"),
@@ -167,8 +166,8 @@ impl<'a> ConfigFile<'a> {
     pub(crate) async fn remove(mut self) -> Result<bool, String> {
         let keys = self.servers.clone();
         let logins = self.logins();
-        let removed = keys.iter().filter(|key| logins.remove(*key).is_some());
-        let is_listed = removed.count() > 0;
+        let is_listed = logins.keys().any(|key| is_key_of(key, &keys));
+        logins.retain(|key, _| !is_key_of(key, &keys));
         if let Some((helper, server)) = self.helper() {
             let erased = helper.call("erase", server).await;
             // Some helpers fail if they do not know the registry.
@@ -227,6 +226,14 @@ impl<'a> ConfigFile<'a> {
         };
         write().map_err(|error| format!("cannot write `{}`: {error}", self.path.display()))
     }
+}
+
+/// Returns whether a key of `auths` names one of these servers. Old versions of Docker wrote URLs.
+fn is_key_of(key: &str, servers: &[String]) -> bool {
+    fn host(key: &str) -> Option<&str> {
+        key.split("://").last()?.split('/').next()
+    }
+    servers.iter().any(|server| host(server) == host(key))
 }
 
 fn decode(encoded: &str) -> Option<(String, String)> {

@@ -41,9 +41,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut client = Client::connect(&global.dirs()?).await?;
     let now = Timestamp(now_ms());
     let is_running = |status: &str| {
-        ["running", "restarting", "paused"]
-            .iter()
-            .any(|state| status.contains(state))
+        [
+            "running",
+            "restarting",
+            "paused",
+            client::task_text::UNKNOWN,
+        ]
+        .iter()
+        .any(|state| status.contains(state))
     };
     let mut stacks: Vec<Stack> = client
         .list(None)

@@ -52,7 +52,8 @@ pub(crate) struct Args {
     names: Vec<String>,
 }
 
-const STATES: [&str; 8] = [
+const STATES: [&str; 9] = [
+    client::task_text::UNKNOWN,
     "pending",
     "created",
     "running",

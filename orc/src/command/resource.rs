@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::cluster::{ResourceAction, ServiceKey, StackName, Timestamp};
+use client::ops::down::{STALL, check_nodes};
 
 use crate::output::Output;
 use client::Client;
@@ -159,7 +160,10 @@ pub(super) async fn remove(
             Ok(version) => {
                 watch.wait_for_version(version).await?;
                 while exists(&watch, name) {
-                    watch.changed().await?;
+                    match tokio::time::timeout(STALL, watch.changed()).await {
+                        Ok(changed) => changed?,
+                        Err(_) => check_nodes(client, watch.view()).await?,
+                    }
                 }
                 output.line(name);
             }

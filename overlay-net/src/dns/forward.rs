@@ -113,17 +113,19 @@ impl Servers {
                 .filter(|name| !name.is_root())?;
             query.name().clone().append_domain(&domain).ok()
         });
+        let mut code = ResponseCode::NXDomain;
         for name in names {
-            if let (ResponseCode::NoError, mut records) = self.ask(&name, query.query_type()).await
-            {
-                if !records.is_empty() {
+            match self.ask(&name, query.query_type()).await {
+                (ResponseCode::NoError, mut records) if !records.is_empty() => {
                     // A service can get this name at any time, so the alias must not be cached.
                     let alias = RData::CNAME(CNAME(name));
                     records.insert(0, Record::from_rdata(query.name().clone(), 0, alias));
+                    return (ResponseCode::NoError, records);
                 }
-                return (ResponseCode::NoError, records);
+                (ResponseCode::NXDomain, _) => {}
+                (other, _) => code = other,
             }
         }
-        (ResponseCode::NXDomain, Vec::new())
+        (code, Vec::new())
     }
 }

@@ -163,12 +163,7 @@ fn check_volumes(
     service: &Service,
     slot: u32,
 ) -> Result<(), WaitReason> {
-    let own = cluster::Templates {
-        key,
-        spec: &service.spec,
-        slot,
-        place: None,
-    };
+    let own = cluster::Templates::of_slot(key, &service.spec, slot);
     let own: BTreeMap<_, _> = own
         .volumes()
         .filter(|_| round.state.tracks_data())
@@ -193,10 +188,16 @@ fn check_volumes(
                 )));
             }
             None if own.contains_key(declared) => {}
-            Some(_) => {
-                return Err(WaitReason::transient(format!(
-                    "waiting for volume `{name}` to be deleted"
-                )));
+            Some(volume) => {
+                let text = format!("waiting for volume `{name}` to be deleted");
+                return Err(match volume.nodes().find(|node| round.is_lost(*node)) {
+                    Some(node) => WaitReason::transient(format!(
+                        "{text} on node `{}`, which is down",
+                        round.name_of(node)
+                    ))
+                    .until_a_node_fits(),
+                    None => WaitReason::transient(text),
+                });
             }
             None => {
                 return Err(WaitReason::transient(format!(

@@ -107,7 +107,12 @@ pub(crate) fn choose(
     };
     let explain = |nodes: &mut dyn Iterator<Item = &cluster::Node>| {
         let reasons = nodes.filter_map(|node| ranking.check(load, node, requirements).err());
-        explain::no_node(&Vec::from_iter(reasons), service.size().into())
+        let reasons = Vec::from_iter(reasons);
+        WaitReason {
+            // A suspect node is soon ready or down.
+            needs_node: !reasons.contains(&filter::Reason::Suspect),
+            ..explain::no_node(&reasons, service.size().into())
+        }
     };
     let result = best.ok_or_else(|| match only.or(own.as_ref().map(|pin| pin.node)) {
         Some(node) => explain(&mut state.nodes.get(&node).into_iter()),

@@ -167,12 +167,7 @@ pub(crate) fn slot_pin(
     service: &Service,
     slot: u32,
 ) -> Option<Pin> {
-    let own = cluster::Templates {
-        key,
-        spec: &service.spec,
-        slot,
-        place: None,
-    };
+    let own = cluster::Templates::of_slot(key, &service.spec, slot);
     let named = own
         .volumes()
         .find_map(|(_, name)| Some((round.allocations.volume_node(&name)?, name)));
@@ -256,7 +251,10 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
         (_, Availability::Active) => return None,
     };
     let text = format!("{}, which is {state}", describe(first));
-    Some(WaitReason::transient(text))
+    Some(WaitReason {
+        needs_node: !matches!(node.state, NodeState::Suspect { .. }),
+        ..WaitReason::transient(text)
+    })
 }
 
 impl Cause {

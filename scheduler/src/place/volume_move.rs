@@ -122,6 +122,7 @@ fn tied_to<'a>(
                     "`{key}` uses volume `{name}`, and cannot leave its node"
                 ));
             }
+            check_version(state, &key, service)?;
             for pin in &pins {
                 let stays = || {
                     format!(
@@ -148,6 +149,19 @@ fn tied_to<'a>(
     match volumes.is_empty() {
         true => Err(format!("node {} does not have it", round.name_of(from))),
         false => Ok((volumes, users)),
+    }
+}
+
+/// Refuses a service whose old container runs because the new version has failed. A move would start that version.
+fn check_version(state: &State, key: &ServiceKey, service: &Service) -> Result<(), String> {
+    let mut running = state
+        .tasks_of(key)
+        .filter(|task| task.is_wanted() && task.is_alive());
+    match running.any(|task| task.spec.hash != service.spec.hash) {
+        true => Err(format!(
+            "the update of `{key}` has not finished; correct the file, or run `orc rollback`"
+        )),
+        false => Ok(()),
     }
 }
 

@@ -7,7 +7,11 @@ use serde_json::Value;
 
 /// Describes the difference between a task and the current spec of its service.
 pub(super) fn of_replacement(state: &State, task: &Task, service: &Service) -> String {
-    let (old, new) = (&task.spec, &service.spec);
+    let templates = cluster::Templates {
+        place: state.nodes.get(&task.node).map(|node| (task.id, node)),
+        ..cluster::Templates::of_slot(&task.service, &service.spec, task.slot)
+    };
+    let (old, new) = (&task.spec, &templates.spec());
     if old.hash == new.hash && task.outdated {
         let home = service.home.filter(|home| *home != task.node);
         return match home.and_then(|home| state.nodes.get(&home)) {

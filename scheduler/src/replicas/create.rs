@@ -1,6 +1,6 @@
 //! Creates the task of a slot: allocates what it needs, and chooses its node.
 
-use cluster::{ChangeKind, Gate, RunState, Task};
+use cluster::{ChangeKind, Gate, NodeId, RunState, Task, TaskId};
 
 use super::ServicePass;
 use crate::decide::Round;
@@ -46,20 +46,13 @@ impl ServicePass<'_> {
             let old = beside
                 .or(replaces)
                 .and_then(|id| round.state.tasks.get(&id));
-            let node = match old.and_then(|old| old.moves_to) {
-                Some(node)
-                    if place::slot_pin(round, self.key, self.service, slot).is_none()
-                        && place::fits(round, self.key, self.service, node) =>
-                {
-                    node
-                }
-                _ => place::choose(round, self.key, self.service, (slot, replaces)).or_else(
-                    |reason| {
-                        let node = self.node_after_failed_move(round, slot);
-                        node.filter(|_| matches!(vacancy, Vacancy::Empty))
-                            .ok_or(reason.until_a_node_fits())
-                    },
-                )?,
+            let wanted = old.and_then(|old| old.moves_to).filter(|&node| {
+                place::slot_pin(round, self.key, self.service, slot).is_none()
+                    && place::fits(round, self.key, self.service, node)
+            });
+            let node = match wanted {
+                Some(node) => node,
+                None => self.choose_node(round, slot, vacancy, replaces)?,
             };
             self.check_discarded(round, node)?;
             Ok((node, allocations))
@@ -73,12 +66,7 @@ impl ServicePass<'_> {
         };
         self.allocated.reserve(round, allocations);
         place::commit(round, self.key, self.service, (node, replaces));
-        let own = cluster::Templates {
-            key: self.key,
-            spec: &self.service.spec,
-            slot,
-            place: None,
-        };
+        let own = cluster::Templates::of_slot(self.key, &self.service.spec, slot);
         for (_, name) in own
             .volumes()
             .filter(|(_, name)| !cluster::has_template(&name.0))
@@ -109,6 +97,20 @@ impl ServicePass<'_> {
         true
     }
 
+    fn choose_node(
+        &self,
+        round: &mut Round<'_>,
+        slot: u32,
+        vacancy: Vacancy<'_>,
+        replaces: Option<TaskId>,
+    ) -> Result<NodeId, WaitReason> {
+        place::choose(round, self.key, self.service, (slot, replaces)).or_else(|reason| {
+            let node = self.node_after_failed_move(round, slot);
+            node.filter(|_| matches!(vacancy, Vacancy::Empty))
+                .ok_or(reason)
+        })
+    }
+
     /// Reports why a slot gets no new task.
     fn report_vacancy(
         &self,
@@ -124,7 +126,8 @@ impl ServicePass<'_> {
                 if place::blocker(round, &self.pins).is_none() {
                     let node = round.name_of(task.node);
                     let text = format!("its node `{node}` is down, and {}", reason.text);
-                    reason = WaitReason::transient(text).until_a_node_fits();
+                    (reason.text, reason.permanent) = (text, false);
+                    reason.needs_node = true;
                 }
                 Some(*task)
             }

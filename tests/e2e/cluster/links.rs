@@ -91,7 +91,7 @@ fn f51_networks_are_separate_on_all_nodes() {
     cluster.leaves_nothing();
 }
 
-/// A container sends packets that look like those between nodes. The other node would deliver them into any network.
+/// A container sends packets that look like those between nodes: they reach no other network.
 #[test]
 fn f51_containers_cannot_send_packets_into_the_overlay() {
     let cluster = Cluster::new("forged-packets", 1);

@@ -153,7 +153,7 @@ fn a_node_is_refused_with_a_reason() {
     cluster.dissolves();
 }
 
-/// A copy of a machine has the same key. Both would own the same containers and addresses.
+/// A copy of a machine has the same key: it is refused while the original answers.
 #[test]
 fn f24_a_copied_machine_is_refused() {
     let cluster = Cluster::machines("copied-machine", 3);

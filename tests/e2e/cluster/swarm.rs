@@ -46,6 +46,7 @@ volumes: {{data: {{name: 'data-{{{{.Task.Slot}}}}'}}}}"
             demo(1, &format!("resolve {name}")).stdout.lines().count() == count
         });
     }
+    n1.compose(&file(2)).run("plan").says("environment changed");
     n1.run("volume rm data-1").exits(1).says("kv");
     n1.run("down").ok();
     n1.compose(&file(2)).run("up -d").ok();
@@ -114,12 +115,22 @@ volumes: {{data: }}"
     }
     cluster.power_off(2);
     let n1 = cluster.on(1);
+    // The node is not known to be down yet.
+    n1.run("-p b stop")
+        .exits(1)
+        .says("it stops when the node returns");
+    n1.run("-p b ps").says("unknown").never_says("running");
     eventually("the node is down", || {
         n1.run("node ls").stdout.contains("down")
     });
     n1.run("cluster status").says("a/db runs 0 of 1 replicas");
     std::thread::scope(|scope| {
-        for line in ["-p a up -d db", "-p b stop", "-p c restart", "-p d down -v"] {
+        for line in [
+            "-p a up -d db",
+            "-p a run db",
+            "-p c restart",
+            "-p d down -v",
+        ] {
             scope.spawn(move || _ = n1.run(line).exits(1).says("is down").never_says("1/1"));
         }
     });
@@ -194,4 +205,61 @@ fn a_stack_whose_tasks_repeat_a_large_spec_can_be_listed_and_removed() {
     machine.run("ls").says("36");
     machine.run("scale web=1").ok();
     machine.leaves_nothing();
+}
+
+#[test]
+fn stacks_with_the_same_template_keep_their_volumes_apart() {
+    let machine = Machine::new("same-template");
+    let file = |tier: &str| {
+        format!(
+            "services: {{db: {{{SLEEPS}, volumes: ['data:/d'], hostname: '{{{{.Service.Labels.tier}}}}', deploy: {{labels: [tier={tier}]}}}}}}
+volumes: {{data: {{name: '{{{{.Service.Name}}}}-{{{{.Task.Slot}}}}'}}}}"
+        )
+    };
+    for line in ["-p a up -d", "-p a down", "-p b up -d"] {
+        machine.compose(&file("one")).run(line).ok();
+    }
+    machine.compose(&file("two")).run("-p b up -d").ok();
+    assert_eq!(
+        machine.run("-p b exec -T db demo cat /etc/hostname").ok(),
+        "two"
+    );
+    machine.run("-p b down -v").ok();
+    assert_eq!(machine.run("volume ls -q").ok(), "a_db-1");
+    machine.run("-p a down -v").ok();
+    machine
+        .file("old-{{.Task.Slot}}/rows", "")
+        .compose(&format!(
+            "services: {{db: {{{SLEEPS}, volumes: ['./old-{{{{.Task.Slot}}}}:/d']}}}}"
+        ));
+    machine
+        .run("up -d")
+        .exits(1)
+        .says("would start without the files");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_volume_does_not_move_while_its_service_has_a_failed_update() {
+    let cluster = Cluster::new("move-failed-update", 1);
+    let file = |more: &str| {
+        format!(
+            "services: {{db: {{{SLEEPS}, volumes: ['data:/d'], {more}}}}}\nvolumes: {{data: {{name: rows}}}}"
+        )
+    };
+    let n1 = cluster.on(1);
+    n1.compose(&file("")).run("up -d").ok();
+    let other = if nodes_of(n1, "db") == ["n1"] {
+        "n2"
+    } else {
+        "n1"
+    };
+    n1.compose(&file("entrypoint: [missing]"))
+        .run("up -d")
+        .exits(1);
+    n1.run(&format!("volume move rows {other}"))
+        .exits(1)
+        .says("has not finished");
+    assert_eq!(nodes_of(n1, "db").len(), 1);
+    cluster.leaves_nothing();
 }

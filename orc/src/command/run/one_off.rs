@@ -142,6 +142,16 @@ impl OneOff {
     }
 
     fn problem(&self) -> Option<Failure> {
+        let mut waits = self
+            .watch
+            .view()?
+            .services
+            .get(&self.name)?
+            .pending
+            .values();
+        if let Some(wait) = waits.find(|wait| wait.permanent || wait.needs_node) {
+            return Some(cannot_run(&self.name, wait.reason.clone()));
+        }
         let task = self
             .task()
             .filter(|task| !task.task.is_running() && task.task.final_exit().is_none())?;
