@@ -93,14 +93,14 @@ measure_swarm() {
 measure_orc
 with_swarm 1 3 measure_swarm
 heading
-compare "a node joins, ms" join 0.33 0.10
+compare "a node joins, ms" join
 compare "  processor time, ms" join.cpu
 for size in 12 50; do
-    compare "up of $size replicas on 4 nodes, ms" "up$size" 0.20 0.05
+    compare "up of $size replicas on 4 nodes, ms" "up$size"
     compare "  processor time, ms" "up$size.cpu"
 done
 compare "traffic between containers on two nodes, Gbit/s" traffic
-columns "  compared with the bare link" "$(middle orc.share)" "$(middle swarm.share)" "" 0.80 0.95
+columns "  compared with the bare link" "$(middle orc.share)" "$(middle swarm.share)"
 echo "One machine without a cluster: run start.sh, memory.sh and compose.sh."
 echo
 PEER=$peer "$(dirname "$script")/failover.sh"

@@ -123,12 +123,12 @@ measure_swarm() {
 measure_orc
 with_swarm 3 1 measure_swarm
 heading
-compare "a node is lost, until its tasks run elsewhere, ms" lost 6000 3000
-compare "it returns after 10 s, until it has routes, ms" back 1000
-compare "the leader is killed, until the next change, ms" killed 2000 800
+compare "a node is lost, until its tasks run elsewhere, ms" lost
+compare "it returns after 10 s, until it has routes, ms" back
+compare "the leader is killed, until the next change, ms" killed
 columns "  slowest run" "$(sort -n "$work/orc.killed" | tail -1)"
-compare "the leader hands over: failed calls" failed 0 0
-compare "  slowest call, with the start of the client, ms" pause 200 30
-compare "containers restarted by these faults" restarts 0 0
-compare "update of 10 replicas, stop-first, ms" stop-first 0.33 0.10
-compare "update of 10 replicas, start-first, ms" start-first 0.33 0.10
+compare "the leader hands over: failed calls" failed
+compare "  slowest call, with the start of the client, ms" pause
+compare "containers restarted by these faults" restarts
+compare "update of 10 replicas, stop-first, ms" stop-first
+compare "update of 10 replicas, start-first, ms" start-first

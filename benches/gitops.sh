@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures GitOps against real git servers on loopback, and prints each value beside its target. Needs `git`, `curl`,
-# `openssl` and `python3`. All parts together take about eight minutes.
+# Measures GitOps against real git servers on loopback. Needs `git`, `curl`, `openssl` and `python3`.
+# All parts together take about eight minutes.
 #
 #   benches/gitops.sh [push] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
 #
@@ -19,7 +19,7 @@ mkdir "$work/served"
 read -r < <(sleep infinity | "$servers/http-server" "$work/served" 127.0.0.1:3000)
 
 quiet() { ms "$@" >/dev/null; }
-result() { printf '%-58s %-26s %s\n' "$@"; }
+result() { printf '%-58s %s\n' "$@"; }
 calc() { awk "BEGIN { printf \"%.${2:-1}f\", $1 }"; }
 # percentile PERCENT FIGURES...
 percentile() { printf '%s\n' "${@:2}" | sort -n | sed -n "$((($1 * ($# - 1) + 99) / 100))p"; }
@@ -63,24 +63,23 @@ answers() {
     done
 }
 
-# pushes NAME LIMIT_MS
+# pushes NAME
 pushes() {
-    local took=() fast=0 r
+    local took=() r
     for ((r = 1; r <= runs; r++)); do
         # Pushes come at any moment of the interval, and not faster than one per second.
         sleep "1.$((RANDOM % 10))"
-        web "v$2-$r"
-        took+=("$(ms answers "v$2-$r")")
-        fast=$((fast + (${took[-1]%.*} < $2)))
+        web "${1%% *}-$r"
+        took+=("$(ms answers "${1%% *}-$r")")
     done
-    result "push until the new answer, $1" "$(percentile 95 "${took[@]}") ms, $fast of $runs" "$2 ms in 95 % of cases"
+    result "push until the new answer, $1, p95" "$(percentile 95 "${took[@]}") ms"
 }
 
 measure_push() {
     repository web
     web first
     quiet "$orc" git add "$http/web.git" --interval 2s
-    pushes "interval 2s" 3000
+    pushes "interval 2s"
     quiet "$orc" git set web --interval 1h
     local secret hook=$work/served/web.git/hooks/post-receive
     secret=$("$orc" git webhook web --listen 127.0.0.1:4791 | awk '$1 == "secret" { print $2 }')
@@ -91,7 +90,7 @@ signature=\$(printf %s "\$body" | openssl dgst -sha256 -hmac $secret -r | cut -d
 curl -fsS -o /dev/null -H "X-Hub-Signature-256: sha256=\$signature" -d "\$body" http://127.0.0.1:4791/git/web
 HOOK
     chmod +x "$hook"
-    pushes webhook 1000
+    pushes webhook
 }
 
 # The stacks have no replicas, so the figures show the cost of following them and not that of their containers.
@@ -106,13 +105,13 @@ measure_stacks() {
     quiet "$orc" git ls
     pid=$(engine)
     rest=$(memory VmRSS) disk=$(du -sk "$ORC_DATA_DIR" | cut -f 1)
-    result "first sync of $count stacks" "$(ms "$orc" git add -d "$http/many.git") ms" "5000 ms"
+    result "first sync of $count stacks" "$(ms "$orc" git add -d "$http/many.git") ms"
     quiet "$orc" git sync
     sleep 2
     bytes=$(written)
-    result "$count stacks, no changes" "$(idle_load) %, $(($(written) - bytes)) bytes" "0.1 % of a core, no writes"
-    result "more memory at rest" "$(calc "($(memory VmRSS) - $rest) / 1024") MiB" "10 MiB"
-    result "more memory at the peak" "$(calc "($(memory VmHWM) - $rest) / 1024") MiB" "40 MiB"
+    result "$count stacks, no changes" "$(idle_load) %, $(($(written) - bytes)) bytes"
+    result "more memory at rest" "$(calc "($(memory VmRSS) - $rest) / 1024") MiB"
+    result "more memory at the peak" "$(calc "($(memory VmHWM) - $rest) / 1024") MiB"
     git remote set-url origin "$work/served/many.git"
     for ((i = 1; i <= commits; i++)); do
         app $((i % count)) "$i"
@@ -120,9 +119,8 @@ measure_stacks() {
         took+=("$(ms "$orc" git sync -d)")
     done
     result "a commit to 1 of $count stacks, 95th percentile" \
-        "$(percentile 95 "${took[@]}") ms, $(grep -o 'loaded [1-9][0-9]*' "$ORC_DATA_DIR/engine.log" | tail -1)" "300 ms, loaded 1"
-    result "more disk space after $commits commits" "$(calc "($(du -sk "$ORC_DATA_DIR" | cut -f 1) - $disk) / 1024") MiB" \
-        "$(calc "50 + 2 * $(git archive HEAD | wc -c) / 1048576") MiB"
+        "$(percentile 95 "${took[@]}") ms, $(grep -o 'loaded [1-9][0-9]*' "$ORC_DATA_DIR/engine.log" | tail -1)"
+    result "more disk space after $commits commits" "$(calc "($(du -sk "$ORC_DATA_DIR" | cut -f 1) - $disk) / 1024") MiB"
 }
 
 # follow_all PROTOCOL BASE_URL [FLAG...]
@@ -132,7 +130,7 @@ follow_all() {
         quiet "$orc" git add -d "$2r$i.git" "${@:3}"
     done
     pid=$(engine)
-    result "$count repositories over $1, no changes" "$(idle_load) %" "10 % of a core"
+    result "$count repositories over $1, no changes" "$(idle_load) %"
     if "$orc" git ls | grep failing; then exit 1; fi
 }
 
@@ -154,7 +152,7 @@ measure_repositories() {
 }
 
 [ $# != 0 ] || set -- push stacks repositories
-result MEASURED VALUE "AT MOST"
+result MEASURED VALUE
 for part; do
     "measure_$part"
     reset

@@ -38,14 +38,14 @@ middle() {
     sort -n "$work/$1" | awk '{ a[NR] = $1 } END { print NR ? (a[int((NR + 1) / 2)] + a[int(NR / 2) + 1]) / 2 : "-" }'
 }
 
-columns() { printf '%-50s %9s %9s %10s %9s %7s\n' "$@"; }
-heading() { columns "median of $runs runs" orc Swarm orc/Swarm required target; }
+columns() { printf '%-50s %9s %9s %10s\n' "$@"; }
+heading() { columns "median of $runs runs" orc Swarm orc/Swarm; }
 
-# compare TITLE NAME [REQUIRED TARGET] : prints the row of the series orc.NAME and swarm.NAME
+# compare TITLE NAME : prints the row of the series orc.NAME and swarm.NAME
 compare() {
     local ours theirs
     ours=$(middle "orc.$2") theirs=$(middle "swarm.$2")
-    columns "$1" "$ours" "$theirs" "$(awk -v a="$ours" -v b="$theirs" 'BEGIN { if (b + 0) printf "%.2f", a / b }')" "${@:3}"
+    columns "$1" "$ours" "$theirs" "$(awk -v a="$ours" -v b="$theirs" 'BEGIN { if (b + 0) printf "%.2f", a / b }')"
 }
 
 # with_swarm MANAGERS WORKERS FUNCTION : runs a function while a swarm exists. `d N ARGS...` is docker on node N.

@@ -42,7 +42,6 @@ async fn main() {
                     server::WRITERS
                 ),
                 &commits,
-                "15000",
             );
         }
         ["place", nodes] => placement::measure(nodes.parse().unwrap()),
@@ -72,13 +71,11 @@ async fn measure(nodes: usize, directory: &str) {
     row(
         &format!("{tasks} simulated tasks start, one stack of {REPLICAS} after the other"),
         &time(began.elapsed()),
-        "-",
     );
     agents.wait_for_silence().await;
     row(
         &format!("memory of the leader, {nodes} simulated agents, {tasks} tasks"),
         &leader.memory(),
-        "400 MiB",
     );
     heartbeats(&leader).await;
     let mut longest = Duration::ZERO;
@@ -90,25 +87,21 @@ async fn measure(nodes: usize, directory: &str) {
     row(
         &format!("longest of {ENTRIES} commits, with their snapshots"),
         &time(longest),
-        "50 ms",
     );
     agents.disconnect().await;
     row(
         "start with that state after `kill -9`",
         &time(leader.restart()),
-        "3 s",
     );
     row(
         "memory with that state, before agents connect",
         &leader.memory(),
-        "-",
     );
     let (began, mut agents) = (Instant::now(), Agents::new());
     agents.connect(&leader, nodes - 1).await;
     row(
         &format!("{nodes} simulated agents reconnect, and get their tasks"),
         &time(began.elapsed()),
-        "-",
     );
     agents.disconnect().await;
 }
@@ -131,7 +124,6 @@ async fn spread_of_a_state(leader: &Leader, agents: &mut Agents) {
     row(
         &format!("a task's new state reaches all {nodes} simulated nodes of its network"),
         &format!("{:.1} KB / {}", bytes as f64 / 1e3, time(median)),
-        "100 KB / 200 ms",
     );
 }
 
@@ -152,7 +144,6 @@ async fn new_services(leader: &Leader, agents: &mut Agents) {
             agents.count()
         ),
         &time(times[times.len() * 99 / 100 - 1]),
-        "50 ms",
     );
 }
 
@@ -164,7 +155,6 @@ async fn heartbeats(leader: &Leader) {
     row(
         "its heartbeats: share of one core / bytes written to the log",
         &format!("{percent:.1} % / {}", leader.written_bytes() - written),
-        "10 % / 0",
     );
 }
 
@@ -172,6 +162,6 @@ fn time(duration: Duration) -> String {
     format!("{:.1} ms", duration.as_secs_f64() * 1e3)
 }
 
-fn row(metric: &str, result: &str, required: &str) {
-    println!("{metric:<78} {result:>18}   required: {required}");
+fn row(metric: &str, result: &str) {
+    println!("{metric:<78} {result:>18}");
 }

@@ -36,9 +36,8 @@ pub(crate) fn measure(size: usize) {
                     "placements per second without the log, {nodes} simulated nodes, {tasks} tasks"
                 ),
                 &decided,
-                "200000",
             );
-            row("the same, with applying them to the state", &applied, "-");
+            row("the same, with applying them to the state", &applied);
         }
     }
 }
