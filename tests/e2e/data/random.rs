@@ -89,12 +89,13 @@ const STEPS: [(&str, Step); 14] = [
         s.cluster.power_off(node);
         power_on(&s.cluster, node);
         s.cluster.becomes_healthy(node, 3);
+        // The newest commit can be one that fails.
+        s.push("");
         s.all(&[
             "-p shop start anonymous",
             "-p site start anonymous",
             "git resume infra",
         ]);
-        s.commit("").ok();
     }),
     ("kill an engine", |s| {
         let node = s.choose(3) + 1;
