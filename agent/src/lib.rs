@@ -289,6 +289,7 @@ impl Agent {
             let _ = task.await;
         }
         build::flush(self.node.images).await;
+        self.node.net.stop_dns();
     }
 
     /// Stops the agent. If no container is left, it also removes networks and firewall rules: the agent may have been

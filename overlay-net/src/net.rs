@@ -171,6 +171,11 @@ impl Net {
         self.worker.run(|host| host.resync(false)).await
     }
 
+    /// Stops the DNS servers of all namespaces. The end of the runtime would close their sockets before their rules.
+    pub fn stop_dns(&self) {
+        self.dns.stop_all();
+    }
+
     /// Removes everything with this engine's id: namespaces, interfaces, tables, and rules in chains of other programs.
     /// Restores the sysctls.
     pub async fn teardown_all(&self) -> Result<()> {

@@ -42,11 +42,13 @@ pub(crate) struct Sockets {
 #[derive(Debug)]
 struct Served {
     tasks: [AbortHandle; 2],
-    _redirect: OwnedFd,
+    redirect: Option<OwnedFd>,
 }
 
 impl Drop for Served {
     fn drop(&mut self) {
+        // The rules end first. Otherwise they lead queries to a closed socket, and past the one that holds them for a restart.
+        self.redirect = None;
         self.tasks.iter().for_each(AbortHandle::abort);
     }
 }
@@ -127,7 +129,7 @@ impl Dns {
             netns.to_owned(),
             Served {
                 tasks,
-                _redirect: sockets.redirect,
+                redirect: Some(sockets.redirect),
             },
         );
         Ok(())

@@ -167,7 +167,8 @@ fn name_lookups_wait_while_the_engine_restarts() {
         machine.run("engine restart").ok();
         check(&machine);
     }
-    assert_eq!(load.failures().len(), 0);
+    let failures = load.failures();
+    assert!(failures.is_empty(), "{failures:?}");
     assert_ne!(machine.engine(), engine);
     machine.compose(SHOP).file("password", "");
     machine.leaves_nothing();
