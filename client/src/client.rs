@@ -17,6 +17,7 @@ use cluster::{
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
+use crate::Reply;
 use crate::engine::dirs::Dirs;
 use crate::engine::identity::check_engine;
 use crate::engine::service::Service;
@@ -28,8 +29,10 @@ use crate::report::Report;
 /// A connection to an engine. Cloning it is cheap and shares the connection.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) control: ControlClient<Channel>,
-    pub(crate) node: NodeClient<Channel>,
+    /// The manager's calls, for front ends that need the [`crate::Kind`] of a refusal.
+    pub control: ControlClient<Channel>,
+    /// The agent's calls. [`Client::request`] sends them to the right node.
+    pub node: NodeClient<Channel>,
     pub(crate) membership: MembershipClient<Channel>,
     pub(crate) recovery: api::managers::recovery_client::RecoveryClient<Channel>,
     /// The warning of a manager that answered the last query without a leader.
@@ -63,19 +66,24 @@ impl Client {
     pub async fn running(dirs: &Dirs) -> Outcome<Option<Self>> {
         check_socket_owner(&dirs.socket())?;
         match api::unix::connect(&dirs.socket()).await {
-            Ok(channel) => Ok(Some(Self {
-                control: api::control_client(channel.clone()),
-                node: api::node_client(channel.clone()),
-                recovery: api::recovery_client(channel.clone()),
-                stale: None,
-                membership: api::membership_client(channel),
-                target: None,
-                dirs: dirs.clone(),
-            })),
+            Ok(channel) => Ok(Some(Self::over(channel, dirs))),
             Err(ConnectError::Absent { .. }) => Ok(None),
             Err(error @ ConnectError::WrongOwner { .. }) => Err(Failure::new(error.to_string())
                 .hint("it may not be the engine, so nothing was sent to it")),
             Err(error) => Err(Failure::new("cannot reach the engine").because(&error)),
+        }
+    }
+
+    /// Creates a client for an engine that is connected already, such as that of this process.
+    pub fn over(channel: Channel, dirs: &Dirs) -> Self {
+        Self {
+            control: api::control_client(channel.clone()),
+            node: api::node_client(channel.clone()),
+            recovery: api::recovery_client(channel.clone()),
+            stale: None,
+            membership: api::membership_client(channel),
+            target: None,
+            dirs: dirs.clone(),
         }
     }
 
@@ -113,9 +121,7 @@ impl Client {
     /// Returns the version of the engine.
     pub async fn version(&mut self) -> Outcome<VersionReply> {
         let reply = self.control.version(control::VersionRequest {}).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot get the version of the engine", &status))?
-            .into_inner())
+        reply.or_refused("cannot get the version of the engine")
     }
 
     /// Stores the content of a secret or config, and returns its digest.
@@ -136,15 +142,20 @@ impl Client {
 
     /// Applies a stack.
     pub async fn apply(&mut self, put: &ApplyStack, dry_run: bool) -> Outcome<ApplyStackReply> {
+        let reply = self.send_stack(put, dry_run).await;
+        reply.or_refused(&format!("cannot apply stack `{}`", put.spec.name))
+    }
+
+    pub(crate) async fn send_stack(
+        &mut self,
+        put: &ApplyStack,
+        dry_run: bool,
+    ) -> Result<tonic::Response<ApplyStackReply>, Status> {
         let request = control::ApplyStackRequest {
             apply_stack_json: convert::to_json(put),
             dry_run,
         };
-        let reply = self.control.apply_stack(request).await;
-        let doing = || format!("cannot apply stack `{}`", put.spec.name);
-        Ok(reply
-            .map_err(|status| refusal(&doing(), &status))?
-            .into_inner())
+        self.control.apply_stack(request).await
     }
 
     /// Removes a stack and some of its volumes, and its history if `all_data` is set. Returns the version at which that is visible, or `None` if the stack does
@@ -186,8 +197,7 @@ impl Client {
         };
         let reply = self.control.create_one_off(request).await;
         Ok(reply
-            .map_err(|status| refusal(&format!("cannot run `{service}`"), &status))?
-            .into_inner()
+            .or_refused(&format!("cannot run `{service}`"))?
             .version)
     }
 
@@ -202,9 +212,7 @@ impl Client {
             service: service.to_owned(),
         };
         let reply = self.control.hold_one_off(request).await;
-        Ok(reply
-            .map_err(|status| refusal(&format!("cannot run `{service}`"), &status))?
-            .into_inner())
+        reply.or_refused(&format!("cannot run `{service}`"))
     }
 
     /// Starts, stops, restarts or removes services; all services of the stack if none is named.
@@ -250,10 +258,7 @@ impl Client {
     async fn send_set_run(&mut self, request: control::SetRunRequest) -> Outcome<u64> {
         let doing = format!("cannot start or stop services of stack `{}`", request.stack);
         let reply = self.control.set_run(request).await;
-        Ok(reply
-            .map_err(|status| refusal(&doing, &status))?
-            .into_inner()
-            .version)
+        Ok(reply.or_refused(&doing)?.version)
     }
 
     /// Sets the numbers of replicas.
@@ -264,8 +269,7 @@ impl Client {
         };
         let reply = self.control.scale(request).await;
         Ok(reply
-            .map_err(|status| refusal(&format!("cannot scale stack `{stack}`"), &status))?
-            .into_inner()
+            .or_refused(&format!("cannot scale stack `{stack}`"))?
             .version)
     }
 
@@ -309,10 +313,7 @@ impl Client {
             action_json: convert::to_json(action),
         };
         let reply = self.control.set_resource(request).await;
-        Ok(reply
-            .map_err(|status| refusal(doing, &status))?
-            .into_inner()
-            .version)
+        Ok(reply.or_refused(doing)?.version)
     }
 
     /// Returns a stream with the current state, then with every change.

@@ -14,9 +14,7 @@ pub enum Failure {
 
 /// The failed operation, its causes, and advice.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Problem {
-    pub kind: Kind,
     pub message: String,
     /// The chain of causes, from the nearest to the root.
     pub causes: Vec<String>,
@@ -27,35 +25,6 @@ pub struct Problem {
     pub code: u8,
 }
 
-/// The class of a problem, for front ends that answer with a status code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Kind {
-    NotFound,
-    /// The current state does not allow the request.
-    Conflict,
-    /// The request is wrong in every state.
-    Invalid,
-    Denied,
-    /// An engine, a node or a registry does not answer.
-    Unavailable,
-    Other,
-}
-
-impl From<tonic::Code> for Kind {
-    fn from(code: tonic::Code) -> Self {
-        use tonic::Code;
-        match code {
-            Code::NotFound => Self::NotFound,
-            Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists => Self::Conflict,
-            Code::InvalidArgument | Code::OutOfRange => Self::Invalid,
-            Code::PermissionDenied | Code::Unauthenticated => Self::Denied,
-            Code::Unavailable | Code::DeadlineExceeded => Self::Unavailable,
-            _ => Self::Other,
-        }
-    }
-}
-
 /// The result of a command.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
@@ -63,7 +32,6 @@ impl Failure {
     /// Creates a failure with a message: one sentence without a full stop.
     pub fn new(message: impl Into<String>) -> Self {
         Self::Problem(Problem {
-            kind: Kind::Other,
             message: message.into(),
             causes: Vec::new(),
             details: Vec::new(),
@@ -103,14 +71,6 @@ impl Failure {
     pub fn causes(mut self, details: impl IntoIterator<Item = String>) -> Self {
         if let Self::Problem(problem) = &mut self {
             problem.details.extend(details);
-        }
-        self
-    }
-
-    /// Sets the class of the problem.
-    pub fn kind(mut self, kind: Kind) -> Self {
-        if let Self::Problem(problem) = &mut self {
-            problem.kind = kind;
         }
         self
     }

@@ -12,7 +12,7 @@ use cluster::{
 };
 
 use crate::client::{Client, incompatible_reply, refusal};
-use crate::failure::{Failure, Kind, Outcome};
+use crate::failure::{Failure, Outcome};
 use crate::logs::{Lines, Query};
 
 /// Characters of a container's output that explain a rollback.
@@ -131,13 +131,11 @@ pub fn find<'a>(history: &'a History, stack: &str, name: &str) -> Outcome<&'a Re
     found.ok_or_else(|| {
         let (first, last) = (history.revisions.first(), history.newest());
         let number = |revision: Option<&Revision>| revision.map_or(0, |revision| revision.number);
-        Failure::new(format!("stack `{stack}` has no revision `{name}`"))
-            .kind(Kind::NotFound)
-            .hint(format!(
-                "it has r{} to r{}; see `orc history`",
-                number(first),
-                number(last)
-            ))
+        Failure::new(format!("stack `{stack}` has no revision `{name}`")).hint(format!(
+            "it has r{} to r{}; see `orc history`",
+            number(first),
+            number(last)
+        ))
     })
 }
 

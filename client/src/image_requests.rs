@@ -7,6 +7,7 @@ use api::node::{
 };
 use tonic::Streaming;
 
+use crate::Reply;
 use crate::client::{Client, refusal};
 use crate::failure::Outcome;
 
@@ -19,9 +20,7 @@ impl Client {
         request.environment = self.environment();
         let doing = format!("cannot push `{}`", request.reference);
         let reply = self.node.image_push(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal(&doing, &status))?
-            .into_inner())
+        reply.or_refused(&doing)
     }
 
     /// Checks and stores credentials for a registry, or removes them.
@@ -32,17 +31,13 @@ impl Client {
             false => "cannot log in",
         };
         let reply = self.node.login(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal(doing, &status))?
-            .into_inner())
+        reply.or_refused(doing)
     }
 
     /// Removes cached build steps and unused images.
     pub async fn prune_images(&mut self, request: ImagePruneRequest) -> Outcome<ImagePruneReply> {
         let reply = self.node.image_prune(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot remove unused images", &status))?
-            .into_inner())
+        reply.or_refused("cannot remove unused images")
     }
 
     /// Copies a missing image from a Docker daemon. Calls `begin` first, and returns true, if the daemon has the image.
@@ -65,10 +60,7 @@ impl Client {
     /// Counts the sources of an image that changed after its last build.
     pub async fn count_newer_files(&mut self, request: NewerFilesRequest) -> Outcome<u64> {
         let reply = self.node.newer_files(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot look for changed sources", &status))?
-            .into_inner()
-            .count)
+        Ok(reply.or_refused("cannot look for changed sources")?.count)
     }
 
     /// Returns the size of the build cache.
@@ -77,9 +69,7 @@ impl Client {
             .node
             .build_cache(self.request(BuildCacheRequest {}))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot read the size of the build cache", &status))?
-            .into_inner())
+        reply.or_refused("cannot read the size of the build cache")
     }
 
     /// Returns the output of the last build of an image.
@@ -88,8 +78,6 @@ impl Client {
             .node
             .build_log(self.request(BuildLogRequest { name }))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot read the output of the build", &status))?
-            .into_inner())
+        reply.or_refused("cannot read the output of the build")
     }
 }

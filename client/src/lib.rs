@@ -35,6 +35,8 @@ pub mod pulls;
 mod recovery;
 mod references;
 mod refusal;
+#[cfg(test)]
+mod released_tests;
 pub mod report;
 pub mod source;
 pub mod stack_request;
@@ -49,3 +51,4 @@ pub use api::now_ms;
 pub use client::{Client, incompatible_reply, refusal};
 pub use cluster::{convergence, step};
 pub use host::architecture;
+pub use refusal::{Kind, Reply};

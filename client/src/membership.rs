@@ -13,7 +13,7 @@ use cluster::{MembershipAction, Node, NodeState, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use crate::client::{Client, incompatible_reply, refusal};
-use crate::failure::{Context, Failure, Kind, Outcome};
+use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
 use crate::recovery::with_silent_managers;
 use crate::task_text::span;
@@ -217,7 +217,6 @@ pub fn find_node<'a>(cluster: &'a ClusterView, name: &str) -> Outcome<&'a NodeVi
         [] => {
             let names: Vec<&str> = nodes.iter().map(|view| view.node.name()).collect();
             Err(Failure::new(format!("there is no node {name}"))
-                .kind(Kind::NotFound)
                 .hint(format!("the nodes are {}", names.join(", "))))
         }
         _ => Err(Failure::new(format!(

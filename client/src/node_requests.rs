@@ -10,6 +10,7 @@ use api::node::{
 use tokio_stream::Stream;
 use tonic::{Request, Streaming};
 
+use crate::Reply;
 use crate::client::{Client, refusal};
 use crate::failure::Outcome;
 use crate::pulls::Pulls;
@@ -19,7 +20,7 @@ const NODE_HEADER: &str = "orc-node";
 
 impl Client {
     /// Creates a request for this client's node.
-    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+    pub fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         // Hexadecimal digits are always valid in a header.
         if let Some(id) = self.target.and_then(|node| node.to_string().parse().ok()) {
@@ -50,17 +51,13 @@ impl Client {
             .node
             .check_ports(self.request(CheckPortsRequest { ports }))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot check the host ports", &status))?
-            .into_inner())
+        reply.or_refused("cannot check the host ports")
     }
 
     /// Returns a stream of log lines.
     pub async fn logs(&mut self, request: LogsRequest) -> Outcome<Streaming<LogLine>> {
         let reply = self.node.logs(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot read the logs", &status))?
-            .into_inner())
+        reply.or_refused("cannot read the logs")
     }
 
     /// Runs a command in a running container.
@@ -69,9 +66,7 @@ impl Client {
         input: impl Stream<Item = ExecInput> + Send + 'static,
     ) -> Outcome<Streaming<ExecOutput>> {
         let reply = self.node.exec(self.request(input)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot run the command", &status))?
-            .into_inner())
+        reply.or_refused("cannot run the command")
     }
 
     /// Attaches to the main process of a container.
@@ -80,9 +75,7 @@ impl Client {
         input: impl Stream<Item = ExecInput> + Send + 'static,
     ) -> Outcome<Streaming<ExecOutput>> {
         let reply = self.node.attach(self.request(input)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot attach to the container", &status))?
-            .into_inner())
+        reply.or_refused("cannot attach to the container")
     }
 
     /// Sends a signal to the main process of a container.
@@ -92,9 +85,7 @@ impl Client {
             signal,
         });
         let reply = self.node.signal(request).await;
-        reply
-            .map(drop)
-            .map_err(|status| refusal("cannot send the signal", &status))
+        reply.or_refused("cannot send the signal").map(drop)
     }
 
     /// Pauses or resumes a container.
@@ -105,8 +96,8 @@ impl Client {
         });
         let reply = self.node.pause(request).await;
         reply
+            .or_refused("cannot pause or unpause the container")
             .map(drop)
-            .map_err(|status| refusal("cannot pause or unpause the container", &status))
     }
 
     /// Returns the processes in a container.
@@ -115,27 +106,20 @@ impl Client {
             task: task.to_owned(),
         });
         let reply = self.node.top(request).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot list the processes", &status))?
-            .into_inner()
-            .processes)
+        Ok(reply.or_refused("cannot list the processes")?.processes)
     }
 
     /// Returns the resource usage of containers.
     pub async fn stats(&mut self, tasks: Vec<String>) -> Outcome<StatsReply> {
         let reply = self.node.stats(self.request(StatsRequest { tasks })).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot read the resource usage", &status))?
-            .into_inner())
+        reply.or_refused("cannot read the resource usage")
     }
 
     /// Returns an archive of a file or directory in a container.
     pub async fn copy_out(&mut self, request: CopyRequest) -> Outcome<Streaming<ImageBytes>> {
         let doing = format!("cannot copy `{}`", request.path);
         let reply = self.node.copy_out(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal(&doing, &status))?
-            .into_inner())
+        reply.or_refused(&doing)
     }
 
     /// Unpacks an archive in a container.
@@ -144,9 +128,7 @@ impl Client {
         parts: impl Stream<Item = CopyPart> + Send + 'static,
     ) -> Outcome {
         let reply = self.node.copy_in(self.request(parts)).await;
-        reply
-            .map(drop)
-            .map_err(|status| refusal("cannot copy into the container", &status))
+        reply.or_refused("cannot copy into the container").map(drop)
     }
 
     /// Returns an archive of a container's files, without its mounts.
@@ -155,17 +137,14 @@ impl Client {
             task: task.to_owned(),
         });
         let reply = self.node.export(request).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot export the container", &status))?
-            .into_inner())
+        reply.or_refused("cannot export the container")
     }
 
     /// Creates an image from a container, and returns its id.
     pub async fn commit(&mut self, request: CommitRequest) -> Outcome<String> {
         let reply = self.node.commit(self.request(request)).await;
         Ok(reply
-            .map_err(|status| refusal("cannot create an image from the container", &status))?
-            .into_inner()
+            .or_refused("cannot create an image from the container")?
             .id)
     }
 
@@ -176,9 +155,7 @@ impl Client {
     ) -> Outcome<Streaming<BuildProgress>> {
         request.environment = self.environment();
         let reply = self.node.image_build(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot build the image", &status))?
-            .into_inner())
+        reply.or_refused("cannot build the image")
     }
 
     /// Pulls an image.
@@ -189,9 +166,7 @@ impl Client {
         request.environment = self.environment();
         let doing = format!("cannot pull `{}`", request.reference);
         let reply = self.node.image_pull(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal(&doing, &status))?
-            .into_inner())
+        reply.or_refused(&doing)
     }
 
     /// Follows the image pulls that run: the first message comes at once, the others after changes.
@@ -200,9 +175,7 @@ impl Client {
             .node
             .watch_pulls(self.request(WatchPullsRequest {}))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot follow the image pulls", &status))?
-            .into_inner())
+        reply.or_refused("cannot follow the image pulls")
     }
 
     /// Returns the image pulls that run now. An engine of an older build does not list any.
@@ -219,10 +192,7 @@ impl Client {
         request.environment = self.environment();
         let doing = format!("cannot find the digest of `{}`", request.reference);
         let reply = self.node.image_resolve(self.request(request)).await;
-        Ok(reply
-            .map_err(|status| refusal(&doing, &status))?
-            .into_inner()
-            .pinned)
+        Ok(reply.or_refused(&doing)?.pinned)
     }
 
     /// Returns the images on this host.
@@ -231,10 +201,7 @@ impl Client {
             .node
             .image_list(self.request(ImageListRequest { reference }))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot list images", &status))?
-            .into_inner()
-            .images)
+        Ok(reply.or_refused("cannot list images")?.images)
     }
 
     /// Loads images from an archive.
@@ -243,10 +210,7 @@ impl Client {
         archive: impl Stream<Item = ImageBytes> + Send + 'static,
     ) -> Outcome<Vec<Image>> {
         let reply = self.node.image_load(self.request(archive)).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot load the images", &status))?
-            .into_inner()
-            .images)
+        Ok(reply.or_refused("cannot load the images")?.images)
     }
 
     /// Returns an archive of images.
@@ -255,9 +219,7 @@ impl Client {
             .node
             .image_save(self.request(ImageSaveRequest { references }))
             .await;
-        Ok(reply
-            .map_err(|status| refusal("cannot save the images", &status))?
-            .into_inner())
+        reply.or_refused("cannot save the images")
     }
 
     /// Removes images, and returns those that were removed.
@@ -268,9 +230,6 @@ impl Client {
     ) -> Outcome<Vec<Image>> {
         let request = self.request(ImageRemoveRequest { references, force });
         let reply = self.node.image_remove(request).await;
-        Ok(reply
-            .map_err(|status| refusal("cannot remove the images", &status))?
-            .into_inner()
-            .images)
+        Ok(reply.or_refused("cannot remove the images")?.images)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{ContainerState, RunState};
 
-use crate::failure::{Failure, Kind, Outcome};
+use crate::failure::{Failure, Outcome};
 use crate::project::Stack;
 
 /// Returns the name of a replica: `web-2`.
@@ -163,14 +163,12 @@ pub fn running<'a>(
         {
             Err(
                 Failure::new(format!("service `{service}` is paused{which}"))
-                    .kind(Kind::Conflict)
                     .hint(format!("resume it with `orc unpause {service}`")),
             )
         }
         Some(task) => Ok(task),
         None => Err(
             Failure::new(format!("service `{service}` is not running{which}"))
-                .kind(Kind::Conflict)
                 .hint(format!("run `orc why {service}` to find out why")),
         ),
     }
@@ -207,7 +205,6 @@ pub fn container<'a>(
     picked.ok_or_else(|| {
         let which = index.map_or_else(String::new, |index| format!(" for replica {index}"));
         Failure::new(format!("service `{service}` has no container{which}"))
-            .kind(Kind::NotFound)
             .hint(format!("run `orc why {service}` to find out why"))
     })
 }
@@ -273,7 +270,6 @@ fn with_index<'a>(
 fn unknown(stack: &Stack, view: Option<&StackView>, name: &str) -> Failure {
     if let Some((service, _)) = replica(view, name) {
         return Failure::new(format!("`{name}` is a single replica"))
-            .kind(Kind::Invalid)
             .hint(format!("this command needs a whole service: `{service}`"));
     }
     let services = view.into_iter().flat_map(|view| &view.services);
@@ -286,8 +282,7 @@ fn unknown(stack: &Stack, view: Option<&StackView>, name: &str) -> Failure {
         .chain(existing)
         .map(String::as_str)
         .collect();
-    let failure = Failure::new(format!("stack `{}` has no service `{name}`", stack.name))
-        .kind(Kind::NotFound);
+    let failure = Failure::new(format!("stack `{}` has no service `{name}`", stack.name));
     if known.is_empty() {
         return failure.hint("this stack is not running; `orc ls -a` lists all stacks");
     }

@@ -1,30 +1,74 @@
 //! Converts errors from the engine for users.
 
 use api::refusal::Details;
-use tonic::Status;
+use tonic::{Code, Response, Status};
 
-use crate::failure::{Failure, Kind};
+use crate::failure::{Failure, Outcome};
+
+/// The class of a refusal, for front ends that answer with a status code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    NotFound,
+    /// The current state does not allow the request.
+    Conflict,
+    /// The request is wrong in every state.
+    Invalid,
+    Denied,
+    /// An engine, a node or a registry does not answer.
+    Unavailable,
+    Other,
+}
+
+impl Kind {
+    /// Returns the class of an error from the engine.
+    pub fn of(status: &Status) -> Self {
+        match status.code() {
+            _ if is_disconnected(status) => Kind::Unavailable,
+            Code::NotFound => Kind::NotFound,
+            Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists => Kind::Conflict,
+            Code::InvalidArgument | Code::OutOfRange => Kind::Invalid,
+            Code::PermissionDenied | Code::Unauthenticated => Kind::Denied,
+            Code::Unavailable | Code::DeadlineExceeded => Kind::Unavailable,
+            _ => Kind::Other,
+        }
+    }
+}
+
+/// The answer of the engine to a request.
+pub trait Reply<T> {
+    /// Returns the message, or the reason why `doing` has failed.
+    fn or_refused(self, doing: &str) -> Outcome<T>;
+}
+
+impl<T> Reply<T> for Result<Response<T>, Status> {
+    fn or_refused(self, doing: &str) -> Outcome<T> {
+        self.map(Response::into_inner)
+            .map_err(|status| refusal(doing, &status))
+    }
+}
+
+/// Only errors of the connection have a source; errors that the engine reports do not.
+fn is_disconnected(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+}
 
 /// Converts an error from the engine, with its hint. `doing` is the failed operation, like `cannot list stacks`.
 pub fn refusal(doing: &str, status: &Status) -> Failure {
-    // Only errors of the connection have a source; errors that the engine reports do not.
-    let broke = std::error::Error::source(status).is_some();
     let failure = match status.code() {
-        _ if broke => {
+        _ if is_disconnected(status) => {
             return Failure::new(doing)
-                .kind(Kind::Unavailable)
                 .because(&std::io::Error::other("lost the connection to the engine"))
                 .hint("what it had accepted will continue; try again, or see `orc engine logs`");
         }
-        tonic::Code::FailedPrecondition | tonic::Code::NotFound | tonic::Code::InvalidArgument => {
+        Code::FailedPrecondition | Code::NotFound | Code::InvalidArgument => {
             Failure::new(status.message())
         }
-        tonic::Code::Unavailable if Details::of(status).refusal.is_some() => {
+        Code::Unavailable if Details::of(status).refusal.is_some() => {
             Failure::new(format!("{doing}: {}", status.message()))
         }
         _ => Failure::new(doing).because(&std::io::Error::other(status.message().to_owned())),
     };
-    let failure = failure.kind(status.code().into());
     match Details::of(status).hint {
         Some(hint) => failure.hint(hint),
         None => failure,
@@ -42,17 +86,14 @@ pub fn incompatible_reply(status: &Status) -> Failure {
 
 /// Does the same as [`refusal`] for reasons that do not name the operation: `cannot demote n1: it is the only manager`.
 pub(crate) fn refusal_in_one_line(doing: &str, status: &Status) -> Failure {
-    if !matches!(
-        status.code(),
-        tonic::Code::FailedPrecondition | tonic::Code::NotFound
-    ) {
+    if !matches!(status.code(), Code::FailedPrecondition | Code::NotFound) {
         return refusal(doing, status);
     }
     let failure = Failure::new(format!("{doing}: {}", status.message()));
     Details::of(status)
         .hint
         .into_iter()
-        .fold(failure.kind(status.code().into()), Failure::hint)
+        .fold(failure, Failure::hint)
 }
 
 #[cfg(test)]
@@ -67,9 +108,7 @@ mod tests {
             (Status::invalid_argument(""), Kind::Invalid),
             (Status::from_error("reset".into()), Kind::Unavailable),
         ] {
-            for failure in [refusal("", &status), refusal_in_one_line("", &status)] {
-                assert!(matches!(failure, Failure::Problem(problem) if problem.kind == kind));
-            }
+            assert_eq!(Kind::of(&status), kind);
         }
     }
 

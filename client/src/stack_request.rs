@@ -10,7 +10,7 @@ use compose_spec::{Files, Loaded, Project, Unset};
 use sha2::{Digest, Sha256};
 
 use crate::client::Client;
-use crate::failure::{Context, Failure, Kind, Outcome};
+use crate::failure::{Context, Failure, Outcome};
 use crate::references;
 use crate::report::Report;
 
@@ -40,9 +40,9 @@ impl StackRequest {
             result => {
                 let errors = result.err().into_iter().flat_map(|errors| errors.0);
                 wrong.extend(errors.map(|error| error.to_string()));
-                return Err(Failure::new(format!("cannot run stack `{}`", project.name))
-                    .causes(wrong)
-                    .kind(Kind::Invalid));
+                return Err(
+                    Failure::new(format!("cannot run stack `{}`", project.name)).causes(wrong)
+                );
             }
         };
         let config_files = loaded
@@ -82,7 +82,7 @@ impl StackRequest {
         match refusals.as_slice() {
             [] => Ok(()),
             [one] => {
-                let failure = Failure::new(one.to_string()).kind(Kind::Invalid);
+                let failure = Failure::new(one.to_string());
                 Err(one
                     .hint()
                     .map(str::to_owned)
@@ -91,8 +91,7 @@ impl StackRequest {
             }
             all => Err(
                 Failure::new(format!("stack `{}` is not valid", self.put.spec.name))
-                    .causes(all.iter().map(text))
-                    .kind(Kind::Invalid),
+                    .causes(all.iter().map(text)),
             ),
         }
     }
@@ -154,8 +153,7 @@ impl StackRequest {
         Err(Failure::new(format!(
             "service `{service}`: port {number}/{protocol} is already used by {owner}"
         ))
-        .hint("stop that program, or publish another port; nothing was changed")
-        .kind(Kind::Conflict))
+        .hint("stop that program, or publish another port; nothing was changed"))
     }
 
     /// Warns if another stack created a volume or network that the file declares as its own. As in Docker Compose,

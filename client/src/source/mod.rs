@@ -20,6 +20,7 @@ pub use load::{StackLoader, located, manifest, read_manifest};
 pub use remote::*;
 pub use tags::is_moved;
 
+use crate::Reply;
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::engine::dirs::Dirs;
 use crate::failure::{Context, Failure, Outcome};
@@ -46,17 +47,15 @@ impl Sources {
         };
         let reply = self.0.change(request).await;
         reply
+            .or_refused(&format!("cannot change source `{name}`"))
             .map(drop)
-            .map_err(|status| refusal(&format!("cannot change source `{name}`"), &status))
     }
 
     /// Reports a push to the leading manager.
     pub async fn announce(&mut self, name: &str) -> Outcome {
         let name = name.to_owned();
         let reply = self.0.announce(AnnounceRequest { name }).await;
-        reply
-            .map(drop)
-            .map_err(|status| refusal("cannot announce the push", &status))
+        reply.or_refused("cannot announce the push").map(drop)
     }
 
     /// Returns all sources.

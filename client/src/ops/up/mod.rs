@@ -20,13 +20,13 @@ use compose_spec::Loaded;
 
 use super::images::NeededImages;
 use super::wait::{self, WaitCondition};
-use crate::Client;
 use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
-use crate::failure::{Failure, Kind, Outcome};
+use crate::failure::Outcome;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::watch::StackWatch;
+use crate::{Client, Kind, Reply};
 
 pub use orphans::remove as remove_orphans;
 pub use request::{Options, load};
@@ -139,22 +139,19 @@ impl Up {
             let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
-        let reply = match client.apply(put, false).await {
-            Err(refused) if matches!(&refused, Failure::Problem(problem) if problem.kind == Kind::Conflict) =>
-            {
-                // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
-                let places = client
-                    .unwritten_places(put)
-                    .await
-                    .ok()
-                    .filter(|places| !places.is_empty())
-                    .ok_or(refused)?;
-                let mut put = put.clone();
-                put.without_data.extend(places);
-                client.apply(&put, false).await?
-            }
-            reply => reply?,
-        };
+        let mut reply = client.send_stack(put, false).await;
+        // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
+        if reply
+            .as_ref()
+            .is_err_and(|status| Kind::of(status) == Kind::Conflict)
+            && let Ok(places) = client.unwritten_places(put).await
+            && !places.is_empty()
+        {
+            let mut put = put.clone();
+            put.without_data.extend(places);
+            reply = client.send_stack(&put, false).await;
+        }
+        let reply = reply.or_refused(&format!("cannot apply stack `{}`", put.spec.name))?;
         self.watch.wait_for_version(reply.version).await?;
         orphans::warn(self.watch.view(), output);
         Ok(())

@@ -5,7 +5,7 @@ use cluster::{History, RevisionOrigin, ServiceSpec};
 use compose_spec::{Mount, MountKind, Unset};
 
 use super::Up;
-use crate::failure::{Failure, Kind, Outcome};
+use crate::failure::{Failure, Outcome};
 use crate::stack_request::StackRequest;
 
 impl Up {
@@ -37,7 +37,7 @@ impl Up {
         let message = format!(
             "variable `{variable}` is not set, so service `{service}` would lose the value that it has"
         );
-        Err(Failure::new(message).kind(Kind::Conflict).hint(hint))
+        Err(Failure::new(message).hint(hint))
     }
 }
 

@@ -12,7 +12,7 @@ use cluster::{
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::Client;
-use crate::failure::{Context, Failure, Kind, Outcome};
+use crate::failure::{Context, Failure, Outcome};
 use crate::membership::find_node;
 use crate::progress::Board;
 use crate::report::Report;
@@ -87,7 +87,6 @@ fn find<'a>(resources: &'a Resources, name: &str) -> Outcome<&'a VolumeView> {
         .find(|view| view.volume.spec.name.0 == name);
     found.ok_or_else(|| {
         Failure::new(format!("volume `{name}` does not exist"))
-            .kind(Kind::NotFound)
             .hint("`orc volume ls` lists all volumes")
     })
 }
@@ -99,11 +98,8 @@ fn node_of(
     flag: &str,
 ) -> Outcome<Option<NodeId>> {
     let name = &volume.spec.name;
-    let refuse = |why: &str, hint: &str| {
-        Err(Failure::new(format!("volume `{name}` {why}"))
-            .kind(Kind::Conflict)
-            .hint(hint))
-    };
+    let refuse =
+        |why: &str, hint: &str| Err(Failure::new(format!("volume `{name}` {why}")).hint(hint));
     match (chosen, volume.nodes().count()) {
         _ if !volume.spec.compose.driver_opts.is_empty() => refuse(
             "has `driver_opts`, so orc does not store its data",
