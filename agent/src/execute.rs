@@ -1,6 +1,7 @@
 //! Performs the core's actions. Each is one call of the back end, the network, the store or the
 //! manager. Decisions and retries belong to the core, which gets every failure.
 
+mod api_socket;
 mod volumes;
 
 use std::sync::Arc;
@@ -27,6 +28,8 @@ use crate::pull_tracker::PullTracker;
 use crate::run::Event;
 use crate::store::Store;
 
+pub use api_socket::TaskSocket;
+
 /// Everything that actions need.
 pub(crate) struct Tools {
     pub(crate) runtime: Containers,
@@ -40,6 +43,8 @@ pub(crate) struct Tools {
     pub(crate) peers: Peers,
     pub(crate) tracker: PullTracker,
     pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) run_dir: std::path::PathBuf,
+    pub(crate) api_sockets: mpsc::UnboundedSender<TaskSocket>,
 }
 
 /// Performs actions concurrently, and limits how many expensive ones run at a time.
@@ -140,7 +145,7 @@ impl Tools {
                 of_net(net.attach(&task.to_string(), &endpoints).await)
             }
             Action::ServeDns(task) => of_net(net.serve_dns(&task.to_string()).await),
-            Action::CreateContainer(config) => of_runtime(runtime.create(*config).await),
+            Action::CreateContainer(config) => self.create_container(*config).await,
             Action::Check(task, is_final) => {
                 of_runtime(runtime.check(&task.to_string(), is_final).await)
             }
@@ -149,7 +154,7 @@ impl Tools {
                 .await
                 .map(Outcome::Started)
                 .map_err(|e| runtime_failure(&e)),
-            Action::Watch(task) => self.watch(id, &task.to_string()).await,
+            Action::Watch(task) => self.watch(id, task).await,
             Action::Signal(task, signal) => {
                 of_runtime(runtime.send_stop_signal(&task.to_string(), signal).await)
             }
@@ -195,7 +200,8 @@ impl Tools {
 
     /// Waits until a container exits. Reports the exit of its main process at once, because the
     /// exit code is known only when the shim has saved it.
-    async fn watch(&self, id: ActionId, container: &str) -> ActionResult {
+    async fn watch(&self, id: ActionId, task: TaskId) -> ActionResult {
+        let (container, _socket) = (&task.to_string(), self.offer_api_socket(task).await);
         match self.runtime.wait_main_process(container).await {
             Ok(()) => drop(self.events.send(Event::MainProcessExited(id)).await),
             Err(error) => {

@@ -47,6 +47,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
+pub use execute::TaskSocket;
 pub use node::NodeService;
 
 use execute::Executor;
@@ -80,6 +81,8 @@ pub struct AgentConfig {
     pub docker_daemon: Option<PathBuf>,
     /// The executable for shims and the image `orc/demo`. `None` means the one of this process.
     pub program: Option<PathBuf>,
+    /// Receives the sockets at which containers expect Docker's API.
+    pub api_sockets: tokio::sync::mpsc::UnboundedSender<TaskSocket>,
 }
 
 /// The membership of a node in a cluster.
@@ -132,30 +135,29 @@ pub struct Agent {
 /// Fails if a store, the runtime or the network cannot be opened.
 pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error> {
     let (containers, net) = open_host(&config).await?;
-    let images = containers.images().clone();
     let runtime: backend::Containers = Arc::new(containers.clone());
     let store = Store::open(&config.data_dir.join("agent.redb"))?;
-    let credentials = credentials(&config);
     let (events, inbox) = run::channel();
-    let tracker = pull_tracker::PullTracker::default();
+    let (tracker, outbox) = <(pull_tracker::PullTracker, Arc<Outbox>)>::default();
     let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
     let heartbeats = heartbeat::Heartbeats::start(&config, containers.clone(), &peers, &events)?;
     let volumes = images::volume::Volumes::open(&config.data_dir)?;
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
-        images: images.clone(),
+        images: containers.images().clone(),
         net: net.clone(),
         volumes: volumes.clone(),
         store: store.clone(),
         manager: manager.clone(),
-        credentials: credentials.clone(),
+        credentials: credentials(&config),
         pulls: pull::Pulls::default(),
         peers: peers.clone(),
         tracker: tracker.clone(),
         events: events.clone(),
+        run_dir: config.run_dir.clone(),
+        api_sockets: config.api_sockets.clone(),
     });
     let (stop, stopped) = watch::channel(false);
-    let outbox = Arc::new(Outbox::default());
     let (port_problems, known_port_problems) = watch::channel(Vec::new());
     let main_loop = run::Loop {
         node: config.node,
@@ -170,12 +172,12 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     };
     let node = NodeService {
         runtime,
+        images: containers.images().clone(),
         builder: build::Builder::new(containers, &net, &tracker, &config),
         volumes,
         manager: manager.clone(),
-        images,
         net,
-        credentials,
+        credentials: credentials(&config),
         peers,
         tracker,
         events: events.clone(),
@@ -193,11 +195,12 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         known: known_sender,
         stopped,
     };
+    let tasks = vec![tokio::spawn(main_loop.run()), tokio::spawn(session.run())];
     Ok(Agent {
         node,
         known,
         stop,
-        tasks: vec![tokio::spawn(main_loop.run()), tokio::spawn(session.run())],
+        tasks,
     })
 }
 

@@ -165,6 +165,7 @@ impl Peers {
             };
             let channel = connect(identity, vec![addresses.control], expected);
             let request = ImageListRequest {
+                with_config: false,
                 reference: Some(reference.to_owned()),
             };
             let mut client = api::node_client(channel.clone());

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::view::StackView;
 use cluster::{NodeId, TaskId, Timestamp};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::core::{ActionId, AgentCore, Failure, Input, Outcome, Output, Update};
 use crate::execute::Executor;
@@ -16,7 +15,6 @@ use crate::peers::Peers;
 use crate::store::Store;
 
 /// An event for the loop.
-#[derive(Debug)]
 pub(crate) enum Event {
     /// The manager sent assignments.
     Assigned(Update),
@@ -34,9 +32,14 @@ pub(crate) enum Event {
     Liveness(Input),
     /// The host goes down.
     ShutDown,
+    /// Docker's API has refused a request of a container.
+    Refused(TaskId, String),
     /// A user wants to see the objects of this node.
-    List(oneshot::Sender<Vec<StackView>>),
+    Look(Viewer),
 }
+
+/// Reads the core between two steps.
+pub(crate) type Viewer = Box<dyn FnOnce(&AgentCore, Timestamp) + Send>;
 
 impl Event {
     /// Returns whether these are the complete assignments from a manager.
@@ -114,19 +117,14 @@ impl Loop {
                 let before = std::mem::replace(known, problems);
                 before != *known
             });
-            for viewer in viewers.drain(..) {
-                // The user may have disconnected.
-                let _ = viewer.send(core.stacks(clock.now()));
-            }
+            viewers
+                .drain(..)
+                .for_each(|viewer| viewer(&core, clock.now()));
         }
     }
 
     /// Converts events to inputs, and saves assignments in the store. Requests of users are added to `viewers`.
-    fn inputs(
-        &self,
-        events: &mut Vec<Event>,
-        viewers: &mut Vec<oneshot::Sender<Vec<StackView>>>,
-    ) -> Vec<Input> {
+    fn inputs(&self, events: &mut Vec<Event>, viewers: &mut Vec<Viewer>) -> Vec<Input> {
         let input = |event| {
             Some(match event {
                 Event::Assigned(update) => {
@@ -145,9 +143,10 @@ impl Loop {
                 Event::Slow(id) => Input::Slow(id),
                 Event::Paused(task, paused) => Input::Paused(task, paused),
                 Event::Signalled(task, signal) => Input::Signalled(task, signal),
+                Event::Refused(task, request) => Input::Refused(task, request),
                 Event::ShutDown => Input::ShutDown,
                 Event::Liveness(input) => input,
-                Event::List(viewer) => {
+                Event::Look(viewer) => {
                     viewers.push(viewer);
                     return None;
                 }

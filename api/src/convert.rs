@@ -1,7 +1,7 @@
 //! Translates between messages and `cluster` types. Invalid messages are refused with the name of the field.
 
 pub use cluster::view::Report;
-use cluster::view::{ServiceView, StackView, TaskView};
+use cluster::view::{Object, ServiceView, StackView, TaskView};
 use cluster::{RemovedResources, RunAction, StackName, StopOptions, TaskId, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -103,11 +103,37 @@ pub enum WatchUpdate {
     },
     /// A stack was removed.
     StackGone(StackName),
+    /// Networks, volumes and nodes, for those who watch everything.
+    Objects(Vec<Object>),
     /// All updates up to the event's version were sent.
     Synced,
 }
 
 impl WatchUpdate {
+    /// Removes what a worker must not learn about the containers of other nodes.
+    pub fn reduce(&mut self) {
+        match self {
+            Self::Stack(view) => {
+                view.services.values_mut().for_each(ServiceView::reduce);
+                view.volumes.clear();
+            }
+            Self::Service {
+                view: Some(view), ..
+            } => view.reduce(),
+            Self::Task {
+                view: Some(view), ..
+            } => view.reduce(),
+            Self::Objects(objects) => {
+                for object in objects {
+                    if let Object::Volume(_, Some(volume)) = object {
+                        volume.reduce();
+                    }
+                }
+            }
+            Self::Service { .. } | Self::Task { .. } | Self::StackGone(_) | Self::Synced => {}
+        }
+    }
+
     /// Creates the message for this update. `version` is the version of the state.
     #[must_use]
     pub fn to_event(&self, version: Version) -> WatchEvent {
@@ -134,6 +160,7 @@ impl WatchUpdate {
                 task_json: view.as_ref().map(to_json).unwrap_or_default(),
             }),
             Self::StackGone(stack) => Kind::StackGone(stack.0.clone()),
+            Self::Objects(objects) => Kind::ObjectsJson(to_json(objects)),
             Self::Synced => Kind::Synced(true),
         };
         WatchEvent {
@@ -177,9 +204,27 @@ impl WatchUpdate {
                     },
                 },
                 Kind::StackGone(stack) => Self::StackGone(StackName(stack)),
+                Kind::ObjectsJson(json) => Self::Objects(from_json(&json, "objects")?),
                 Kind::Synced(_) => Self::Synced,
             },
         )
+    }
+}
+
+impl From<WatchEvent> for dispatch::Observed {
+    fn from(event: WatchEvent) -> Self {
+        Self {
+            event: prost::Message::encode_to_vec(&event),
+        }
+    }
+}
+
+impl TryFrom<dispatch::Observed> for WatchEvent {
+    type Error = Status;
+
+    fn try_from(observed: dispatch::Observed) -> Result<Self, Status> {
+        prost::Message::decode(observed.event.as_slice())
+            .map_err(|error| Status::invalid_argument(error.to_string()))
     }
 }
 

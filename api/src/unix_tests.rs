@@ -18,6 +18,14 @@ struct Echo;
 impl Dispatch for Echo {
     type SessionStream = Stream<Assignment>;
     type GetBlobStream = Stream<BlobData>;
+    type ObserveStream = Stream<crate::dispatch::Observed>;
+
+    async fn observe(
+        &self,
+        _: Request<crate::dispatch::ObserveRequest>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
 
     async fn session(
         &self,

@@ -108,13 +108,34 @@ impl BuildOptions {
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
+        self.run_with(client, || files, report, observe).await
+    }
+
+    /// Does the same with the files of the disk. Unlike `run`, it can move between threads.
+    pub async fn run_on_disk(
+        &self,
+        client: &mut Client,
+        report: &dyn Report,
+        observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
+    ) -> Outcome<Finished> {
+        let files = crate::files::DiskFiles::default();
+        self.run_with(client, || &files, report, observe).await
+    }
+
+    async fn run_with<'f>(
+        &self,
+        client: &mut Client,
+        files: impl Fn() -> &'f dyn Files,
+        report: &dyn Report,
+        observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
+    ) -> Outcome<Finished> {
         // The engine keeps the files of remote contexts as long as the streams are open.
         let (local, _contexts) = self.with_local_contexts(client).await?;
-        let (file, text) = local.read_dockerfile(files, report)?;
+        let (file, text) = local.read_dockerfile(files(), report)?;
         let shown = self.display_path(&local.context, &file);
         let mut sources = self.own_sources();
         let id = sources.sources.add(&file, shown.clone(), text.clone());
-        let request = local.request(shown, text, &file, files);
+        let request = local.request(shown, text, &file, files());
         let mut stream = client.build(request).await?;
         let (mut findings, mut tails) = (Vec::new(), BTreeMap::new());
         let failed = || format!("cannot build `{}`", self.name);

@@ -40,6 +40,8 @@ pub struct Client {
     /// The node that requests about containers and images are for; `None` means the engine's own.
     pub(crate) target: Option<NodeId>,
     pub(crate) dirs: Dirs,
+    /// The `config.json` with the logins for builds, if it is not the user's.
+    pub(crate) logins: Option<String>,
 }
 
 impl Client {
@@ -83,6 +85,7 @@ impl Client {
             stale: None,
             membership: api::membership_client(channel),
             target: None,
+            logins: None,
             dirs: dirs.clone(),
         }
     }
@@ -320,6 +323,7 @@ impl Client {
     pub async fn watch(&mut self, stack: Option<&str>) -> Outcome<Streaming<WatchEvent>> {
         let request = control::WatchRequest {
             stack: stack.map(ToOwned::to_owned),
+            everything: false,
         };
         let reply = self.control.watch(request).await;
         Ok(self.unpack(reply.map_err(|status| refusal("cannot follow the engine", &status))?))

@@ -33,25 +33,40 @@ impl EventTracker {
     ) -> Vec<ContainerEvent> {
         let (old, new) = (containers(before), containers(after));
         let mut events = Vec::new();
-        for (id, task) in &new {
-            let known = old.get(id).copied();
-            if known.is_none() {
-                events.push(event(task, task.task.created_at, "create"));
-            }
-            let requested = known.is_some_and(|known| known.task.generation < task.task.generation);
-            if requested && task.task.is_alive() {
-                self.restarting.insert(*id);
-            }
-            for (at, action) in changes(known, task, now) {
-                events.push(event(task, at, &action));
-                if action == "start" && self.restarting.remove(id) {
-                    events.push(event(task, at, "restart"));
-                }
-            }
+        for id in new
+            .keys()
+            .chain(old.keys().filter(|id| !new.contains_key(id)))
+        {
+            events.extend(self.of_task(old.get(id).copied(), new.get(id).copied(), now));
         }
-        for (id, task) in &old {
-            if !new.contains_key(id) {
-                events.push(event(task, now, "destroy"));
+        events.sort_by_key(|event| event.at);
+        events
+    }
+
+    /// Does the same for two states of one container. `None` means that it does not exist.
+    pub fn of_task(
+        &mut self,
+        known: Option<&TaskView>,
+        new: Option<&TaskView>,
+        now: Timestamp,
+    ) -> Vec<ContainerEvent> {
+        let Some(task) = new else {
+            known.inspect(|task| _ = self.restarting.remove(&task.task.id));
+            return Vec::from_iter(known.map(|task| event(task, now, "destroy")));
+        };
+        let mut events = Vec::from_iter(
+            known
+                .is_none()
+                .then(|| event(task, task.task.created_at, "create")),
+        );
+        let requested = known.is_some_and(|known| known.task.generation < task.task.generation);
+        if requested && task.task.is_alive() {
+            self.restarting.insert(task.task.id);
+        }
+        for (at, action) in changes(known, task, now) {
+            events.push(event(task, at, &action));
+            if action == "start" && self.restarting.remove(&task.task.id) {
+                events.push(event(task, at, "restart"));
             }
         }
         events.sort_by_key(|event| event.at);

@@ -148,12 +148,22 @@ impl Client {
             .id)
     }
 
+    /// Returns a client whose builds use the logins in this `config.json`; those of the engine if the path is empty.
+    #[must_use]
+    pub fn with_logins(self, path: String) -> Self {
+        Self {
+            logins: Some(path),
+            ..self
+        }
+    }
+
     /// Builds an image.
     pub async fn build(
         &mut self,
         mut request: ImageBuildRequest,
     ) -> Outcome<Streaming<BuildProgress>> {
         request.environment = self.environment();
+        request.docker_config = self.logins.clone().unwrap_or(request.docker_config);
         let reply = self.node.image_build(self.request(request)).await;
         reply.or_refused("cannot build the image")
     }
@@ -199,7 +209,10 @@ impl Client {
     pub async fn images(&mut self, reference: Option<String>) -> Outcome<Vec<Image>> {
         let reply = self
             .node
-            .image_list(self.request(ImageListRequest { reference }))
+            .image_list(self.request(ImageListRequest {
+                reference,
+                with_config: false,
+            }))
             .await;
         Ok(reply.or_refused("cannot list images")?.images)
     }

@@ -174,6 +174,7 @@ fn make_one_off(spec: &mut ServiceSpec, service: &str, overrides: &RunOverrides)
     spec.one_off = Some(OneOff {
         service: service.to_owned(),
         auto_remove: overrides.auto_remove,
+        standalone: None,
     });
 }
 

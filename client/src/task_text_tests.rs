@@ -82,6 +82,8 @@ pub fn service(replicas: u32, tasks: Vec<TaskView>) -> ServiceView {
         removing: false,
         ports: Vec::new(),
         orphan: false,
+        vips: Default::default(),
+        docker_access: None,
         update: None,
         tasks: tasks.into_iter().map(|view| (view.task.id, view)).collect(),
         pending: Default::default(),

@@ -207,6 +207,7 @@ impl StackStream {
                 }
             }
             WatchUpdate::StackGone(_) => self.view = None,
+            WatchUpdate::Objects(_) => {}
             WatchUpdate::Synced => {
                 self.version = self.version.max(version);
                 return Ok(true);

@@ -68,6 +68,17 @@ pub struct ApplyStack {
 }
 
 impl ApplyStack {
+    /// Creates a request without services, networks and volumes.
+    pub(crate) fn empty(name: &crate::StackName) -> Self {
+        let (services, networks, volumes) = Default::default();
+        Self::new(StackSpec {
+            name: name.clone(),
+            services,
+            networks,
+            volumes,
+        })
+    }
+
     /// Creates a request that applies all of `spec`, without any option.
     #[must_use]
     pub fn new(spec: StackSpec) -> Self {
@@ -97,7 +108,7 @@ impl ApplyStack {
     }
 
     /// Returns whether the request applies to the service.
-    pub(crate) fn selects(&self, service: &str) -> bool {
+    pub fn selects(&self, service: &str) -> bool {
         self.services.is_empty() || self.services.iter().any(|name| name == service)
     }
 

@@ -259,6 +259,10 @@ pub enum ResourceAction {
     RemoveFile(String),
     /// Changes where data is.
     Data(crate::DataAction),
+    /// Creates or changes the standalone container whose service has this name.
+    Container(String, crate::ContainerAction),
+    /// `orc docker grant`, or with `false` `orc docker revoke`.
+    GrantDockerApi(ServiceKey, bool),
 }
 
 /// An object that is deleted from the state.

@@ -68,6 +68,19 @@ impl ServiceKey {
             service: service.to_owned(),
         }
     }
+
+    /// Names the service in a message. That of a standalone container is named after the container's first name.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self
+            .service
+            .rsplit_once('.')
+            .filter(|_| self.stack.is_standalone())
+        {
+            Some((name, _)) => format!("container `{name}`"),
+            None => format!("service `{}` of stack `{}`", self.service, self.stack),
+        }
+    }
 }
 
 macro_rules! display_inner {

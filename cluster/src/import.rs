@@ -37,11 +37,23 @@ impl State {
             volume.tracking.owner.is_none()
                 && !(volume.tracking.is_undeclared && self.users_of_volume(name).is_empty())
         });
+        let (mut stacks, mut networks) = (
+            BTreeMap::clone(&self.stacks),
+            BTreeMap::clone(&self.networks),
+        );
+        // Standalone containers leave the shared network behind, and the cluster may have its own.
+        let shared = NetworkName::shared();
+        if self.services_in(&shared).next().is_none() {
+            networks.remove(&shared);
+            stacks
+                .values_mut()
+                .for_each(|stack| stack.networks.retain(|_, spec| spec.name != shared));
+        }
         Import {
-            stacks: BTreeMap::clone(&self.stacks),
+            stacks,
             histories: BTreeMap::clone(&self.histories),
             tasks: BTreeMap::clone(&self.tasks),
-            networks: BTreeMap::clone(&self.networks),
+            networks,
             volumes,
             homes: BTreeMap::clone(&self.homes),
         }
@@ -51,6 +63,12 @@ impl State {
 impl Import {
     /// Returns the version that a cluster needs to take these stacks.
     pub(crate) fn needed_version(&self) -> ClusterVersion {
+        let standalone = self.stacks.get(&StackName::standalone());
+        if standalone
+            .is_some_and(|stack| !stack.services.is_empty() || !stack.docker_grants.is_empty())
+        {
+            return ClusterVersion::DOCKER_API;
+        }
         match self
             .homes
             .values()

@@ -19,6 +19,7 @@ mod data;
 mod deploy;
 mod devices;
 pub mod diff;
+mod docker_access;
 pub mod feed;
 mod from_project;
 mod hash;
@@ -31,6 +32,7 @@ pub mod limits;
 mod managers;
 mod membership;
 mod needs;
+mod network_spec;
 mod node;
 mod options;
 mod pools;
@@ -41,6 +43,7 @@ pub mod rows;
 mod source;
 mod specs;
 mod stack;
+mod standalone;
 mod state;
 pub mod step;
 mod stored_file;
@@ -61,6 +64,9 @@ pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, 
 pub use data::*;
 pub use deploy::Constraint;
 pub use devices::device_names;
+pub use docker_access::{
+    Access, ApiUse, DOCKER_SOCKETS, OWN_SOCKET, is_api_socket, mounts_api_socket,
+};
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
 pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
@@ -90,6 +96,7 @@ pub use stack::{
     Addresses, Attachment, FileMount, Former, NetworkSpec, RunState, Service, ServiceSpec, Slot,
     Stack, StackSpec, VolumeSpec,
 };
+pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
 pub use stored_file::{FileKind, StoredFile};
 pub use task::{

@@ -60,3 +60,5 @@ pub const REPORTED_VOLUMES: usize = 10_000;
 pub const HOMES: usize = 10_000;
 /// Milliseconds for which a move keeps services stopped after the last sign of life from its command.
 pub const MOVE_LEASE_MS: u64 = 10_000;
+/// Standalone containers of a cluster, including stopped ones.
+pub const STANDALONE_CONTAINERS: usize = 10_000;

@@ -28,6 +28,10 @@ impl ServiceSpec {
     /// Returns what a node must have to run the service.
     #[must_use]
     pub fn host_needs(&self) -> BTreeSet<HostNeed> {
+        if self.standalone().is_some() {
+            // Its node is fixed, and its agent reports what is missing.
+            return BTreeSet::new();
+        }
         let compose = &self.compose;
         let sources = compose.devices.iter().map(|device| device.source.clone());
         let by_path = sources.filter(|source| !is_device_name(source));
@@ -48,6 +52,7 @@ impl ServiceSpec {
         if !self.is_global() && !self.needs_project_files() {
             let binds = self
                 .binds()
+                .filter(|(mount, _)| !crate::mounts_api_socket(mount))
                 .filter(|(mount, kind)| *kind != PathKind::PerNode || !mount.creates_source());
             let is_fixed = |path: &&str| !crate::has_template(path);
             let paths = binds.filter_map(|(mount, _)| {

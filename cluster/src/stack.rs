@@ -61,6 +61,9 @@ pub struct OneOff {
     pub service: String,
     /// Whether to remove the container when it exits (`--rm`).
     pub auto_remove: bool,
+    /// Set for a container of Docker's API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standalone: Option<Box<crate::Standalone>>,
 }
 
 /// A service's settings for one network.
@@ -148,6 +151,9 @@ pub struct Stack {
     /// The fixed addresses in the file, also those of services that were not started, by the key of their network.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fixed_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The services of all stacks that `orc docker grant` has given full access. Only the standalone stack has them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub docker_grants: BTreeSet<crate::ServiceKey>,
 }
 
 impl Stack {
@@ -164,6 +170,7 @@ impl Stack {
             config_files: Vec::new(),
             origin: None,
             fixed_addresses: BTreeMap::new(),
+            docker_grants: BTreeSet::new(),
         }
     }
 }
@@ -316,53 +323,6 @@ impl Addresses {
         [self.v4.map(IpAddr::V4), self.v6.map(IpAddr::V6)]
             .into_iter()
             .flatten()
-    }
-}
-
-/// The network of all services with `network_mode: bridge` in every stack, as in Docker. It belongs to no stack and
-/// has no DNS names.
-const SHARED_NETWORK: &str = "bridge";
-
-impl NetworkName {
-    /// Returns the name of the network that all stacks share.
-    #[must_use]
-    pub fn shared() -> Self {
-        Self(SHARED_NETWORK.to_owned())
-    }
-
-    /// Returns whether this is the network that all stacks share.
-    #[must_use]
-    pub fn is_shared(&self) -> bool {
-        self.0 == SHARED_NETWORK
-    }
-}
-
-impl NetworkSpec {
-    /// Returns the spec of the network that all stacks share.
-    #[must_use]
-    pub fn shared() -> Self {
-        Self {
-            name: NetworkName::shared(),
-            compose: compose_spec::Network::default(),
-        }
-    }
-
-    /// Returns whether containers get IPv4 addresses.
-    #[must_use]
-    pub fn has_ipv4(&self) -> bool {
-        self.compose.enable_ipv4.unwrap_or(true)
-    }
-
-    /// Returns whether containers get IPv6 addresses.
-    #[must_use]
-    pub fn has_ipv6(&self) -> bool {
-        self.compose.enable_ipv6.unwrap_or(false)
-    }
-
-    /// Returns the subnets that the file defines.
-    pub fn subnets(&self) -> impl Iterator<Item = &str> {
-        let pools = self.compose.ipam.iter().flat_map(|ipam| &ipam.config);
-        pools.filter_map(|pool| pool.subnet.as_deref())
     }
 }
 

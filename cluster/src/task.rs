@@ -19,7 +19,7 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     pub service: ServiceKey,
     /// The number of the replica, from 1. One-offs (`orc run`) are services of their own, with one slot.
     pub slot: u32,
-    /// The service's spec when the task was created. It never changes. Disk and messages hold a [`crate::SpecId`].
+    /// The service's spec when the task was created. Only that of a standalone container changes. Disk and messages hold a [`crate::SpecId`].
     pub spec: Spec,
     /// The node that runs the task. It never changes.
     pub node: NodeId,
@@ -151,6 +151,15 @@ pub struct TaskStatus {
     /// Set if a commit has replaced files that a container wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The ports that the image exposes, such as `80/tcp`. Proxies on other nodes need them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<String>,
+    /// The networks in which a standalone container has its interface.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<crate::NetworkName>,
+    /// Set if orc serves Docker's API to the container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker_api: Option<crate::ApiUse>,
 }
 
 /// A problem that prevents a task's progress.
@@ -310,12 +319,13 @@ impl Task {
     }
 
     /// Returns whether the task can receive new connections: it runs, should keep running, and is healthy or has no
-    /// health check.
+    /// health check. As in Docker, the health of a standalone container does not matter.
     pub fn is_ready(&self) -> bool {
         self.desired == DesiredState::Run
             && self.container().is_some_and(|c| {
                 c.state == ContainerState::Running
-                    && matches!(c.health, Health::None | Health::Healthy)
+                    && (matches!(c.health, Health::None | Health::Healthy)
+                        || self.spec.standalone().is_some())
             })
     }
 

@@ -21,6 +21,8 @@ impl ClusterVersion {
     pub const CERTIFICATES: Self = Self(0, 2);
     /// Adds homes, anonymous volumes, working directories, moves of volumes, and the secret values of sources.
     pub const DATA: Self = Self(0, 2);
+    /// Adds standalone containers, and the use of Docker's API by services.
+    pub const DOCKER_API: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
 
@@ -104,6 +106,18 @@ impl ChangeKind {
             Self::Once(_, kind) => kind.needed_version(),
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
+            Self::SetResource(
+                ResourceAction::Container(..) | ResourceAction::GrantDockerApi(..),
+            ) => ClusterVersion::DOCKER_API,
+            Self::ApplyStack(request)
+                if request
+                    .spec
+                    .services
+                    .values()
+                    .any(|spec| spec.compose.use_api_socket) =>
+            {
+                ClusterVersion::DOCKER_API
+            }
             Self::ApplyStack(request) if request.spec.has_checkouts() => ClusterVersion::DATA,
             Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,
             Self::Membership(MembershipAction::Admit(candidate)) => {

@@ -71,6 +71,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
         // The lock is still held, so the socket belongs to this engine. If removing it fails, the next engine replaces
         // it.
         let _ = fs::remove_file(dirs.socket());
+        let _ = fs::remove_file(dirs.docker_socket());
     }
     result
 }
@@ -107,8 +108,8 @@ struct Engine<'a> {
     id: String,
     idle: Option<Duration>,
     signals: Option<Signals>,
-    /// Exists once the first services have started. Clients wait in its queue during a restart.
-    listener: Option<UnixListener>,
+    /// The sockets for `orc` and for Docker's API, once the first services have started. Clients wait in their queues during a restart.
+    listener: Option<[UnixListener; 2]>,
     /// When the former services stopped.
     stopped_at: Option<Instant>,
 }
@@ -136,7 +137,10 @@ impl Engine<'_> {
         let services = started?;
         let listener = match &mut self.listener {
             Some(listener) => listener,
-            none => none.insert(listen(&self.dirs.socket())?),
+            none => none.insert([
+                listen(&self.dirs.socket())?,
+                listen(&self.dirs.docker_socket())?,
+            ]),
         };
         // Clients must not see outdated statuses from the previous engine.
         tokio::select! {
@@ -144,7 +148,7 @@ impl Engine<'_> {
             _ = signals.end() => return Ok(false),
         }
         let result = services
-            .serve(listener, self.idle, signals.end(), ready)
+            .serve(self.dirs, listener, self.idle, signals.end(), ready)
             .await;
         self.stopped_at = Some(Instant::now());
         result

@@ -1,6 +1,8 @@
 //! Answers the users of a worker: its engine shows its own tasks. Everything that changes the cluster is refused,
 //! because root on a worker does not control the cluster.
 
+use std::pin::Pin;
+
 use agent::NodeService;
 use api::control::control_server::Control;
 use api::control::{
@@ -13,11 +15,13 @@ use api::control::{
 use api::convert::to_json;
 use api::refusal;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 /// The Control service of a worker.
 pub(crate) struct WorkerControl {
     pub(crate) agent: NodeService,
+    pub(crate) leader: tonic::transport::Channel,
     pub(crate) version: VersionReply,
     /// The name of this node.
     pub(crate) name: String,
@@ -43,7 +47,7 @@ impl WorkerControl {
 
 #[tonic::async_trait]
 impl Control for WorkerControl {
-    type WatchStream = ReceiverStream<Result<WatchEvent, Status>>;
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
     type HoldOneOffStream = ReceiverStream<Result<Accepted, Status>>;
 
     async fn version(&self, _: Request<VersionRequest>) -> Answer<VersionReply> {
@@ -130,7 +134,17 @@ impl Control for WorkerControl {
         self.refuse()
     }
 
-    async fn watch(&self, _: Request<WatchRequest>) -> Answer<Self::WatchStream> {
-        self.refuse()
+    async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
+        if !request.get_ref().everything {
+            return self.refuse();
+        }
+        let mut leader = api::dispatch_client(self.leader.clone());
+        let events = leader
+            .observe(api::dispatch::ObserveRequest {})
+            .await?
+            .into_inner();
+        Ok(Response::new(Box::pin(
+            events.map(|event| event?.try_into()),
+        )))
     }
 }

@@ -83,3 +83,13 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
         Ok(bytes)
     }
 }
+
+/// Returns whether a path leads to a socket outside of the directory `own`.
+#[must_use]
+pub fn is_other_socket(path: &Path, own: &Path) -> bool {
+    use std::os::unix::fs::FileTypeExt;
+    let is_own = |real: &Path| own.canonicalize().is_ok_and(|own| real.starts_with(own));
+    path.metadata()
+        .is_ok_and(|file| file.file_type().is_socket())
+        && path.canonicalize().is_ok_and(|real| !is_own(&real))
+}

@@ -142,6 +142,8 @@ impl Tree {
             }
             Err(error) => return Err(failed(error)),
         };
+        let archive = crate::unpack::decoder(io::BufReader::new(archive))
+            .map_err(Error::file("cannot write", path))?;
         unpack_over(archive, into, path, name, owner, false).map_err(|error| Error::File {
             doing: "cannot write",
             path: path.to_owned(),

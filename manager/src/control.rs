@@ -25,7 +25,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::ask::read;
 use crate::blobs::Blobs;
 use crate::core::{Applied, Failure};
-use crate::hub::WatchResult;
+use crate::hub::{Scope, WatchResult};
 use crate::run::{Event, ManagerStatus};
 
 /// See `proto/control.proto`.
@@ -357,8 +357,14 @@ impl Control for ControlService {
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
-        let stack = request.into_inner().stack.map(StackName);
-        let events = self.ask(|answer| Event::Watch { stack, answer }).await?;
+        let scope = match request.into_inner() {
+            request if request.everything => Scope::Everything,
+            request => request
+                .stack
+                .map(StackName)
+                .map_or(Scope::Stacks, Scope::Stack),
+        };
+        let events = self.ask(|answer| Event::Watch { scope, answer }).await?;
         Ok(Response::new(ReceiverStream::new(events)))
     }
 }

@@ -1,24 +1,31 @@
 //! The Dispatch service for agents: each has one stream that carries reports to the manager and assignments to the
 //! agent.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::assignments::Outgoing;
 use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
-use api::dispatch::{BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest};
+use api::dispatch::{
+    BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest, ObserveRequest,
+    Observed,
+};
 use api::limits::CHUNK_BYTES;
 use api::refusal;
 use api::tls::Peer;
 use cluster::NodeId;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::ask::read;
 use crate::blobs::Blobs;
 use crate::core::{Report, SessionId};
 use crate::group::Group;
+use crate::hub::Scope;
 use crate::limits::MAX_ASSIGNMENT_BACKLOG;
 use crate::origins::Origins;
 use crate::run::{AssignmentResult, Event};
@@ -73,6 +80,7 @@ impl DispatchService {
 #[tonic::async_trait]
 impl Dispatch for DispatchService {
     type SessionStream = Outgoing;
+    type ObserveStream = Pin<Box<dyn Stream<Item = Result<Observed, Status>> + Send>>;
     type GetBlobStream = tokio_stream::Iter<std::vec::IntoIter<Result<BlobData, Status>>>;
 
     async fn session(
@@ -127,6 +135,25 @@ impl Dispatch for DispatchService {
             })
             .collect();
         Ok(Response::new(tokio_stream::iter(chunks)))
+    }
+
+    async fn observe(
+        &self,
+        request: Request<ObserveRequest>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        let scope = self
+            .caller(&request)
+            .await?
+            .map_or(Scope::Everything, Scope::Node);
+        let (answer, events) = oneshot::channel();
+        // The answer fails, too, if the manager is stopping.
+        let _ = self.events.send(Event::Watch { scope, answer }).await;
+        let events = events
+            .await
+            .map_err(|_| Status::unavailable("the manager is stopping"))?;
+        Ok(Response::new(Box::pin(
+            ReceiverStream::new(events).map(|event| event.map(Observed::from)),
+        )))
     }
 
     async fn import(

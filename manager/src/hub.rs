@@ -1,10 +1,11 @@
 //! Sends changes of the state to watchers. A slow watcher is disconnected, so that the state never waits for one.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
 
 use api::control::WatchEvent;
 use api::convert::WatchUpdate;
-use cluster::view::{StackView, Waits};
+use cluster::view::{Object, StackView, Waits};
 use cluster::{Event, NodeId, ServiceKey, StackName, State, TaskId, Version};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
@@ -26,9 +27,46 @@ pub(crate) struct Hub {
     pub(crate) changed: watch::Sender<()>,
 }
 
+/// The part of the state that a watcher follows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Stack(StackName),
+    /// All stacks except the standalone one.
+    Stacks,
+    /// All stacks, networks, volumes and nodes.
+    Everything,
+    /// The same for a worker, which gets reduced views while one of its tasks uses Docker's API.
+    Node(NodeId),
+}
+
+impl Scope {
+    /// Returns whether the watcher gets the updates of a stack, or with `None` those of other objects.
+    fn covers(&self, stack: Option<&StackName>) -> bool {
+        match self {
+            Self::Stack(own) => stack == Some(own),
+            Self::Stacks => stack.is_some_and(|stack| !stack.is_standalone()),
+            Self::Everything | Self::Node(_) => true,
+        }
+    }
+
+    fn check(&self, state: &State) -> Result<(), Status> {
+        match self {
+            Self::Node(node)
+                if !state
+                    .tasks_on(*node)
+                    .any(|task| task.spec.uses_docker_api()) =>
+            {
+                Err(Status::permission_denied(
+                    "this node is a worker, which sees the cluster only while one of its services mounts Docker's socket",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 struct Watcher {
-    /// The stack to watch; `None` means all stacks.
-    stack: Option<StackName>,
+    scope: Scope,
     /// The channel has room for the backlog and one more message, which reports that the watcher was disconnected.
     sender: mpsc::Sender<WatchResult>,
     /// The sizes of the events in the channel.
@@ -37,14 +75,42 @@ struct Watcher {
     bytes: usize,
 }
 
-/// An event and its stack. Events without a stack go to all watchers.
-type Message = (Option<StackName>, WatchEvent);
+/// An update, which is encoded at most once for all who get it in the same form.
+struct Message {
+    stack: Option<StackName>,
+    update: WatchUpdate,
+    whole: OnceCell<WatchEvent>,
+    reduced: OnceCell<WatchEvent>,
+}
+
+impl Message {
+    fn new(stack: Option<&StackName>, update: WatchUpdate) -> Self {
+        let (whole, reduced) = Default::default();
+        Self {
+            stack: stack.cloned(),
+            update,
+            whole,
+            reduced,
+        }
+    }
+
+    fn event(&self, scope: &Scope, version: Version) -> &WatchEvent {
+        match scope {
+            Scope::Node(_) => self.reduced.get_or_init(|| {
+                let mut update = self.update.clone();
+                update.reduce();
+                update.to_event(version)
+            }),
+            _ => self.whole.get_or_init(|| self.update.to_event(version)),
+        }
+    }
+}
 
 impl Hub {
     /// Adds a watcher and sends it the current state.
     pub(crate) fn add(
         &mut self,
-        stack: Option<StackName>,
+        scope: Scope,
         state: &State,
         waits: &Waits,
     ) -> mpsc::Receiver<WatchResult> {
@@ -53,7 +119,7 @@ impl Hub {
         self.down
             .extend(state.nodes.keys().filter(|node| !state.is_up(**node)));
         let mut watcher = Watcher {
-            stack,
+            scope,
             sender,
             sizes: VecDeque::new(),
             bytes: 0,
@@ -64,12 +130,23 @@ impl Hub {
             )));
             return receiver;
         }
-        let mut is_connected = true;
-        for view in list(watcher.stack.as_ref(), state, waits).1 {
-            is_connected = is_connected
-                && watcher.send(&WatchUpdate::Stack(Box::new(view)).to_event(state.index));
+        let stacks = state
+            .stacks
+            .keys()
+            .filter(|name| watcher.scope.covers(Some(name)));
+        let mut messages =
+            Vec::from_iter(stacks.filter_map(|name| stack_message(name, state, waits)));
+        if watcher.scope.covers(None) {
+            let networks = state.networks.keys().cloned().map(Event::Network);
+            let volumes = state.volumes.keys().cloned().map(Event::Volume);
+            let all = Vec::from_iter(
+                networks
+                    .chain(volumes)
+                    .chain(state.nodes.keys().copied().map(Event::Node)),
+            );
+            messages.extend(objects(&all, state));
         }
-        if is_connected && watcher.send(&WatchUpdate::Synced.to_event(state.index)) {
+        if watcher.send_all(&messages, state) {
             self.watchers.push(watcher);
         }
         receiver
@@ -90,27 +167,33 @@ impl Hub {
         if self.watchers.is_empty() {
             return;
         }
-        let messages = messages(changes, tasks, state, waits);
-        let synced = WatchUpdate::Synced.to_event(state.index);
+        let mut messages = messages(changes, tasks, state, waits);
+        if self
+            .watchers
+            .iter()
+            .any(|watcher| watcher.scope.covers(None))
+        {
+            messages.extend(objects(&changes.events, state));
+        }
         self.watchers
-            .retain_mut(|watcher| watcher.send_all(&messages, &synced));
+            .retain_mut(|watcher| watcher.send_all(&messages, state));
     }
 }
 
 impl Watcher {
     /// Sends the events that the watcher is interested in. Returns whether the watcher is still connected.
-    fn send_all(&mut self, messages: &[Message], synced: &WatchEvent) -> bool {
-        let stack = self.stack.clone();
-        let concerns = |about: &Option<StackName>| match (&stack, about) {
-            (own, Some(about)) => is_selected(own.as_ref(), about),
-            (_, None) => true,
-        };
+    fn send_all(&mut self, messages: &[Message], state: &State) -> bool {
+        let scope = self.scope.clone();
+        if let Err(status) = scope.check(state) {
+            self.disconnect(status);
+            return false;
+        }
         let mut own = messages
             .iter()
-            .filter(|(about, _)| concerns(about))
-            .map(|(_, event)| event);
+            .filter(|message| scope.covers(message.stack.as_ref()));
         // `synced` comes last: the watcher's view is consistent again only after all events of a version.
-        own.all(|event| self.send(event)) && self.send(synced)
+        own.all(|message| self.send(message.event(&scope, state.index)))
+            && self.send(&WatchUpdate::Synced.to_event(state.index))
     }
 
     fn send(&mut self, event: &WatchEvent) -> bool {
@@ -152,10 +235,10 @@ fn messages(
     for event in &changes.events {
         match event {
             Event::Stack(name) => _ = stacks.insert(name.clone()),
-            Event::StackGone(name) => {
-                let gone = WatchUpdate::StackGone(name.clone()).to_event(state.index);
-                messages.push((Some(name.clone()), gone));
-            }
+            Event::StackGone(name) => messages.push(Message::new(
+                Some(name),
+                WatchUpdate::StackGone(name.clone()),
+            )),
             Event::Service(key) | Event::ServiceGone(key) => _ = services.insert(key.clone()),
             Event::Task(id, key) | Event::TaskGone(id, key) => _ = tasks.insert((*id, key.clone())),
             Event::Network(name) => match state.networks.get(name) {
@@ -181,14 +264,11 @@ fn messages(
     if tasks.len() > MAX_WATCH_BACKLOG / 2 || api::views::spec_bytes(specs) > MAX_TASK_EVENT_BYTES {
         services.extend(std::mem::take(&mut tasks).into_iter().map(|(_, key)| key));
     }
-    for name in &stacks {
-        if let Some(view) = state.stack_view(name, waits) {
-            messages.push((
-                Some(name.clone()),
-                WatchUpdate::Stack(Box::new(view)).to_event(state.index),
-            ));
-        }
-    }
+    messages.extend(
+        stacks
+            .iter()
+            .filter_map(|name| stack_message(name, state, waits)),
+    );
     for key in services.iter().filter(|key| !stacks.contains(&key.stack)) {
         let view = state
             .service(key)
@@ -198,7 +278,7 @@ fn messages(
             service: key.service.clone(),
             view,
         };
-        messages.push((Some(key.stack.clone()), about.to_event(state.index)));
+        messages.push(Message::new(Some(&key.stack), about));
     }
     for (task, key) in tasks {
         if stacks.contains(&key.stack) || services.contains(&key) {
@@ -214,9 +294,32 @@ fn messages(
             task,
             view,
         };
-        messages.push((Some(key.stack), about.to_event(state.index)));
+        messages.push(Message::new(Some(&key.stack), about));
     }
     messages
+}
+
+fn stack_message(name: &StackName, state: &State, waits: &Waits) -> Option<Message> {
+    let view = state.stack_view(name, waits)?;
+    Some(Message::new(Some(name), WatchUpdate::Stack(Box::new(view))))
+}
+
+/// Returns the networks, volumes and nodes that the events name, if there are any.
+fn objects<'a>(events: impl IntoIterator<Item = &'a Event>, state: &State) -> Option<Message> {
+    let object = |event: &Event| match event {
+        Event::Network(name) => Some(Object::Network(
+            name.clone(),
+            state.networks.get(name).cloned(),
+        )),
+        Event::Volume(name) => Some(Object::Volume(
+            name.clone(),
+            state.volumes.get(name).cloned(),
+        )),
+        Event::Node(id) => Some(Object::Node(*id, state.nodes.get(id).cloned())),
+        _ => None,
+    };
+    let objects = Vec::from_iter(events.into_iter().filter_map(object));
+    (!objects.is_empty()).then(|| Message::new(None, WatchUpdate::Objects(objects)))
 }
 
 /// Returns the views of all stacks, or of one.
@@ -225,7 +328,8 @@ pub(crate) fn list(
     state: &State,
     waits: &Waits,
 ) -> (Version, Vec<StackView>) {
-    let stacks = state.stacks.keys().filter(|name| is_selected(stack, name));
+    let scope = stack.cloned().map_or(Scope::Stacks, Scope::Stack);
+    let stacks = state.stacks.keys().filter(|name| scope.covers(Some(name)));
     (
         state.index,
         stacks
@@ -234,110 +338,6 @@ pub(crate) fn list(
     )
 }
 
-/// Returns whether a reader gets a stack: the one that it named, or else all except [`StackName::standalone`].
-fn is_selected(named: Option<&StackName>, stack: &StackName) -> bool {
-    named.map_or(!stack.is_standalone(), |named| named == stack)
-}
-
 #[cfg(test)]
-mod tests {
-    use cluster::{ApplyStack, Change, ChangeKind, FileDigests, StackSpec, Timestamp};
-    use tonic::Code;
-
-    use super::*;
-
-    fn apply(state: &mut State, stack: &str) -> StateChanges {
-        let project = serde_json::json!({"name": stack, "services": {"web": {"image": "a"}}});
-        let project = serde_json::from_value(project).unwrap();
-        let spec = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
-        let apply = ApplyStack {
-            force_recreate: ["web".to_owned()].into(),
-            ..ApplyStack::new(spec)
-        };
-        let kind = ChangeKind::ApplyStack(Box::new(apply));
-        let events = state
-            .apply(Change {
-                at: Timestamp(1),
-                kind,
-            })
-            .unwrap();
-        StateChanges {
-            events: events.into_iter().collect(),
-            ..StateChanges::default()
-        }
-    }
-
-    /// Returns the kinds of the events received so far.
-    fn received(events: &mut mpsc::Receiver<WatchResult>) -> Vec<String> {
-        let mut lines = Vec::new();
-        while let Ok(received) = events.try_recv() {
-            lines.push(
-                match received.map(|event| WatchUpdate::from_event(event).unwrap()) {
-                    Ok(WatchUpdate::Stack(view)) => format!("stack {}", view.name),
-                    Ok(WatchUpdate::Service { service, .. }) => format!("service {service}"),
-                    Ok(WatchUpdate::Task { task, .. }) => format!("task {task}"),
-                    Ok(WatchUpdate::StackGone(name)) => format!("gone {name}"),
-                    Ok(WatchUpdate::Synced) => "synced".to_owned(),
-                    Err(status) => format!("{:?}", status.code()),
-                },
-            );
-        }
-        lines
-    }
-
-    #[test]
-    fn watchers_get_changes_of_their_stack_and_every_version() {
-        let (mut hub, mut state, waits) = (Hub::default(), State::new(), Waits::default());
-        apply(&mut state, "own");
-        let mut own = hub.add(Some(StackName("own".into())), &state, &waits);
-        let mut all = hub.add(None, &state, &waits);
-        for stack in ["other", "own"] {
-            let changes = apply(&mut state, stack);
-            hub.publish(&changes, &state, &waits);
-        }
-        let key = ServiceKey::new(&StackName("own".into()), "web");
-        hub.publish(
-            &StateChanges {
-                waits: [key].into(),
-                ..StateChanges::default()
-            },
-            &state,
-            &waits,
-        );
-        let start = ["stack own", "synced"];
-        let mine_only = ["synced", "stack own", "synced", "service web", "synced"];
-        assert_eq!(received(&mut own), [&start[..], &mine_only[..]].concat());
-        assert_eq!(
-            received(&mut all),
-            [&start[..], &["stack other"][..], &mine_only[..]].concat()
-        );
-    }
-
-    #[test]
-    fn slow_watchers_are_disconnected_with_an_error() {
-        let (mut hub, mut state, waits) = (Hub::default(), State::new(), Waits::default());
-        let changes = apply(&mut state, "shop");
-        let mut slow = hub.add(None, &state, &waits);
-        for _ in 0..MAX_WATCH_BACKLOG {
-            hub.publish(&changes, &state, &waits);
-        }
-        assert!(hub.watchers.is_empty());
-        let received = received(&mut slow);
-        assert_eq!(
-            (received.len(), received.last().map(String::as_str)),
-            (MAX_WATCH_BACKLOG + 1, Some("Aborted"))
-        );
-    }
-
-    #[test]
-    fn watchers_above_the_limit_are_refused() {
-        let (mut hub, state, waits) = (Hub::default(), State::new(), Waits::default());
-        let watchers: Vec<_> = (0..MAX_WATCHERS)
-            .map(|_| hub.add(None, &state, &waits))
-            .collect();
-        let refused = hub.add(None, &state, &waits).try_recv().unwrap();
-        assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
-        drop(watchers);
-        assert_eq!(received(&mut hub.add(None, &state, &waits)), ["synced"]);
-    }
-}
+#[path = "hub_tests.rs"]
+mod tests;

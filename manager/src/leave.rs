@@ -23,7 +23,7 @@ pub(crate) async fn leave(
     };
     change(events, drain).await?;
     let mut changes = ask(events, |answer| Event::Watch {
-        stack: None,
+        scope: crate::hub::Scope::Stacks,
         answer,
     })
     .await?;

@@ -149,6 +149,7 @@ async fn stacks_are_planned_applied_watched_and_removed() {
     );
 
     let watch = WatchRequest {
+        everything: false,
         stack: Some("shop".into()),
     };
     let mut events = control.watch(watch).await.unwrap().into_inner();

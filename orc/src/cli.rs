@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, build, cluster, commit, completion, config, cp, diff, down, engine, events, exec,
-    export, git, graph, history, image, images, join, kill, leave, lifecycle, login, logs, ls,
-    network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top, up,
+    attach, build, cluster, commit, completion, config, cp, diff, docker, down, engine, events,
+    exec, export, git, graph, history, image, images, join, kill, leave, lifecycle, login, logs,
+    ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top, up,
     version, volume, volumes, wait, why,
 };
 use crate::global::Global;
@@ -185,6 +185,9 @@ pub(crate) enum Command {
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
+    /// Use Docker's clients and tools with orc
+    #[command(subcommand)]
+    Docker(docker::Command),
     /// Manage the background engine, which starts automatically
     #[command(subcommand)]
     Engine(engine::Command),

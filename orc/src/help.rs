@@ -14,7 +14,7 @@ use client::failure::Failure;
 const USAGE: u8 = 2;
 
 /// The commands by topic; clap cannot group them.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     (
         "Run a stack",
         &[
@@ -46,6 +46,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &["cluster", "join", "leave", "node", "rebalance", "secret"],
     ),
     ("Git", &["git"]),
+    ("Docker", &["docker"]),
     (
         "orc",
         &["ls", "engine", "completion", "man", "version", "help"],

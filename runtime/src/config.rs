@@ -69,6 +69,9 @@ pub struct ContainerConfig {
     /// Namespaces of other containers to use.
     pub joined: Joined,
     pub mounts: Vec<Mount>,
+    /// Mounts of a socket whose listener the shim holds; see [`crate::Runtime::api_socket`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub api_sockets: Vec<ApiSocket>,
     /// Containers whose mounts this one also gets when it starts, except at targets of its own mounts.
     pub volumes_from: Vec<VolumesFrom>,
     /// Small files that orc adds to the container. Only writable ones are stored in `data_dir`.
@@ -119,6 +122,33 @@ pub struct Mount {
     /// Absolute path in the container. Symbolic links of the image are resolved in the image.
     pub target: String,
     pub read_only: bool,
+}
+
+/// A path in the container at which the engine answers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiSocket {
+    pub target: String,
+    /// A socket of the host to mount instead, if it exists. The engine decides that before it creates the container.
+    #[serde(skip)]
+    pub unless: Option<PathBuf>,
+}
+
+impl Mount {
+    /// Creates a bind mount of an existing socket.
+    #[must_use]
+    pub fn of_socket(path: PathBuf, target: String) -> Mount {
+        let source = MountSource::Bind {
+            path,
+            create: false,
+            propagation: Propagation::RPrivate,
+            recursive: Recursive::All,
+        };
+        Mount {
+            source,
+            target,
+            read_only: true,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,6 +304,16 @@ pub struct PreStartCommand {
     pub working_dir: Option<String>,
     /// Runs the command privileged, even if the other container is not.
     pub privileged: bool,
+}
+
+/// The input that an attached client gives the main process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttachInput {
+    None,
+    /// Its end is the end of the process's input.
+    Whole,
+    /// The process's input stays open for the next client.
+    Part,
 }
 
 /// The size of a terminal in characters.

@@ -63,6 +63,11 @@ impl ContainerDirs {
         self.run.join("ctl.sock")
     }
 
+    /// The socket behind [`crate::ContainerConfig::api_sockets`].
+    pub(crate) fn api_socket(&self) -> PathBuf {
+        self.run.join("api.sock")
+    }
+
     /// Mount point of the root filesystem, visible only in the shim's mount namespace.
     pub(crate) fn rootfs(&self) -> PathBuf {
         self.run.join("rootfs")

@@ -44,8 +44,8 @@ pub use images::copy;
 
 pub use cgroup::unit::leave_unit;
 pub use config::{
-    BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig, Forward,
-    HostNamespaces, InjectedFile, Joined, LogConfig, Mount, MountSource, PreStartCommand,
+    ApiSocket, AttachInput, BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig,
+    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, Mount, MountSource, PreStartCommand,
     Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress, SyslogFormat, Tmpfs,
     TtySize, Ulimit, VolumesFrom,
 };

@@ -18,8 +18,8 @@ use futures_util::Stream;
 use images::CommitOptions;
 use images::copy::PackOptions;
 use runtime::{
-    ContainerConfig, ExecConfig, Exit, Found, LogLine, LogQuery, PreStartCommand, ProcessStatus,
-    Result, Started, Stats, TtySize,
+    AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogLine, LogQuery, PreStartCommand,
+    ProcessStatus, Result, Started, Stats, TtySize,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -89,15 +89,18 @@ pub(crate) trait Backend: Send + Sync {
     /// Starts another process in a running container. Dropping the returned value kills it, unless it is detached.
     async fn exec(&self, id: &str, config: ExecConfig) -> Result<Box<dyn Command>>;
 
-    /// Connects to the streams of the main process. With `before_start`, the container must not have been started yet,
+    /// Connects to the streams of the main process. With `before_start`, the container must not run yet,
     /// so that no output is missed.
     async fn attach(
         &self,
         id: &str,
-        stdin: bool,
+        stdin: AttachInput,
         size: Option<TtySize>,
         before_start: bool,
     ) -> Result<Attached>;
+
+    /// Returns the listener behind the `api_sockets` of a running container, if it has any.
+    async fn api_socket(&self, id: &str) -> Result<Option<std::os::unix::net::UnixListener>>;
 
     /// Changes the size of the main process's terminal.
     async fn resize(&self, id: &str, size: TtySize) -> Result<()>;

@@ -6,8 +6,8 @@ use std::path::Path;
 use images::CommitOptions;
 use images::copy::PackOptions;
 use runtime::{
-    ContainerConfig, ExecConfig, Exit, Found, LogQuery, PreStartCommand, ProcessStatus, Result,
-    Runtime, Started, Stats, TtySize,
+    AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogQuery, PreStartCommand,
+    ProcessStatus, Result, Runtime, Started, Stats, TtySize,
 };
 
 use super::exec_events::ExecEvents;
@@ -80,7 +80,7 @@ impl Backend for Runtime {
     async fn attach(
         &self,
         id: &str,
-        stdin: bool,
+        stdin: AttachInput,
         size: Option<TtySize>,
         before_start: bool,
     ) -> Result<Attached> {
@@ -95,6 +95,10 @@ impl Backend for Runtime {
             stderr: Box::new(stderr),
             _connection: Box::new(connection),
         })
+    }
+
+    async fn api_socket(&self, id: &str) -> Result<Option<std::os::unix::net::UnixListener>> {
+        Runtime::api_socket(self, id).await
     }
 
     async fn resize(&self, id: &str, size: TtySize) -> Result<()> {

@@ -100,7 +100,7 @@ impl Build {
     async fn start(&self, config: ContainerConfig) -> Result<Attached, runtime::Error> {
         let (runtime, id) = (&self.builder.runtime, config.id.clone());
         runtime.create(config).await?;
-        let attached = runtime.attach_before_start(&id, false, None)?;
+        let attached = runtime.attach_before_start(&id, runtime::AttachInput::None, None)?;
         runtime.start(&id).await?;
         Ok(attached)
     }

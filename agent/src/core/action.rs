@@ -39,6 +39,8 @@ pub enum Input {
     Paused(TaskId, bool),
     /// A user sent a signal to the main process of a task's container.
     Signalled(TaskId, i32),
+    /// Docker's API has refused this request of a task's container.
+    Refused(TaskId, String),
     /// These exclusive tasks may start within this number of milliseconds.
     Leased(std::collections::BTreeSet<TaskId>, u64),
     /// No manager is in reach, and these nodes do not answer either.
@@ -203,6 +205,8 @@ pub enum Outcome {
     Path(PathBuf),
     /// The new paths of files that containers had written, and a commit has replaced.
     Saved(Vec<PathBuf>),
+    /// The container was created with the socket of orc.
+    HasApiSocket,
     /// The container was started.
     Started(Started),
     /// The container exited.

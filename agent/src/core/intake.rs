@@ -41,6 +41,13 @@ impl AgentCore {
             Input::Signalled(task, signal) => {
                 self.update_task(task, |local| local.signalled(signal, now))
             }
+            Input::Refused(task, request) => self.update_task(task, |local| {
+                local
+                    .docker_api
+                    .get_or_insert_default()
+                    .refused
+                    .get_or_insert(request);
+            }),
             Input::Leased(tasks, ms) => {
                 self.touched.tasks.extend(&tasks);
                 self.leased = (tasks, now.plus_ms(ms));
@@ -210,6 +217,13 @@ impl AgentCore {
         }
         let local = self.tasks.entry(id).or_insert_with(|| LocalTask::new(id));
         local.assign(task, now);
+        if local.has_new_endpoints {
+            // The networks that it still needs get it back below.
+            for (name, network) in &mut self.networks {
+                network.remove_user(id);
+                self.touched.networks.insert(name.clone());
+            }
+        }
         if local.task.is_none() && local.is_gone() {
             self.tasks.remove(&id);
             return;

@@ -8,6 +8,12 @@ use cluster::{DesiredState, RunState, StackName, StopOptions, Task, Timestamp};
 use super::AgentCore;
 
 impl AgentCore {
+    /// Returns the current status of a task.
+    #[must_use]
+    pub fn status(&self, id: cluster::TaskId, now: Timestamp) -> Option<cluster::TaskStatus> {
+        self.status_of(self.tasks.get(&id)?, now)
+    }
+
     /// Returns the tasks of this node with their current status, and its networks and volumes. The views contain nothing
     /// of other nodes.
     #[must_use]
@@ -74,6 +80,8 @@ fn service_view(task: &Task, assigned: &Assignments) -> ServiceView {
             .map(|known| known.ports.clone())
             .unwrap_or_default(),
         orphan: false,
+        vips: BTreeMap::new(),
+        docker_access: None,
         update: None,
         tasks: BTreeMap::new(),
         pending: BTreeMap::new(),

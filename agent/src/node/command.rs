@@ -4,7 +4,7 @@ use api::node::exec_input::Kind as Input;
 use api::node::exec_output::Kind as Output;
 use api::node::{ExecFailed, ExecInput, ExecOutput, ExecStart, WindowSize};
 use cluster::TaskId;
-use runtime::{ExecConfig, Exit, TtySize};
+use runtime::{AttachInput, ExecConfig, Exit, TtySize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -83,9 +83,12 @@ pub(super) async fn attach(
     let start = first(&mut input).await?;
     let task = task_id(&start.task)?;
     let size = start.size.as_ref().map(tty_size);
-    let attached = runtime
-        .attach(&task, start.stdin, size, start.before_start)
-        .await;
+    let stdin = match (start.stdin, start.keeps_stdin) {
+        (false, _) => AttachInput::None,
+        (true, false) => AttachInput::Whole,
+        (true, true) => AttachInput::Part,
+    };
+    let attached = runtime.attach(&task, stdin, size, start.before_start).await;
     let attached = attached.map_err(|error| status(&error))?;
     let end = runtime.wait_exit(&task).map_err(|error| status(&error))?;
     let (answers, stream) = mpsc::channel(STREAM_PARTS);

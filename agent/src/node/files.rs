@@ -1,6 +1,6 @@
 //! Copies files to and from containers, as tar archives.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 
 use api::chunks::{ChunkReader, ChunkWriter};
@@ -64,18 +64,30 @@ fn send(files: Box<dyn Files>, path: PathBuf, packing: PackOptions) -> Answers<I
     tokio::task::spawn_blocking(move || {
         let mut sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
         let packed = files.pack(&path, packing, &mut sink);
-        let sent = packed
-            .map_err(|error| Status::internal(chain(&error)))
-            .and_then(|()| {
-                sink.flush()
-                    .map_err(|error| Status::internal(format!("cannot send the archive: {error}")))
-            });
+        let sent = packed.map_err(|error| file_status(&error)).and_then(|()| {
+            sink.flush()
+                .map_err(|error| Status::internal(format!("cannot send the archive: {error}")))
+        });
         if let Err(error) = sent {
             // The client may have disconnected.
             let _ = answers.blocking_send(Err(error));
         }
     });
     Box::pin(ReceiverStream::new(stream))
+}
+
+fn file_status(error: &images::Error) -> Status {
+    match error {
+        images::Error::File { source, .. }
+            if matches!(
+                source.kind(),
+                ErrorKind::NotFound | ErrorKind::NotADirectory
+            ) =>
+        {
+            Status::not_found(chain(error))
+        }
+        _ => Status::internal(chain(error)),
+    }
 }
 
 /// Unpacks an archive in a container.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use api::chunks::{ChunkReader, ChunkWriter};
 use api::node::{
-    Image, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress,
-    ImagePullRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest,
+    Done, Image, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest,
+    ImageProgress, ImagePullRequest, ImageRemoveRequest, ImageResolveReply, ImageResolveRequest,
+    ImageSaveRequest, ImageTagRequest,
 };
 use futures_util::TryFutureExt;
 use images::{
@@ -140,29 +141,37 @@ pub(super) async fn list(
     request: ImageListRequest,
 ) -> Result<ImageListReply, Status> {
     blocking(move || {
-        let all = images.list()?.into_iter().filter_map(without_cache);
-        let Some(reference) = &request.reference else {
-            return Ok(ImageListReply {
-                images: all.map(message).collect(),
-            });
+        let (all, labels) = match &request.reference {
+            None => (images.list()?, Vec::new()),
+            Some(reference) => match images.get(reference)? {
+                None => return Ok(ImageListReply::default()),
+                Some(image) => {
+                    let labels = image
+                        .config
+                        .labels
+                        .iter()
+                        .map(|(name, value)| format!("{name}={value}"));
+                    (images.list_matching(|id| id == image.id)?, labels.collect())
+                }
+            },
         };
-        let Some(image) = images.get(reference)? else {
-            return Ok(ImageListReply::default());
+        let describe = |summary: ImageSummary| {
+            let config = request
+                .with_config
+                .then(|| images.config_json(&summary.id))
+                .transpose()?;
+            Ok(Image {
+                labels: labels.clone(),
+                config_json: config.unwrap_or_default(),
+                ..message(summary)
+            })
         };
-        let labels: Vec<String> = image
-            .config
-            .labels
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        let found = all.filter(|summary| summary.id == image.id);
-        let with_labels = |summary| Image {
-            labels: labels.clone(),
-            ..message(summary)
-        };
-        Ok(ImageListReply {
-            images: found.map(with_labels).collect(),
-        })
+        let images = all
+            .into_iter()
+            .filter_map(without_cache)
+            .map(describe)
+            .collect::<Result<_, Error>>()?;
+        Ok(ImageListReply { images })
     })
     .map_err(|error| status(&error))
     .await
@@ -218,6 +227,12 @@ pub(super) fn save(images: ImageStore, request: ImageSaveRequest) -> Answers<Ima
         }
     });
     Box::pin(ReceiverStream::new(stream))
+}
+
+/// Gives an image another name.
+pub(super) async fn tag(images: ImageStore, request: ImageTagRequest) -> Result<Done, Status> {
+    let tagged = blocking(move || images.tag(&request.reference, &request.name)).await;
+    tagged.map(|_| Done {}).map_err(|error| status(&error))
 }
 
 /// Removes names of images, and images without names. Returns what was removed.
@@ -289,8 +304,8 @@ fn message(summary: ImageSummary) -> Image {
         size_bytes: summary.size,
         created_at_ms: summary.created.as_deref().and_then(unix_ms).unwrap_or(0),
         digests: summary.digest.into_iter().collect(),
-        labels: Vec::new(),
         named_at_ms: summary.named_at_ms,
+        ..Image::default()
     }
 }
 

@@ -23,12 +23,14 @@ use api::node::{
     ExecOutput, HostFileReply, HostFileRequest, ImageBuildRequest, ImageBytes,
     ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress, ImagePruneReply,
     ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest, ImageResolveReply,
-    ImageResolveRequest, ImageSaveRequest, LogLine, LoginReply, LoginRequest, LogsRequest,
-    NewerFilesReply, NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest,
-    RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, VolumeChunk,
-    VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply, WatchPullsRequest,
+    ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply, LogLine, LoginReply,
+    LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest, OpenContextRequest,
+    OpenedContext, PauseRequest, RunningPulls, SignalRequest, StatsReply, StatsRequest,
+    TaskRequest, TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest,
+    VolumeWrittenReply, WatchPullsRequest,
 };
 use cluster::view::StackView;
+use cluster::{TaskId, Timestamp};
 use futures_util::Stream;
 use overlay_net::Net;
 use tokio::sync::{mpsc, oneshot};
@@ -37,6 +39,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::backend::Containers;
 use crate::build::Builder;
 use crate::chain;
+use crate::core::AgentCore;
 use crate::peers::Peers;
 use crate::pull_tracker::PullTracker;
 use crate::run::Event;
@@ -76,10 +79,24 @@ impl NodeService {
     /// Returns the tasks, networks and volumes of this node with their current status. Returns nothing if the agent has
     /// stopped.
     pub async fn stacks(&self) -> Vec<StackView> {
-        let (viewer, stacks) = oneshot::channel();
-        // An error means that the agent has stopped.
-        let _ = self.events.send(Event::List(viewer)).await;
-        stacks.await.unwrap_or_default()
+        self.look(AgentCore::stacks).await.unwrap_or_default()
+    }
+
+    /// Records that Docker's API has refused a request of a task, for `orc why`.
+    pub fn note_refusal(&self, task: TaskId, request: String) {
+        // A busy agent hears of the next one.
+        let _ = self.events.try_send(Event::Refused(task, request));
+    }
+
+    /// Reads the core. Returns nothing if the agent has stopped.
+    async fn look<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&AgentCore, Timestamp) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        let viewer = Box::new(move |core: &AgentCore, now| drop(answer.send(read(core, now))));
+        self.events.send(Event::Look(viewer)).await.ok()?;
+        answered.await.ok()
     }
 }
 
@@ -109,64 +126,76 @@ impl Node for NodeService {
     }
 
     async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::ExecStream> {
-        Ok(Response::new(
-            command::exec(self.runtime.clone(), request.into_inner()).await?,
-        ))
+        command::exec(self.runtime.clone(), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn attach(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::AttachStream> {
-        Ok(Response::new(
-            command::attach(self.runtime.clone(), request.into_inner()).await?,
-        ))
+        command::attach(self.runtime.clone(), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn signal(&self, request: Request<SignalRequest>) -> Answer<Done> {
-        Ok(Response::new(
-            processes::signal(&*self.runtime, &self.events, &request.into_inner()).await?,
-        ))
+        processes::signal(&*self.runtime, &self.events, &request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn pause(&self, request: Request<PauseRequest>) -> Answer<Done> {
         let request = request.into_inner();
-        Ok(Response::new(
-            processes::pause(&*self.runtime, &self.events, &request).await?,
-        ))
+        processes::pause(&*self.runtime, &self.events, &request)
+            .await
+            .map(Response::new)
+    }
+
+    async fn inspect(&self, request: Request<TaskRequest>) -> Answer<InspectReply> {
+        let task = request.get_ref().task.parse().ok();
+        let status = self
+            .look(move |core, now| core.status(task?, now))
+            .await
+            .flatten();
+        let status = status.ok_or_else(|| Status::not_found("this node does not have the task"))?;
+        Ok(Response::new(InspectReply {
+            status_json: api::convert::to_json(&status),
+        }))
     }
 
     async fn top(&self, request: Request<TaskRequest>) -> Answer<TopReply> {
-        Ok(Response::new(
-            processes::top(&*self.runtime, &request.into_inner()).await?,
-        ))
+        processes::top(&*self.runtime, &request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn stats(&self, request: Request<StatsRequest>) -> Answer<StatsReply> {
-        Ok(Response::new(
-            processes::stats(&*self.runtime, &request.into_inner()).await?,
-        ))
+        processes::stats(&*self.runtime, &request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn copy_out(&self, request: Request<CopyRequest>) -> Answer<Self::CopyOutStream> {
-        Ok(Response::new(
-            files::copy_out(&*self.runtime, request.into_inner()).await?,
-        ))
+        files::copy_out(&*self.runtime, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn copy_in(&self, request: Request<Streaming<CopyPart>>) -> Answer<Done> {
-        Ok(Response::new(
-            files::copy_in(&*self.runtime, request.into_inner()).await?,
-        ))
+        files::copy_in(&*self.runtime, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn export(&self, request: Request<TaskRequest>) -> Answer<Self::ExportStream> {
-        Ok(Response::new(
-            files::export(&*self.runtime, &request.into_inner()).await?,
-        ))
+        files::export(&*self.runtime, &request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> Answer<CommitReply> {
-        Ok(Response::new(
-            files::commit(&*self.runtime, request.into_inner()).await?,
-        ))
+        files::commit(&*self.runtime, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn image_pull(
@@ -192,9 +221,9 @@ impl Node for NodeService {
         request: Request<ImageResolveRequest>,
     ) -> Answer<ImageResolveReply> {
         let (images, credentials) = (self.images.clone(), self.credentials.clone());
-        Ok(Response::new(
-            images::resolve(images, credentials, request.into_inner()).await?,
-        ))
+        images::resolve(images, credentials, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn image_build(
@@ -269,16 +298,16 @@ impl Node for NodeService {
         let reference = request.get_ref().reference.as_slice();
         self.check_access(request.extensions(), reference).await?;
         let images = self.images.clone();
-        Ok(Response::new(
-            images::list(images, request.into_inner()).await?,
-        ))
+        images::list(images, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn image_load(&self, request: Request<Streaming<ImageBytes>>) -> Answer<ImageListReply> {
         let images = self.images.clone();
-        Ok(Response::new(
-            images::load(images, request.into_inner()).await?,
-        ))
+        images::load(images, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn image_save(
@@ -291,11 +320,17 @@ impl Node for NodeService {
         Ok(Response::new(images::save(images, request.into_inner())))
     }
 
+    async fn image_tag(&self, request: Request<ImageTagRequest>) -> Answer<Done> {
+        images::tag(self.images.clone(), request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
     async fn image_remove(&self, request: Request<ImageRemoveRequest>) -> Answer<ImageListReply> {
         let images = self.images.clone();
-        Ok(Response::new(
-            images::remove(images, request.into_inner()).await?,
-        ))
+        images::remove(images, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {

@@ -240,12 +240,15 @@ pub struct SetMembershipRequest {
 pub struct WatchRequest {
     #[prost(string, optional, tag = "1")]
     pub stack: ::core::option::Option<::prost::alloc::string::String>,
+    /// also standalone containers, and all networks, volumes and nodes
+    #[prost(bool, tag = "2")]
+    pub everything: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchEvent {
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    #[prost(oneof = "watch_event::Kind", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "watch_event::Kind", tags = "2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<watch_event::Kind>,
 }
 /// Nested message and enum types in `WatchEvent`.
@@ -266,6 +269,9 @@ pub mod watch_event {
         /// a service with its tasks
         #[prost(message, tag = "6")]
         Service(super::ServiceChanged),
+        /// \[cluster::view::Object\]; only with `everything`
+        #[prost(bytes, tag = "7")]
+        ObjectsJson(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

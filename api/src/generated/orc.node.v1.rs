@@ -67,6 +67,9 @@ pub struct ExecStart {
     /// run the command in the background, without output and exit code
     #[prost(bool, tag = "11")]
     pub detached: bool,
+    /// the input of the main process stays open when that of the client ends
+    #[prost(bool, tag = "12")]
+    pub keeps_stdin: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecInput {
@@ -135,6 +138,11 @@ pub struct Done {}
 pub struct TaskRequest {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub status_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {
@@ -634,6 +642,15 @@ pub struct BuildCacheReply {
 pub struct ImageListRequest {
     #[prost(string, optional, tag = "1")]
     pub reference: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub with_config: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageTagRequest {
+    #[prost(string, tag = "1")]
+    pub reference: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Image {
@@ -653,6 +670,9 @@ pub struct Image {
     /// when it last got one of its names
     #[prost(uint64, tag = "7")]
     pub named_at_ms: u64,
+    /// the OCI configuration; only with `with_config`
+    #[prost(bytes = "vec", tag = "8")]
+    pub config_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageListReply {
@@ -949,6 +969,25 @@ pub mod node_client {
             let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Pause");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Pause"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the status of a task with its PID and its last health checks, which the cluster's state does not hold.
+        pub async fn inspect(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TaskRequest>,
+        ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Inspect");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Inspect"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn top(
@@ -1426,6 +1465,27 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ImageSave"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Gives an image another name.
+        pub async fn image_tag(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImageTagRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/ImageTag",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "ImageTag"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn image_remove(
             &mut self,
             request: impl tonic::IntoRequest<super::ImageRemoveRequest>,
@@ -1625,6 +1685,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::PauseRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Returns the status of a task with its PID and its last health checks, which the cluster's state does not hold.
+        async fn inspect(
+            &self,
+            request: tonic::Request<super::TaskRequest>,
+        ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>;
         async fn top(
             &self,
             request: tonic::Request<super::TaskRequest>,
@@ -1792,6 +1857,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::ImageSaveRequest>,
         ) -> std::result::Result<tonic::Response<Self::ImageSaveStream>, tonic::Status>;
+        /// Gives an image another name.
+        async fn image_tag(
+            &self,
+            request: tonic::Request<super::ImageTagRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         async fn image_remove(
             &self,
             request: tonic::Request<super::ImageRemoveRequest>,
@@ -2121,6 +2191,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PauseSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Inspect" => {
+                    #[allow(non_camel_case_types)]
+                    struct InspectSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::TaskRequest>
+                    for InspectSvc<T> {
+                        type Response = super::InspectReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::inspect(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InspectSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -3068,6 +3181,49 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/ImageTag" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImageTagSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::ImageTagRequest>
+                    for ImageTagSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImageTagRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::image_tag(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImageTagSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -34,6 +34,14 @@ struct Whoami {
 impl Dispatch for Whoami {
     type SessionStream = tokio_stream::Pending<Result<Assignment, Status>>;
     type GetBlobStream = Stream<BlobData>;
+    type ObserveStream = Stream<crate::dispatch::Observed>;
+
+    async fn observe(
+        &self,
+        _: Request<crate::dispatch::ObserveRequest>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
 
     async fn session(
         &self,

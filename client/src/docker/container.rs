@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
-use cluster::{ContainerState, Health, Timestamp};
+use cluster::{ContainerState, Health, Task, Timestamp};
 use serde_json::{Value, json};
 
 use super::cut;
@@ -163,7 +163,6 @@ impl About<'_> {
     fn labels(&self, row: &Row<'_>) -> String {
         let task = &row.task.task;
         let compose = &task.spec.compose;
-        let own = |name: &str, value: String| format!("com.docker.compose.{name}={value}");
         let from_image = task
             .container()
             .and_then(|container| self.image_labels.get(&container.image));
@@ -180,28 +179,8 @@ impl About<'_> {
         );
         let mut labels =
             Vec::from_iter(merged.iter().map(|(name, value)| format!("{name}={value}")));
-        let depends: Vec<&str> = compose.depends_on.keys().map(String::as_str).collect();
-        let one_off = if task.spec.one_off.is_some() {
-            "True"
-        } else {
-            "False"
-        };
-        labels.extend([
-            own("project", task.service.stack.0.clone()),
-            own("service", row.service.to_owned()),
-            own("container-number", task.slot.to_string()),
-            own("oneoff", one_off.to_owned()),
-            own("config-hash", task.spec.hash.clone()),
-            own("depends_on", depends.join(",")),
-            own(
-                "image",
-                task.container()
-                    .map_or_else(String::new, |container| container.image.clone()),
-            ),
-        ]);
-        if let Some(stack) = self.stack.filter(|stack| !stack.config_files.is_empty()) {
-            labels.push(own("project.config_files", stack.config_files.join(",")));
-        }
+        let files = self.stack.map_or(&[][..], |stack| &stack.config_files);
+        labels.extend(compose_labels(task, files).map(|(name, value)| format!("{name}={value}")));
         labels.join(",")
     }
 
@@ -217,14 +196,56 @@ impl About<'_> {
     }
 }
 
-/// Returns the status column: `Up 3 seconds (healthy)`.
+/// Returns the labels that Docker Compose gives a container. `files` are the Compose files of its stack.
+pub fn compose_labels(
+    task: &Task,
+    files: &[String],
+) -> impl Iterator<Item = (String, String)> + use<> {
+    let one_off = task.spec.one_off.as_ref();
+    let depends: Vec<&str> = task
+        .spec
+        .compose
+        .depends_on
+        .keys()
+        .map(String::as_str)
+        .collect();
+    let labels = [
+        ("project", task.service.stack.0.clone()),
+        (
+            "service",
+            one_off
+                .map_or(&task.service.service, |one_off| &one_off.service)
+                .clone(),
+        ),
+        ("container-number", task.slot.to_string()),
+        ("oneoff", one_off.map_or("False", |_| "True").to_owned()),
+        ("config-hash", task.spec.hash.clone()),
+        ("depends_on", depends.join(",")),
+        (
+            "image",
+            task.container()
+                .map_or_else(String::new, |container| container.image.clone()),
+        ),
+    ];
+    let files = (!files.is_empty()).then(|| ("project.config_files", files.join(",")));
+    labels
+        .into_iter()
+        .chain(files)
+        .map(|(name, value)| (format!("com.docker.compose.{name}"), value))
+}
+
 fn status(row: &Row<'_>, now: Timestamp) -> String {
-    let task = &row.task.task;
     if row.words.state == "removing" {
-        return "Removal In Progress".to_owned();
+        "Removal In Progress".to_owned()
     } else if row.words.state == crate::task_text::UNKNOWN {
-        return "Unknown".to_owned();
+        "Unknown".to_owned()
+    } else {
+        status_text(&row.task.task, now)
     }
+}
+
+/// Returns the status of a container whose node answers: `Up 3 seconds (healthy)`.
+pub fn status_text(task: &Task, now: Timestamp) -> String {
     let Some(container) = task.container() else {
         return "Created".to_owned();
     };
@@ -261,7 +282,7 @@ fn health(row: &Row<'_>) -> &'static str {
 }
 
 /// Returns the host addresses of a published port. By default it has one of each family.
-fn hosts(port: &PublishedPort) -> Vec<IpAddr> {
+pub fn hosts(port: &PublishedPort) -> Vec<IpAddr> {
     match port.host_ip {
         Some(ip) => vec![ip],
         None => vec![

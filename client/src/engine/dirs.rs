@@ -93,6 +93,21 @@ impl Dirs {
         self.run.join("engine.sock")
     }
 
+    /// Returns the path of the socket for Docker's API.
+    pub fn docker_socket(&self) -> PathBuf {
+        self.run.join("docker.sock")
+    }
+
+    /// Returns the directory for the files of Docker's API.
+    pub fn docker_api(&self) -> PathBuf {
+        self.data.join("docker-api")
+    }
+
+    /// Returns the file that keeps an idle engine running for the clients of Docker's API, which cannot start it.
+    pub fn docker_api_in_use(&self) -> PathBuf {
+        self.docker_api().join("in-use")
+    }
+
     /// Returns the lock that the engine holds while it runs.
     pub fn engine_lock(&self) -> PathBuf {
         self.data.join("engine.lock")

@@ -131,7 +131,8 @@ fn binds(project: &Project) -> Vec<Bind<'_>> {
             .map(move |(index, mount)| (name.as_str(), index, mount))
     });
     mounts
-        .filter(|(_, _, mount)| mount.kind == MountKind::Bind)
+        // orc provides the socket of Docker's API.
+        .filter(|(_, _, mount)| mount.kind == MountKind::Bind && !cluster::mounts_api_socket(mount))
         .filter_map(|(service, index, mount)| {
             Some(Bind {
                 service,

@@ -128,6 +128,11 @@ impl WaitCondition {
             {
                 "unchanged".clone_into(&mut step.note);
             }
+            if let Some(access) = crate::docker::access::text(service)
+                .filter(|_| step.status == Status::Done && self.goal != Goal::Stopped)
+            {
+                step.note = format!("{}   {access}", step.note).trim_start().to_owned();
+            }
             renderer.update(&format!("2 {name}"), step);
         }
         convergence

@@ -56,6 +56,7 @@ impl Explanation {
         };
         match (blocker.stage, blocker.state) {
             ("requested", _) => "is not requested to run",
+            ("docker", _) => "needs more access to Docker's API",
             ("placed", _) => "is waiting for a node",
             ("dependencies", _) => "is waiting for its dependencies",
             ("image", StageState::Failed) => "has no image",

@@ -12,6 +12,7 @@ use compose_spec::Condition;
 pub use explanation::{Explanation, Stage, StageState};
 
 use self::StageState::{Failed, Waiting};
+use crate::docker::access;
 use crate::pick::replica_name;
 use crate::pulls::Pulls;
 use crate::task_text::{span, waiting_for_owner};
@@ -120,7 +121,11 @@ impl Explainer<'_> {
                     .warnings()
                     .map(|text| stage("data", StageState::Ok, text)),
             );
+            let refusal = access::refusal(self.service, task);
+            let level = access::text(self.service).filter(|_| refusal.is_none());
+            stages.extend(level.map(|text| stage("docker", StageState::Ok, text)));
             self.add_task(task, &mut stages);
+            stages.extend(refusal.map(|text| stage("docker", StageState::Failed, text)));
             Explanation {
                 name: replica_name(self.name, task.task.slot),
                 stages,

@@ -68,6 +68,7 @@ impl Step<'_> {
         }
         service.host_ports.extend(host_ports);
         self.touch_allocations(key);
+        self.update_container_task(key);
         Ok(())
     }
 }

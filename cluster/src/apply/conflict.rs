@@ -1,7 +1,5 @@
 //! Checks that a new spec does not conflict with existing stacks.
 
-use std::collections::BTreeMap;
-
 use crate::apply::claims::Claims;
 use crate::apply::{address, check_version, conflict, conflict_with_hint};
 use crate::{
@@ -89,7 +87,8 @@ pub(super) fn check_services(
     };
     let mut claims = Claims::new(state.has_several_nodes());
     for (key, spec) in new_services {
-        for network in spec.networks.keys() {
+        // Standalone containers can join the networks of all stacks.
+        for network in spec.networks.keys().filter(|_| !name.is_standalone()) {
             if !stack.networks.values().any(|known| known.name == *network) {
                 return Err(Refusal::NotFound {
                     object: format!("network `{network}` in stack `{name}`"),
@@ -98,15 +97,9 @@ pub(super) fn check_services(
         }
         claims.add((*key).clone(), spec)?;
     }
-    let empty_spec = StackSpec {
-        name: name.clone(),
-        services: BTreeMap::new(),
-        networks: BTreeMap::new(),
-        volumes: BTreeMap::new(),
-    };
     let unchanged = ApplyStack {
         partial: true,
-        ..ApplyStack::new(empty_spec)
+        ..ApplyStack::empty(name)
     };
     for (other, service) in state.services() {
         // A service without replicas holds no ports, so its one-offs may use them.
@@ -202,10 +195,10 @@ pub(super) fn is_unaffected(key: &ServiceKey, service: &Service, request: &Apply
 }
 
 pub(super) fn describe(key: &ServiceKey, request: &ApplyStack) -> String {
-    if key.stack == request.spec.name {
+    if key.stack == request.spec.name && !key.stack.is_standalone() {
         format!("service `{}`", key.service)
     } else {
-        format!("service `{}` of stack `{}`", key.service, key.stack)
+        key.describe()
     }
 }
 

@@ -49,6 +49,7 @@ impl Step<'_> {
         }
         self.drop_former_addresses(&task.service, task.slot);
         self.release_anonymous(&task);
+        self.end_container(&task.service);
         self.state
             .touched
             .networks
@@ -134,6 +135,7 @@ impl Step<'_> {
                 .networks
                 .extend(service.networks().cloned());
             self.touch_nodes_in(service.networks());
+            self.remove_volumes_of(&service.spec);
         }
         self.state.touched.capacity_freed = true;
         self.touch_service(key);

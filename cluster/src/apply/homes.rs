@@ -17,9 +17,11 @@ impl Step<'_> {
             .tasks
             .get(&id)
             .filter(|task| task.replaces.is_none() || task.gate == Gate::Open);
-        let Some(task) =
-            task.filter(|task| self.state.tracks_data() && !task.spec.compose.volumes.is_empty())
-        else {
+        let Some(task) = task.filter(|task| {
+            self.state.tracks_data()
+                && !task.spec.compose.volumes.is_empty()
+                && task.spec.standalone().is_none()
+        }) else {
             return;
         };
         // All replicas share a home, also if templates give each its own directory.

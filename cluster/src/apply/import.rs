@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use std::collections::BTreeMap;
+
 use crate::apply::{Step, conflict_with_hint};
 use crate::import::Import;
 use crate::index::Index;
@@ -48,6 +50,8 @@ impl Step<'_> {
         {
             own.networks.extend(brought.networks);
             own.volumes.extend(brought.volumes);
+            own.services.extend(BTreeMap::clone(&brought.services));
+            own.docker_grants.extend(brought.docker_grants);
         }
         state
             .stacks

@@ -27,6 +27,7 @@ mod run;
 mod slots;
 mod source;
 mod stack;
+mod standalone;
 mod stored_file;
 mod token;
 mod touch;

@@ -93,7 +93,7 @@ impl Step<'_> {
     }
 
     /// Records that the node now has the task's networks and volumes.
-    fn occupy(&mut self, task: &Task) {
+    pub(super) fn occupy(&mut self, task: &Task) {
         let tracks_data = self.state.tracks_data();
         for endpoint in &task.endpoints {
             let Some(network) = self.state.networks.get_mut(&endpoint.network) else {
@@ -129,7 +129,8 @@ fn expand(
     service: &Service,
     (id, new): (TaskId, &NewTask),
 ) -> (std::sync::Arc<ServiceSpec>, Vec<crate::VolumeSpec>) {
-    if !state.tracks_data() {
+    // Docker expands templates only in the services of a swarm.
+    if !state.tracks_data() || service.spec.standalone().is_some() {
         return (service.spec.clone(), Vec::new());
     }
     let templates = Templates {
@@ -189,6 +190,9 @@ fn check_new_task(
         }
         let network = state.networks.get(name);
         let Some((_, addresses)) = network.zip(addresses.and_then(|a| a.get(name))) else {
+            if service.spec.standalone().is_some() {
+                continue;
+            }
             return Err(conflict(format!(
                 "{key}.{slot} has no address in network `{name}`"
             )));

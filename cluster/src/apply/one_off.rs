@@ -13,21 +13,15 @@ impl Step<'_> {
         spec: ServiceSpec,
         held: bool,
     ) -> Result<(), Refusal> {
-        if spec.one_off.is_none() {
+        if spec.one_off.is_none() || spec.standalone().is_some() {
             return Err(conflict(format!("service {key} is not a one-off")));
         }
         let mut spec = Arc::new(spec);
         self.state.resolve_files(&mut spec)?;
         super::conflict::check_services(self.state, &[(&key, &spec)])?;
-        let nothing = crate::StackSpec {
-            name: key.stack.clone(),
-            services: Default::default(),
-            networks: Default::default(),
-            volumes: Default::default(),
-        };
         let request = ApplyStack {
             no_start: held,
-            ..ApplyStack::new(nothing)
+            ..ApplyStack::empty(&key.stack)
         };
         let service = Service {
             replicas: 1,

@@ -151,6 +151,7 @@ impl Step<'_> {
             self.restart_dependents_once(&service);
         }
         self.end_one_off(&service);
+        self.release_ports(id);
     }
 
     /// Records that a node has removed a network, unless it was assigned a new task in it since.
@@ -175,13 +176,22 @@ impl Step<'_> {
 impl TaskStatus {
     /// Drops the fields that managers before [`crate::ClusterVersion::DATA`] do not read.
     pub(crate) fn drop_tracking(&mut self) {
-        (self.volumes, self.warning) = Default::default();
+        (self.volumes, self.warning, self.exposed, self.docker_api) = Default::default();
     }
 
     /// Cuts texts that come from containers to their limit.
     pub fn shorten(&mut self) {
         self.volumes.truncate(limits::REPORTED_VOLUMES);
-        self.warning.iter_mut().for_each(cut);
+        self.exposed.truncate(limits::PORTS);
+        self.networks.truncate(limits::NETWORKS);
+        let refused = self
+            .docker_api
+            .iter_mut()
+            .flat_map(|used| &mut used.refused);
+        refused
+            .chain(&mut self.warning)
+            .chain(&mut self.exposed)
+            .for_each(cut);
         if let Some(problem) = &mut self.problem {
             cut(&mut problem.message);
         }

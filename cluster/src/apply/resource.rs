@@ -18,6 +18,8 @@ impl Step<'_> {
             ResourceAction::CreateFile { key, file } => self.create_file(key, file),
             ResourceAction::RemoveFile(key) => self.remove_file(&key),
             ResourceAction::Data(action) => self.change_data(action),
+            ResourceAction::Container(service, action) => self.change_container(&service, action),
+            ResourceAction::GrantDockerApi(key, is_full) => self.grant_docker_api(key, is_full),
         }
     }
 
@@ -50,33 +52,43 @@ impl Step<'_> {
     }
 
     fn create_volume(&mut self, spec: VolumeSpec) -> Result<(), Refusal> {
-        let name = spec.name.clone();
-        match self.state.volumes.get(&name) {
-            Some(found) if found.removing => {
-                return Err(conflict_with_hint(
-                    format!("volume `{name}` is being removed"),
-                    "try again in a moment",
-                ));
-            }
-            Some(found) if !found.spec.has_same_data(&spec) => {
-                return Err(conflict(format!(
-                    "volume `{name}` exists with a different driver or options"
-                )));
-            }
-            Some(_) => return Ok(()),
-            None if self.state.volumes.len() >= limits::VOLUMES => {
-                return Err(conflict(format!(
-                    "there are already {} volumes, which is the limit",
-                    limits::VOLUMES
-                )));
-            }
-            None => {}
-        }
-        self.standalone();
-        let volume = Volume::new(spec, StackName::standalone(), self.at, self.version);
-        self.state.volumes.insert(name.clone(), volume);
-        self.touch_volume(&name);
+        self.check_new_volume(&spec, 1)?;
+        self.add_volume(spec);
         Ok(())
+    }
+
+    /// Checks one of `count` volumes that are created together, unless they exist.
+    pub(super) fn check_new_volume(&self, spec: &VolumeSpec, count: usize) -> Result<(), Refusal> {
+        let name = &spec.name;
+        match self.state.volumes.get(name) {
+            Some(found) if found.removing => Err(conflict_with_hint(
+                format!("volume `{name}` is being removed"),
+                "try again in a moment",
+            )),
+            Some(found) if !spec.compose.external && !found.spec.has_same_data(spec) => {
+                Err(conflict(format!(
+                    "volume `{name}` exists with a different driver or options"
+                )))
+            }
+            None if spec.compose.external => Err(Refusal::NotFound {
+                object: format!("volume `{name}`"),
+            }),
+            None if self.state.volumes.len() + count > limits::VOLUMES => Err(conflict(format!(
+                "there are already {} volumes, which is the limit",
+                limits::VOLUMES
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn add_volume(&mut self, spec: VolumeSpec) {
+        let name = spec.name.clone();
+        if !self.state.volumes.contains_key(&name) {
+            self.standalone();
+            let volume = Volume::new(spec, StackName::standalone(), self.at, self.version);
+            self.state.volumes.insert(name.clone(), volume);
+            self.touch_volume(&name);
+        }
     }
 
     fn remove_network(&mut self, name: &NetworkName) -> Result<(), Refusal> {
@@ -151,7 +163,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn standalone(&mut self) -> &mut Stack {
+    pub(super) fn standalone(&mut self) -> &mut Stack {
         let (version, at) = (self.version, self.at);
         self.state
             .stacks
@@ -164,11 +176,11 @@ fn refuse_while_used(object: &str, users: &[ServiceKey]) -> Result<(), Refusal> 
     let Some(first) = users.first() else {
         return Ok(());
     };
-    let names: Vec<String> = users
-        .iter()
-        .map(|user| format!("service `{}` of stack `{}`", user.service, user.stack))
-        .collect();
-    let hint = format!("remove the containers first: `orc -p {} down`", first.stack);
+    let names = Vec::from_iter(users.iter().map(ServiceKey::describe));
+    let hint = match first.stack.is_standalone() {
+        true => "remove the containers first with `docker rm`".to_owned(),
+        false => format!("remove the containers first: `orc -p {} down`", first.stack),
+    };
     Err(conflict_with_hint(
         format!("{object} is used by {}", names.join(", ")),
         &hint,

@@ -107,10 +107,7 @@ impl Step<'_> {
                 .find(|volume| volumes.contains(volume))
             {
                 return Err(conflict_with_hint(
-                    format!(
-                        "volume `{volume}` is used by service `{}` of stack `{}`",
-                        key.service, key.stack
-                    ),
+                    format!("volume `{volume}` is used by {}", key.describe()),
                     "take that stack down first, or omit `-v`",
                 ));
             }

@@ -22,7 +22,7 @@ pub use assignments::{WrongVersion, host_names};
 pub use group::{GroupView, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
-pub use resources::{FileView, Member, NetworkView, Resources, VolumeView};
+pub use resources::{FileView, Member, NetworkView, Object, Resources, VolumeView};
 pub use session::Report;
 
 /// Everything that a manager sends to an agent. It is sent completely when a session opens, and then as
@@ -180,6 +180,12 @@ pub struct ServiceView {
     pub tasks: BTreeMap<TaskId, TaskView>,
     /// The slots that are waiting for a task, with the reason.
     pub pending: BTreeMap<u32, Wait>,
+    /// The virtual address in each network, for `endpoint_mode: vip`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub vips: BTreeMap<NetworkName, IpAddr>,
+    /// What its containers may do with Docker's API, if they ask for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker_access: Option<crate::Access>,
 }
 
 /// A task as users see it.

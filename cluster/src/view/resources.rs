@@ -27,6 +27,18 @@ pub struct Resources {
     pub node_names: BTreeMap<NodeId, String>,
 }
 
+/// A new, changed or removed object that does not belong to one stack's view.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Object {
+    /// A network.
+    Network(NetworkName, Option<Network>),
+    /// A volume.
+    Volume(crate::VolumeName, Option<Volume>),
+    /// A node.
+    Node(NodeId, Option<crate::Node>),
+}
+
 /// A secret or config and its users.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FileView {

@@ -96,6 +96,8 @@ impl State {
             removing: service.removing,
             ports: service.published_ports(),
             orphan: service.orphan,
+            vips: service.vips.clone(),
+            docker_access: self.docker_access(key, &service.spec),
             update: service.update.as_ref().map(|update| update.state.clone()),
             tasks: self
                 .tasks_of(key)

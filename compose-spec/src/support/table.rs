@@ -217,10 +217,7 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.tmpfs", Supported),
     ("services.*.tty", Supported),
     ("services.*.ulimits", Supported),
-    (
-        "services.*.use_api_socket",
-        Planned("orc has no API for containers"),
-    ),
+    ("services.*.use_api_socket", Supported),
     ("services.*.user", Supported),
     ("services.*.userns_mode", Supported),
     ("services.*.uts", Supported),
@@ -269,9 +266,5 @@ pub(super) const CLUSTER: &[(&str, Support)] = &[
     (
         "services.*.runtime",
         Requires("the runtime on every node that may run the service"),
-    ),
-    (
-        "services.*.use_api_socket",
-        Refused("each node has its own socket"),
     ),
 ];

@@ -218,5 +218,4 @@ pub(super) const SAME_AS_UNSET: &[(&str, &str)] = &[
     ("configs.*.external", "false"),
     ("secrets.*.external", "false"),
     ("services.*.oom_kill_disable", "false"),
-    ("services.*.use_api_socket", "false"),
 ];

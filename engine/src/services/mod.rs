@@ -1,6 +1,7 @@
 //! The services of an engine. On a single machine and on a manager, they are a manager and an agent in one process; on a
 //! worker, only an agent.
 
+mod docker;
 mod routers;
 mod sources;
 pub(crate) mod start;
@@ -9,11 +10,12 @@ use std::time::Duration;
 
 use agent::Agent;
 use api::clients::Clients;
+use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
 use gitops::Follower;
 use manager::{Group, Manager};
 use tokio::net::UnixListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::idle::idle_for;
@@ -30,6 +32,8 @@ pub(crate) struct Services {
     agent: Agent,
     /// `None` on a single machine.
     identity: Option<api::SharedIdentity>,
+    /// The sockets of containers, until they are served.
+    task_sockets: Option<mpsc::UnboundedReceiver<agent::TaskSocket>>,
     /// Set when the server for users must stop.
     stop: watch::Sender<bool>,
     /// Work that ends with the services.
@@ -52,8 +56,9 @@ impl Services {
     /// Serves users until `end` is done or the engine's membership changes. Returns whether the services must start
     /// again. The result of `end` says whether to stop the containers first.
     pub(crate) async fn serve(
-        self,
-        users: &std::os::unix::net::UnixListener,
+        mut self,
+        dirs: &Dirs,
+        sockets: &[std::os::unix::net::UnixListener; 2],
         idle_limit: Option<Duration>,
         end: impl Future<Output = bool>,
         ready: impl FnOnce(),
@@ -64,9 +69,12 @@ impl Services {
             return Ok(true);
         }
         let clients = Clients::default();
-        let users = users.try_clone().and_then(UnixListener::from_std);
-        let users = users.doing(|| "cannot use the engine's socket".to_owned())?;
-        let users = api::unix::serve(users, self.user_router(), clients.clone(), self.stopped());
+        let [users, docker] = sockets.each_ref().map(|socket| {
+            let listener = socket.try_clone().and_then(UnixListener::from_std);
+            listener.doing(|| "cannot use the engine's socket".to_owned())
+        });
+        let docker = self.serve_docker_api(dirs, docker?);
+        let users = api::unix::serve(users?, self.user_router(), clients.clone(), self.stopped());
         let users = tokio::spawn(users);
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
@@ -83,7 +91,8 @@ impl Services {
         let idle = async {
             match (unused, idle_limit) {
                 (Some(manager), Some(limit)) => {
-                    idle_for(manager.idle(), clients.count(), limit).await
+                    let is_needed = || docker.has_clients() || dirs.docker_api_in_use().exists();
+                    idle_for(manager.idle(), clients.count(), limit, is_needed).await
                 }
                 _ => std::future::pending().await,
             }

@@ -29,6 +29,7 @@ impl Services {
                     .as_ref()
                     .is_some_and(|file| file.roster.number.is_some()),
                 agent: self.agent.node_service(),
+                leader: membership.manager.clone(),
                 version: version(&membership.engine_id),
                 name: membership
                     .file

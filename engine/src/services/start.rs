@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use agent::{AgentConfig, MemberConfig};
+use agent::{AgentConfig, MemberConfig, TaskSocket};
 use api::{Router, SharedIdentity, tls};
 use client::engine::dirs::Dirs;
 use client::engine::identity;
@@ -13,7 +13,7 @@ use cluster::NodeId;
 use gitops::Follower;
 use manager::{GroupConfig, Manager, ManagerConfig};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -59,7 +59,7 @@ impl Services {
         {
             import::send(&dirs.data, &channel).await?;
         }
-        let config = agent_config(dirs, engine_id, node, member)?;
+        let (config, task_sockets) = agent_config(dirs, engine_id, node, member)?;
         let agent = agent::start(config, channel.clone()).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
         let mut services = Self {
@@ -81,6 +81,7 @@ impl Services {
             manager,
             agent,
             identity,
+            task_sockets: Some(task_sockets),
             stop: watch::Sender::default(),
             tasks,
         };
@@ -97,7 +98,8 @@ impl Services {
         let identity = file
             .as_ref()
             .map(|file| Arc::new(file.identity.clone()).into());
-        let config = agent_config(dirs, engine_id, node, file.as_ref().zip(identity.as_ref()))?;
+        let (config, _) =
+            agent_config(dirs, engine_id, node, file.as_ref().zip(identity.as_ref()))?;
         let mut tasks = JoinSet::new();
         let agent = agent::start(config, in_process(Router::new(), &mut tasks)).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
@@ -193,7 +195,7 @@ fn connect(
 }
 
 /// Returns a channel to services in this process. So the agent uses the same API as one on another machine.
-fn in_process(router: Router, tasks: &mut JoinSet<()>) -> Channel {
+pub(super) fn in_process(router: Router, tasks: &mut JoinSet<()>) -> Channel {
     let (channel, server) = api::in_process::pair();
     tasks.spawn(async { drop(server.serve(router).await) });
     channel
@@ -237,14 +239,15 @@ fn agent_config(
     engine_id: &str,
     node: NodeId,
     member: Member<'_>,
-) -> Outcome<AgentConfig> {
+) -> Outcome<(AgentConfig, mpsc::UnboundedReceiver<TaskSocket>)> {
+    let (api_sockets, receiver) = mpsc::unbounded_channel();
     let member = member.map(|(file, identity)| MemberConfig {
         identity: identity.clone(),
         name: file.name.clone(),
         control: file.control,
         data: file.data,
     });
-    Ok(AgentConfig {
+    let config = AgentConfig {
         data_dir: dirs.data.clone(),
         run_dir: dirs.run.clone(),
         engine_id: engine_id.to_owned(),
@@ -257,5 +260,7 @@ fn agent_config(
         docker_certs: Some(PathBuf::from("/etc/docker/certs.d")),
         docker_daemon: Some(PathBuf::from("/etc/docker/daemon.json")),
         program: None,
-    })
+        api_sockets,
+    };
+    Ok((config, receiver))
 }

@@ -134,13 +134,33 @@ impl ImageStore {
     /// # Errors
     /// The configuration of an image cannot be read.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
+        self.list_matching(|_| true)
+    }
+
+    /// Returns the OCI configuration of an image.
+    ///
+    /// # Errors
+    /// The id is invalid, or the configuration cannot be read.
+    pub fn config_json(&self, id: &str) -> Result<Vec<u8>> {
+        self.inner.blobs.read(&id.parse()?, limits::CONFIG_BYTES)
+    }
+
+    /// Does the same as [`ImageStore::list`] for the images with some ids.
+    ///
+    /// # Errors
+    /// The configuration of an image cannot be read.
+    pub fn list_matching(&self, matches: impl Fn(&str) -> bool) -> Result<Vec<ImageSummary>> {
         let index = locked(&self.inner.index).clone();
         let mut names: BTreeMap<&Digest, Vec<(&String, &Name)>> = BTreeMap::new();
         for (text, name) in &index.names {
             names.entry(&name.id).or_default().push((text, name));
         }
         let mut list = Vec::new();
-        for (id, record) in &index.images {
+        for (id, record) in index
+            .images
+            .iter()
+            .filter(|(id, _)| matches(&id.to_string()))
+        {
             let names = names.remove(id).unwrap_or_default();
             let digest = names.first().and_then(|(_, name)| name.digest.as_ref());
             list.push(ImageSummary {

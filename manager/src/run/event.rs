@@ -49,9 +49,9 @@ pub(crate) enum Event {
     Read(Box<dyn FnOnce(&ManagerCore) + Send>),
     /// A service wants to be woken after each change of the state.
     Subscribe(oneshot::Sender<watch::Receiver<()>>),
-    /// A client watches one stack or all stacks.
+    /// A client watches a part of the state.
     Watch {
-        stack: Option<StackName>,
+        scope: crate::hub::Scope,
         answer: oneshot::Sender<mpsc::Receiver<WatchResult>>,
     },
     /// An agent opened a session.

@@ -154,8 +154,8 @@ impl Loop {
             Event::Cluster { answer } => return drop(answer.send(self.cluster_view())),
             Event::Read(read) => return read(&self.core),
             Event::Subscribe(answer) => return drop(answer.send(self.hub.changed.subscribe())),
-            Event::Watch { stack, answer } => {
-                let _ = answer.send(self.hub.add(stack, self.core.state(), self.core.waits()));
+            Event::Watch { scope, answer } => {
+                let _ = answer.send(self.hub.add(scope, self.core.state(), self.core.waits()));
                 return;
             }
             Event::SessionOpened {
@@ -276,7 +276,11 @@ impl Loop {
         let state = self.core.state();
         let (is_ready, idle) = (
             self.core.is_leading() || !self.core.is_alone(),
-            state.sources.is_empty() && state.stacks.keys().all(StackName::is_standalone),
+            state.sources.is_empty()
+                && state
+                    .stacks
+                    .iter()
+                    .all(|(name, stack)| name.is_standalone() && stack.services.is_empty()),
         );
         self.status.send_if_modified(|status| {
             let changed = (status.is_ready, status.idle) != (is_ready, idle);

@@ -10,6 +10,7 @@ pub(crate) mod config_check;
 mod config_pin;
 pub(crate) mod cp;
 pub(crate) mod diff;
+pub(crate) mod docker;
 pub(crate) mod down;
 pub(crate) mod engine;
 pub(crate) mod events;
@@ -134,6 +135,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Node(command) => run_async(node::run(&command, global, output)),
         Command::Network(command) => run_async(network::run(&command, global, output)),
         Command::Volume(command) => run_async(volume::run(&command, global, output)),
+        Command::Docker(command) => run_async(docker::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),
     }
 }

@@ -30,6 +30,9 @@ pub(crate) enum Request {
     Signal { signal: i32 },
     /// Changes the size of the container's terminal. Replies: `Done` or `Failed`.
     Resize(TtySize),
+    /// Asks for the listener of [`crate::ContainerConfig::api_sockets`]. Has one descriptor, a socket to send it through.
+    /// Replies: `Done` or `Failed`.
+    ApiSocket,
     /// Connects to the container's streams. Has descriptors for output and error, and with `stdin` a third one to
     /// read input from. Replies: `Done` or `Failed`. The shim closes the connection when the container exits.
     Attach {
@@ -40,6 +43,9 @@ pub(crate) enum Request {
         /// The new size of the container's terminal.
         #[serde(default)]
         size: Option<TtySize>,
+        /// The container's input stays open when that of the client ends.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_stdin: bool,
     },
 }
 

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
 
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 use tokio::net::UnixStream;
 
 use super::validate;
 use super::{Runtime, blocking, create};
-use crate::config::{ExecConfig, TtySize};
+use crate::config::{AttachInput, ExecConfig, TtySize};
 use crate::error::{Error, Result};
 use crate::protocol::socket;
 use crate::protocol::{self, Reply, Request};
@@ -33,6 +34,23 @@ impl Runtime {
             .await?
             .wait_done()
             .await
+    }
+
+    /// Returns the listener behind the [`crate::ContainerConfig::api_sockets`] of a running container, if it has any.
+    pub async fn api_socket(&self, id: &str) -> Result<Option<UnixListener>> {
+        if !self.inner.directories(id).api_socket().exists() {
+            return Ok(None);
+        }
+        let failed =
+            |error: io::Error| Error::system("cannot receive the socket of a container")(error);
+        let (ours, shims) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
+        let mut control = self
+            .request(id, &Request::ApiSocket, &[shims.as_fd()])
+            .await?;
+        control.wait_done().await?;
+        // This does not block: the shim has sent it before its reply.
+        let (_, mut fds) = socket::receive(&ours).map_err(failed)?;
+        Ok(fds.pop().map(UnixListener::from))
     }
 
     /// Runs a command in a running container, with its namespaces, cgroup and restrictions.
@@ -77,11 +95,18 @@ impl Runtime {
     ///
     /// # Errors
     /// [`Error::NotRunning`], or an error for `stdin` if the container does not keep its input open.
-    pub async fn attach(&self, id: &str, stdin: bool, size: Option<TtySize>) -> Result<Attached> {
+    pub async fn attach(
+        &self,
+        id: &str,
+        input: AttachInput,
+        size: Option<TtySize>,
+    ) -> Result<Attached> {
+        let (stdin, keeps_stdin) = (input != AttachInput::None, input == AttachInput::Part);
         let ends = AttachEnds::new(stdin)?;
         let request = Request::Attach {
             stdin,
             lossless: false,
+            keeps_stdin,
             size,
         };
         let mut control = self.request(id, &request, &ends.fds()).await?;
@@ -89,20 +114,21 @@ impl Runtime {
         ends.attached(control)
     }
 
-    /// Connects to the streams of a container that was never started, so that no output is missed. The container
+    /// Connects to the streams of a container that is about to start, so that no output is missed. The container
     /// waits if the reader is slow. A second call replaces the first. The output ends when the container exits or fails
     /// to start.
     ///
     /// # Errors
-    /// [`Error::AlreadyRunning`] if the container was started before.
+    /// [`Error::AlreadyRunning`] if the container runs.
     pub fn attach_before_start(
         &self,
         id: &str,
-        stdin: bool,
+        input: AttachInput,
         size: Option<TtySize>,
     ) -> Result<Attached> {
+        let (stdin, keeps_stdin) = (input != AttachInput::None, input == AttachInput::Part);
         let entry = self.inner.find_entry(id)?;
-        if *entry.state.borrow() != FoundState::Created {
+        if matches!(*entry.state.borrow(), FoundState::Running(_)) {
             return Err(Error::AlreadyRunning { id: id.to_owned() });
         }
         let failed =
@@ -112,6 +138,7 @@ impl Runtime {
         let bytes = protocol::encode(&Request::Attach {
             stdin,
             lossless: true,
+            keeps_stdin,
             size,
         })
         .map_err(failed)?;

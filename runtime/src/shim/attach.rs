@@ -93,6 +93,8 @@ pub(super) struct Attachment {
     stderr: BufferedPipe,
     /// The client's input for the container.
     pub(super) stdin: Option<OwnedFd>,
+    /// Whether the end of `stdin` leaves the container's input open.
+    pub(super) keeps_stdin: bool,
     /// Whether the container waits until the client has read everything.
     lossless: bool,
 }
@@ -120,6 +122,7 @@ impl Attachment {
             stdout,
             stderr,
             stdin,
+            keeps_stdin: false,
             lossless,
         })
     }

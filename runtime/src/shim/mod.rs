@@ -4,6 +4,7 @@
 //! released in the child. It reads everything from its bundle, so it does not depend on the engine that started it.
 //! Once the program runs, it only waits in poll(2).
 
+mod api_socket;
 mod attach;
 mod backend;
 mod connection;
@@ -156,7 +157,9 @@ fn start(
     let initial_request =
         connection::take_initial_request().map_err(Error::system("cannot read standard input"))?;
     let root = prepare::mount_root(bundle)?;
-    let config = targets::adapt_mounts(&bundle.config, &root)?;
+    let mut config = bundle.config.clone();
+    let api_socket = api_socket::listen(&mut config, directories)?;
+    let config = targets::adapt_mounts(&config, &root)?;
     Preview::new(&config, &root, directories, true).check_mounts()?;
     let bundle = &Bundle {
         config,
@@ -181,17 +184,14 @@ fn start(
         ))?;
     }
     let terminal = container.terminal.take();
-    if let (
-        Some(terminal),
-        Some(Request::Attach {
+    let request = initial_request.as_ref().map(|initial| &initial.request);
+    if let Some((
+        terminal,
+        Request::Attach {
             size: Some(size), ..
-        }),
-    ) = (
-        &terminal,
-        initial_request
-            .as_ref()
-            .map(|initial_request| &initial_request.request),
-    ) {
+        },
+    )) = terminal.as_ref().zip(request)
+    {
         // Set before the start, so that the program never sees another size.
         crate::session::set_size(terminal, *size)
             .map_err(Error::system("cannot set the size of the terminal"))?;
@@ -205,6 +205,7 @@ fn start(
     container_dirs::write_json(&directories.started(), &started, false)?;
     let shim = streams.shim.with_terminal(terminal);
     let mut running = serve::Running::new(bundle, process, started, shim, cgroup.clone())?;
+    running.api_socket = api_socket;
     if let Some(initial_request) = initial_request {
         running.handle_initial_request(initial_request);
     }

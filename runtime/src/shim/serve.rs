@@ -41,6 +41,7 @@ pub(super) struct Running {
     stdin: Option<BufferedPipe>,
     terminal: bool,
     listener: UnixListener,
+    pub(super) api_socket: Option<UnixListener>,
     signals: SignalFd,
     connections: BTreeMap<u64, Connection>,
     attached: Vec<Attachment>,
@@ -97,6 +98,7 @@ impl Running {
             stdin: stdin.map_err(Error::system("cannot set up a pipe"))?,
             terminal: ends.terminal,
             listener,
+            api_socket: None,
             signals,
             connections: BTreeMap::new(),
             attached: Vec::new(),
@@ -295,7 +297,7 @@ impl Running {
             Err(Errno::AGAIN | Errno::INTR) => return,
             Ok(0) | Err(_) => {
                 attachment.stdin = None;
-                if !self.terminal {
+                if !self.terminal && !attachment.keeps_stdin {
                     self.stdin = None;
                 }
                 return;

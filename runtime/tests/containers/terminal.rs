@@ -58,7 +58,10 @@ async fn the_main_process_can_have_a_terminal() {
     let mut container = config(&runtime, "c", &["tty"]).await;
     container.tty = true;
     start(&runtime, container).await;
-    let mut attached = runtime.attach("c", true, None).await.unwrap();
+    let mut attached = runtime
+        .attach("c", runtime::AttachInput::Whole, None)
+        .await
+        .unwrap();
     runtime
         .resize("c", TtySize { rows: 11, cols: 22 })
         .await
@@ -85,7 +88,10 @@ async fn attached_input_and_its_end_reach_the_program() {
     let mut container = config(&runtime, "c", &["stdin"]).await;
     container.stdin_open = true;
     start(&runtime, container).await;
-    let mut attached = runtime.attach("c", true, None).await.unwrap();
+    let mut attached = runtime
+        .attach("c", runtime::AttachInput::Whole, None)
+        .await
+        .unwrap();
     let mut stdin = attached.stdin.take().unwrap();
     stdin.write_all(&[b'y'; 300_000]).await.unwrap();
     drop(stdin);
@@ -101,7 +107,7 @@ async fn attached_input_and_its_end_reach_the_program() {
 
     start(&runtime, config(&runtime, "c", &["stubborn"]).await).await;
     let error = runtime
-        .attach("c", true, None)
+        .attach("c", runtime::AttachInput::Whole, None)
         .await
         .err()
         .unwrap()
@@ -120,7 +126,9 @@ async fn clients_attached_before_the_start_miss_no_output() {
             .create(config(&runtime, "c", &["ls", "/etc"]).await)
             .await
             .unwrap();
-        let mut attached = runtime.attach_before_start("c", false, None).unwrap();
+        let mut attached = runtime
+            .attach_before_start("c", runtime::AttachInput::None, None)
+            .unwrap();
         let end = runtime.wait_exit("c").unwrap();
         runtime.start("c").await.unwrap();
         let mut text = String::new();
@@ -131,7 +139,9 @@ async fn clients_attached_before_the_start_miss_no_output() {
         );
         assert_eq!(end.await.unwrap().code, 0);
         assert!(
-            runtime.attach_before_start("c", false, None).is_err(),
+            runtime
+                .attach_before_start("c", runtime::AttachInput::None, None)
+                .is_err(),
             "the container has already run"
         );
         runtime.remove("c").await.unwrap();
@@ -139,7 +149,9 @@ async fn clients_attached_before_the_start_miss_no_output() {
     let mut container = config(&runtime, "c", &["no-such-program"]).await;
     container.args = vec!["no-such-program".to_owned()];
     runtime.create(container).await.unwrap();
-    let mut attached = runtime.attach_before_start("c", false, None).unwrap();
+    let mut attached = runtime
+        .attach_before_start("c", runtime::AttachInput::None, None)
+        .unwrap();
     runtime.start("c").await.unwrap_err();
     assert_eq!(
         attached
@@ -162,7 +174,9 @@ async fn terminals_have_their_size_before_the_program_starts() {
     container.tty = true;
     runtime.create(container).await.unwrap();
     let size = Some(TtySize { rows: 33, cols: 44 });
-    let mut attached = runtime.attach_before_start("c", true, size).unwrap();
+    let mut attached = runtime
+        .attach_before_start("c", runtime::AttachInput::Whole, size)
+        .unwrap();
     runtime.start("c").await.unwrap();
     let first = read_until(&mut attached.stdout, ")").await;
     assert!(first.contains("Ok((33, 44))"), "{first}");

@@ -122,7 +122,7 @@ fn fixed(
     match Pool::of(round, network).used.contains(asked) {
         false => Ok(Some(asked)),
         // A one-off of `orc run` cannot have the fixed address while its service has it.
-        true if service.spec.one_off.is_some() => Ok(None),
+        true if service.spec.one_off.is_some() && service.spec.standalone().is_none() => Ok(None),
         true => Err(WaitReason::transient(format!(
             "waiting for address {asked} in network `{name}`, which is in use"
         ))),
@@ -325,6 +325,7 @@ mod tests {
             bench.up(put).expect("nothing is there yet");
             bench.converge();
             spec.one_off = Some(OneOff {
+                standalone: None,
                 service: "web".to_owned(),
                 auto_remove: false,
             });

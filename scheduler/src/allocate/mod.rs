@@ -76,6 +76,8 @@ impl NewAllocations {
         check_volumes(round, key, service, slot)?;
         let mut new = NewAllocations::default();
         let mut addresses = BTreeMap::new();
+        let is_new_standalone =
+            service.spec.standalone().is_some() && round.state.tasks_of(key).next().is_none();
         for (name, attachment) in &service.spec.networks {
             if starts_later && is_outdated(round, key, name) {
                 continue;
@@ -96,10 +98,11 @@ impl NewAllocations {
                         && address::is_fixed_elsewhere(state, name, (key, attachment), *current))
             };
             if is_beside || !current.is_some_and(fits) {
-                addresses.insert(
-                    name.clone(),
-                    address::choose(round, network, attachment, service)?,
-                );
+                match address::choose(round, network, attachment, service) {
+                    // Docker Compose creates a container before it removes the one that has the address. Only the start waits.
+                    Err(reason) if !reason.permanent && is_new_standalone => continue,
+                    chosen => addresses.insert(name.clone(), chosen?),
+                };
             }
             let has_vip = service.vips.contains_key(name) || self.vips.contains_key(name);
             if service.spec.wants_virtual_address() && !has_vip {

@@ -11,6 +11,8 @@ use crate::wait::WaitReason;
 /// Returns whether a task on a lost node must move. A finished job does not run again.
 pub(super) fn must_reschedule(round: &Round<'_>, run: &RunState, task: &Task) -> bool {
     match run {
+        // It ends with its node, and never gets another task.
+        _ if task.spec.standalone().is_some() => !round.state.nodes.contains_key(&task.node),
         RunState::Started => !task.has_completed(),
         // A node that left the cluster cannot confirm the stop.
         RunState::Stopped(_) => !round.state.nodes.contains_key(&task.node),

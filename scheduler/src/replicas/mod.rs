@@ -149,6 +149,9 @@ impl ServicePass<'_> {
         if round.is_lost(task.node) && must_reschedule(round, run, task) {
             return self.reschedule(round, task);
         }
+        if self.connect(round, task) {
+            return false;
+        }
         match run {
             RunState::Stopped(options) => self.stop(round, task, options),
             _ if place::is_stopped_by_drain(round, task) => {
@@ -170,6 +173,27 @@ impl ServicePass<'_> {
             RunState::Started | RunState::Absent => self.run(round, task),
         }
         false
+    }
+
+    /// Allocates the addresses of a standalone container in networks that it has joined after its creation. Returns whether
+    /// everything else must wait: that changes the task, and a container does not start without its addresses.
+    fn connect(&mut self, round: &mut Round<'_>, task: &Task) -> bool {
+        if task.spec.standalone().is_none() || task.endpoints.len() == task.spec.networks.len() {
+            return false;
+        }
+        match self
+            .allocated
+            .for_slot(round, self.key, self.service, (task.slot, false, false))
+        {
+            Ok(new) => {
+                self.allocated.reserve(round, new);
+                true
+            }
+            Err(reason) => {
+                self.add_task_wait(round, task, reason);
+                self.service.run == RunState::Started && !task.is_alive()
+            }
+        }
     }
 
     /// Handles a task that is already being removed: updates its stop options, and reports the wait.

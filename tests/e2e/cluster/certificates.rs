@@ -42,7 +42,10 @@ async fn allowed(
     };
     let image = async |reference| {
         api::node_client(channel())
-            .image_list(ImageListRequest { reference })
+            .image_list(ImageListRequest {
+                with_config: false,
+                reference,
+            })
             .await
             .err()
     };

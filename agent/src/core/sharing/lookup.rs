@@ -43,7 +43,9 @@ impl AgentCore {
     fn find_owner(&self, owner: &OwnerRef, user: TaskId) -> Option<&LocalTask> {
         let matches_ref = |task: &Task| match owner {
             OwnerRef::Service(key) => task.service == *key && task.slot == SHARED_SLOT,
-            OwnerRef::Container(name) => task.container_name() == *name,
+            OwnerRef::Container(name) => {
+                task.container_name() == *name || task.id.to_string() == *name
+            }
         };
         let candidates = self
             .tasks

@@ -24,6 +24,7 @@ impl LocalTask {
             ..Record::default()
         });
         self.phase = Phase::Started;
+        self.docker_api = (!found.config.api_sockets.is_empty()).then(Default::default);
         self.join_state = JoinState::of(&found.config);
         match found.state {
             FoundState::Created => {
@@ -78,10 +79,21 @@ impl LocalTask {
             // Phases only rise, even if the agent restarts.
             self.phase = self.phase.max(status.phase.min(Phase::Started));
             self.reported = status.clone();
+            self.docker_api = status.docker_api.clone().or(self.docker_api.take());
             if self.adopted {
                 self.adopted = false;
                 self.remember_health(status, now);
             }
+        }
+        if let Some((old, new)) = self.task.as_ref().zip(task.as_ref())
+            && (old.endpoints != new.endpoints)
+        {
+            // A standalone container has joined or left a network. An action in progress may still set the old interfaces.
+            self.has_new_endpoints = true;
+            self.retry = None;
+            self.origin
+                .iter_mut()
+                .for_each(|origin| origin.networks = crate::core::translate::networks(new));
         }
         self.task = task;
     }

@@ -5,7 +5,7 @@ use cluster::{StopOptions, Timestamp};
 use super::record::Record;
 use super::restart::RestartDecision;
 use super::stop::Stop;
-use super::{Container, Files, Goal, LocalTask, Step, Todo};
+use super::{Container, Files, Goal, LocalTask, NetnsState, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::shared::RetryWait;
@@ -35,6 +35,11 @@ impl LocalTask {
             if stops_pre_start {
                 return Some((Step::StopPreStart, Action::StopPreStart(self.id)));
             }
+        }
+        if std::mem::take(&mut self.has_new_endpoints)
+            && let NetnsState::Attached(path) | NetnsState::Served(path) = &self.netns
+        {
+            self.netns = NetnsState::Made(path.clone());
         }
         if let Some(shutdown) = context.shutdown {
             return self.shut_down(shutdown, context, now).err().flatten();

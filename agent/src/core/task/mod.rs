@@ -50,6 +50,10 @@ pub(crate) struct LocalTask {
     pub(super) origin: Option<Origin>,
     pub(super) container: Container,
     pub(super) netns: NetnsState,
+    /// Whether the interfaces in `netns` must be set again.
+    pub(super) has_new_endpoints: bool,
+    /// Set if the container has the socket of orc.
+    pub(super) docker_api: Option<cluster::ApiUse>,
     pub(super) image: Option<(String, Arc<ImageConfig>)>,
     /// The ids of images that the container mounts, by reference.
     pub(super) mounted_images: BTreeMap<String, String>,
@@ -163,6 +167,8 @@ impl LocalTask {
             origin: None,
             container: Container::Absent,
             netns: NetnsState::Absent,
+            has_new_endpoints: false,
+            docker_api: None,
             image: None,
             mounted_images: BTreeMap::new(),
             blobs: BTreeMap::new(),
@@ -235,7 +241,13 @@ impl LocalTask {
             .monitor
             .as_ref()
             .is_none_or(|monitor| *monitor.state() == Health::Healthy);
-        let is_serving = is_healthy && !self.is_paused() && self.next_hook().is_none();
+        // As in Docker, the ports of a standalone container do not wait for its health.
+        let is_standalone = self
+            .task
+            .as_ref()
+            .is_some_and(|task| task.spec.standalone().is_some());
+        let is_serving =
+            (is_healthy || is_standalone) && !self.is_paused() && self.next_hook().is_none();
         LocalStatus {
             running,
             ready: running && should_run && is_serving,

@@ -44,7 +44,8 @@ impl LocalTask {
             (Step::Netns, Outcome::Path(path)) => self.netns = NetnsState::Made(path),
             (Step::Attach, _) => self.advance_netns(NetnsState::Attached),
             (Step::Dns, _) => self.advance_netns(NetnsState::Served),
-            (Step::Create, _) => {
+            (Step::Create, outcome) => {
+                self.docker_api = (outcome == Outcome::HasApiSocket).then(Default::default);
                 self.container = Container::Created;
                 self.blobs.clear();
             }

@@ -140,7 +140,7 @@ impl LocalTask {
             NetnsState::Absent | NetnsState::Left => {
                 Err(Some((Step::Netns, Action::CreateNetns(self.id))))
             }
-            NetnsState::Made(_) if isolated => Ok(()),
+            NetnsState::Made(_) if isolated && task.spec.standalone().is_none() => Ok(()),
             NetnsState::Made(_) => {
                 let networks = translate::networks(task);
                 let endpoints = translate::endpoints(task);

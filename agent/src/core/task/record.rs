@@ -83,6 +83,9 @@ pub struct Origin {
     pub volumes: Vec<VolumeName>,
     /// Networks.
     pub networks: Vec<NetworkName>,
+    /// The ports that the image exposes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<String>,
 }
 
 impl Origin {

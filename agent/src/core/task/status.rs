@@ -1,13 +1,14 @@
 //! Reports the status of a task.
 
 use cluster::{
-    CheckResult, ContainerState, ContainerStatus, Health, Phase, Problem, TaskStatus, Timestamp,
+    CheckResult, ContainerState, ContainerStatus, Health, NetworkName, Phase, Problem, TaskStatus,
+    Timestamp,
 };
 
 use super::health::Monitor;
 use super::restart::RestartDecision;
 use super::stop::Stop;
-use super::{Container, Goal, LocalTask, Step};
+use super::{Container, Goal, LocalTask, NetnsState, Step};
 use crate::core::shared::RetryState;
 
 impl LocalTask {
@@ -55,6 +56,13 @@ impl LocalTask {
                 .warning
                 .clone()
                 .or_else(|| self.reported.warning.clone()),
+            exposed: self
+                .origin
+                .as_ref()
+                .map(|origin| origin.exposed.clone())
+                .unwrap_or_default(),
+            networks: self.joined_networks(),
+            docker_api: self.docker_api.clone(),
             problem,
             stopped_generation: if self.is_fully_stopped(synced) {
                 Some(generation)
@@ -62,6 +70,22 @@ impl LocalTask {
                 self.reported.stopped_generation
             },
         })
+    }
+
+    /// Returns the networks of a standalone container. They change when its interfaces and names are ready.
+    fn joined_networks(&self) -> Vec<NetworkName> {
+        match self
+            .task
+            .as_ref()
+            .filter(|task| task.spec.standalone().is_some())
+        {
+            Some(task)
+                if matches!(self.netns, NetnsState::Served(_)) && !self.has_new_endpoints =>
+            {
+                crate::core::translate::networks(task)
+            }
+            _ => self.reported.networks.clone(),
+        }
     }
 
     fn is_pulling(&self) -> bool {

@@ -100,7 +100,12 @@ pub(super) fn uses_host_network(task: &Task) -> bool {
 /// Returns whether the task's network has only a loopback interface.
 #[must_use]
 pub(super) fn is_isolated(task: &Task) -> bool {
-    task.spec.compose.network_mode.as_deref() == Some("none")
+    match task.spec.compose.network_mode.as_deref() {
+        Some("none") => true,
+        // A standalone container can leave all its networks.
+        None | Some("bridge") => task.spec.standalone().is_some() && task.endpoints.is_empty(),
+        Some(_) => false,
+    }
 }
 
 /// Returns whether the task uses the network of another container.
@@ -145,6 +150,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         writable_copies: writable_copies(task).map(|(name, _)| name).collect(),
         volumes: mounts::named_volumes(task),
         networks: networks(task),
+        exposed: config.exposed_ports.clone(),
     })
 }
 
@@ -244,6 +250,7 @@ pub(super) fn container(
         netns: parts.netns.map(Path::to_owned),
         host_network: uses_host_network(task),
         mounts: mounts::mounts(task, origin, &parts)?,
+        api_sockets: mounts::api_sockets(task),
         files: files(task, parts.blobs, parts.gateway)?,
         host: HostNamespaces {
             cgroup: is_host(compose.cgroup.as_deref()),

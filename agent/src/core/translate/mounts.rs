@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use cluster::compose_spec::{BindOptions, Mount as ComposeMount, MountKind, TmpfsEntry};
-use cluster::{Bundle, PathKind, Place, Task, VolumeName};
+use cluster::{Bundle, DOCKER_SOCKETS, OWN_SOCKET, PathKind, Place, Task, VolumeName};
 use images::ImageConfig;
 use images::volume::VolumeDevice;
-use runtime::{Mount, MountSource, Propagation, Recursive, Tmpfs};
+use runtime::{ApiSocket, Mount, MountSource, Propagation, Recursive, Tmpfs};
 
 use super::Parts;
 use crate::core::action::TrackedMount;
@@ -170,7 +170,11 @@ pub(super) fn mounts(
 ) -> Result<Vec<Mount>, String> {
     let compose = &task.spec.compose;
     let mut list = Vec::new();
-    for mount in &compose.volumes {
+    for mount in compose
+        .volumes
+        .iter()
+        .filter(|mount| !cluster::mounts_api_socket(mount))
+    {
         if mount.kind == MountKind::Volume && mount.source.is_none() {
             continue; // Anonymous volumes follow below.
         }
@@ -207,6 +211,37 @@ pub(super) fn mounts(
     }
     list.sort_by(|a, b| a.target.cmp(&b.target));
     Ok(list)
+}
+
+/// Returns the places at which the container expects Docker's API.
+pub(super) fn api_sockets(task: &Task) -> Vec<ApiSocket> {
+    let compose = &task.spec.compose;
+    let socket = |mount: &ComposeMount| ApiSocket {
+        target: mount.target.clone(),
+        unless: mount
+            .source
+            .as_ref()
+            .filter(|path| *path != OWN_SOCKET && !compose.use_api_socket)
+            .map(PathBuf::from),
+    };
+    let mut sockets = Vec::from_iter(
+        compose
+            .volumes
+            .iter()
+            .filter(|mount| cluster::mounts_api_socket(mount))
+            .map(socket),
+    );
+    if compose.use_api_socket
+        && sockets
+            .iter()
+            .all(|socket| !DOCKER_SOCKETS.contains(&socket.target.as_str()))
+    {
+        sockets.push(ApiSocket {
+            target: DOCKER_SOCKETS[0].to_owned(),
+            unless: None,
+        });
+    }
+    sockets
 }
 
 fn source(task: &Task, mount: &ComposeMount, parts: &Parts<'_>) -> Result<MountSource, String> {

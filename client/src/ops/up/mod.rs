@@ -3,6 +3,7 @@
 //! A front end whose files are not on the disk creates the request itself. In place of `prepare`, it calls [`Up::check`],
 //! builds its images, and calls [`Up::resolve_images`].
 
+mod beside_docker;
 mod guarded;
 mod newer_images;
 mod orphans;
@@ -97,6 +98,7 @@ impl Up {
         client.check_quorum(&doing).await?;
         request.check_ports(&mut client, output).await?;
         request.warn_of_shared(&mut client, output).await?;
+        beside_docker::mention_sockets(&client.dirs, &request.put, output);
         let before = watch.view().cloned();
         if client.dirs.is_node() {
             several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)

@@ -14,7 +14,7 @@ use crate::config::{ExecConfig, TtySize};
 use crate::limits;
 use crate::protocol::{Reply, Request};
 use crate::shim::attach::Attachment;
-use crate::shim::{exec, process_config};
+use crate::shim::{api_socket, exec, process_config};
 
 /// A command in the container that has not exited.
 pub(super) struct Exec {
@@ -39,11 +39,14 @@ impl Running {
         let done = match request {
             Request::Signal { signal } => self.signal(signal),
             Request::Resize(size) => self.resize(size),
+            Request::ApiSocket => api_socket::send(self.api_socket.as_ref(), fds)
+                .map_err(|error| Failure::new(format!("cannot pass on its socket: {error}"))),
             Request::Attach {
                 stdin,
                 lossless,
                 size,
-            } => self.attach(connection, fds, stdin, lossless, size),
+                keeps_stdin,
+            } => self.attach(connection, fds, (stdin, keeps_stdin), lossless, size),
             Request::Exec(config) => match self.exec(connection, &config, fds) {
                 // The reply follows when the command runs or has failed.
                 Ok(()) => return,
@@ -91,15 +94,16 @@ impl Running {
         &mut self,
         connection: u64,
         fds: Vec<OwnedFd>,
-        stdin: bool,
+        (stdin, keeps_stdin): (bool, bool),
         lossless: bool,
         size: Option<TtySize>,
     ) -> Result<(), Failure> {
         if stdin && self.stdin.is_none() && !self.terminal {
             return Err(Failure::new("its standard input is not open"));
         }
-        let attachment = Attachment::new(connection, fds, stdin, lossless)
+        let mut attachment = Attachment::new(connection, fds, stdin, lossless)
             .map_err(|error| Failure::new(format!("cannot attach: {error}")))?;
+        attachment.keeps_stdin = keeps_stdin;
         self.attached.push(attachment);
         if let Some(size) = size {
             // Fails without a terminal, which is not an error here.

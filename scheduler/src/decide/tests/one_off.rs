@@ -13,6 +13,7 @@ fn a_one_off_does_not_affect_its_stack() {
     let mut spec = (*bench.state.service(&key("web")).unwrap().spec).clone();
     spec.compose.ports.clear();
     spec.one_off = Some(OneOff {
+        standalone: None,
         service: "web".to_owned(),
         auto_remove: false,
     });
@@ -57,6 +58,7 @@ fn abandoned_one_offs_are_removed_if_auto_remove_is_set() {
         let mut spec = (*bench.state.service(&key("web")).unwrap().spec).clone();
         spec.compose.ports.clear();
         spec.one_off = Some(OneOff {
+            standalone: None,
             service: "web".to_owned(),
             auto_remove,
         });

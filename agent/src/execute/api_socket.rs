@@ -1,0 +1,64 @@
+//! Decides whose socket a container gets for Docker's API, and passes those of orc to the engine.
+
+use std::os::unix::net::UnixListener;
+
+use cluster::TaskId;
+use runtime::{ContainerConfig, Mount};
+use tokio::sync::oneshot;
+
+use super::{ActionResult, Tools, runtime_failure};
+use crate::core::Outcome;
+
+/// The socket at which a running container expects Docker's API.
+#[derive(Debug)]
+pub struct TaskSocket {
+    /// The container's task.
+    pub task: TaskId,
+    /// Only that container can connect to it.
+    pub listener: UnixListener,
+    /// Ends when the container has exited.
+    pub exited: oneshot::Receiver<()>,
+}
+
+impl Tools {
+    /// Creates a container. Its socket is chosen now, so that it does not depend on which daemon starts first after a reboot.
+    pub(super) async fn create_container(&self, mut config: ContainerConfig) -> ActionResult {
+        for mut socket in std::mem::take(&mut config.api_sockets) {
+            match socket
+                .unless
+                .take()
+                .filter(|path| host_ops::file::is_other_socket(path, &self.run_dir))
+            {
+                Some(path) => config.mounts.push(Mount::of_socket(path, socket.target)),
+                None => config.api_sockets.push(socket),
+            }
+        }
+        let outcome = match config.api_sockets.is_empty() {
+            true => Outcome::Done,
+            false => Outcome::HasApiSocket,
+        };
+        self.runtime
+            .create(config)
+            .await
+            .map_err(|error| runtime_failure(&error))?;
+        Ok(outcome)
+    }
+
+    /// Lets the engine serve the socket of a container until the result is dropped.
+    pub(super) async fn offer_api_socket(&self, task: TaskId) -> Option<oneshot::Sender<()>> {
+        let found = self.runtime.api_socket(&task.to_string()).await;
+        // A container that has just exited needs none.
+        let listener = found
+            .inspect_err(|error| tracing::debug!(%task, "{}", crate::chain(error)))
+            .ok()??;
+        let (runs, exited) = oneshot::channel();
+        self.api_sockets
+            .send(TaskSocket {
+                task,
+                listener,
+                exited,
+            })
+            .ok()?;
+        Some(runs)
+    }
+}

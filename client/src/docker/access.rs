@@ -1,0 +1,36 @@
+//! Tells users what their services can do with Docker's API.
+
+use cluster::Access;
+use cluster::view::{ServiceView, TaskView};
+
+/// Returns the level of a task that has the socket of orc.
+fn level(service: &ServiceView, view: &TaskView) -> Option<Access> {
+    view.task
+        .status
+        .docker_api
+        .as_ref()
+        .and(service.docker_access)
+}
+
+/// Describes the level of a service, if one of its containers has the socket of orc.
+pub(crate) fn text(service: &ServiceView) -> Option<&'static str> {
+    Some(
+        match service
+            .tasks
+            .values()
+            .find_map(|view| level(service, view))?
+        {
+            Access::Read => "can read Docker's API",
+            Access::Full => "has full access to Docker's API",
+        },
+    )
+}
+
+/// Explains the request that a task's level did not allow, unless its level has been raised since.
+pub(crate) fn refusal(service: &ServiceView, view: &TaskView) -> Option<String> {
+    let request = view.task.status.docker_api.as_ref()?.refused.as_ref()?;
+    (level(service, view)? == Access::Read).then(|| {
+        let name = &view.task.service.service;
+        format!("`{request}` was refused, because the service can only read; set `use_api_socket: true`, or run `orc docker grant {name}`")
+    })
+}

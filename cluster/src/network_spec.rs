@@ -1,0 +1,50 @@
+//! The properties of a network's spec, and the network that all stacks share.
+
+use crate::{NetworkName, NetworkSpec};
+
+/// The network of all services with `network_mode: bridge` in every stack, as in Docker. It belongs to no stack and
+/// has no DNS names.
+const SHARED_NETWORK: &str = "bridge";
+
+impl NetworkName {
+    /// Returns the name of the network that all stacks share.
+    #[must_use]
+    pub fn shared() -> Self {
+        Self(SHARED_NETWORK.to_owned())
+    }
+
+    /// Returns whether this is the network that all stacks share.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.0 == SHARED_NETWORK
+    }
+}
+
+impl NetworkSpec {
+    /// Returns the spec of the network that all stacks share.
+    #[must_use]
+    pub fn shared() -> Self {
+        Self {
+            name: NetworkName::shared(),
+            compose: compose_spec::Network::default(),
+        }
+    }
+
+    /// Returns whether containers get IPv4 addresses.
+    #[must_use]
+    pub fn has_ipv4(&self) -> bool {
+        self.compose.enable_ipv4.unwrap_or(true)
+    }
+
+    /// Returns whether containers get IPv6 addresses.
+    #[must_use]
+    pub fn has_ipv6(&self) -> bool {
+        self.compose.enable_ipv6.unwrap_or(false)
+    }
+
+    /// Returns the subnets that the file defines.
+    pub fn subnets(&self) -> impl Iterator<Item = &str> {
+        let pools = self.compose.ipam.iter().flat_map(|ipam| &ipam.config);
+        pools.filter_map(|pool| pool.subnet.as_deref())
+    }
+}

@@ -1,0 +1,196 @@
+//! Requests, and the services that they become.
+
+use super::*;
+
+/// A host with the container `db`, the network `back` and the volume `old`.
+struct Host;
+
+impl Existing for Host {
+    fn container(&self, text: &str) -> Result<(TaskId, Vec<Value>)> {
+        let mounts =
+            vec![json!({"Type": "volume", "Name": "old", "Destination": "/data", "RW": true})];
+        (text == "db")
+            .then_some((TaskId(0xdb), mounts))
+            .ok_or_else(|| container::no_such_container(text))
+    }
+
+    fn network(&self, text: &str) -> Result<String> {
+        ["back", "bridge", "host", "none"]
+            .contains(&text)
+            .then(|| text.to_owned())
+            .ok_or_else(|| Error::not_found("no network"))
+    }
+
+    fn has_volume(&self, name: &str) -> bool {
+        name == "old"
+    }
+
+    fn is_api_socket(&self, path: &str) -> bool {
+        cluster::is_api_socket(path.as_ref())
+    }
+}
+
+fn translated(request: &Value) -> Result<Request> {
+    let image = crate::object(
+        json!({"Cmd": ["serve"], "Volumes": {"/data": {}}, "ExposedPorts": {"80/tcp": {}}}),
+    );
+    translate(
+        Fields::new(String::new(), request.clone())?,
+        &image,
+        NodeId(7),
+        &Host,
+    )
+}
+
+fn check(request: &str, pointer: &str, expect: &str) {
+    let spec = json!(translated(&request.parse().unwrap()).unwrap().spec);
+    assert_eq!(
+        spec.pointer(pointer),
+        Some(&expect.parse().unwrap()),
+        "{request}: {spec}"
+    );
+}
+
+#[test]
+fn fields_become_attributes() {
+    check(
+        r#"{"cmd": "echo $HOME"}"#,
+        "/compose/command",
+        r#"["echo $HOME"]"#,
+    );
+    check(r#"{"Entrypoint": [""]}"#, "/compose/entrypoint", "[]");
+    check(
+        r#"{"Env": ["A={{.Task.Slot}}", "B"]}"#,
+        "/compose/environment",
+        r#"{"A": "{{.Task.Slot}}", "B": null}"#,
+    );
+    check(
+        r#"{"WorkingDir": "/$x"}"#,
+        "/compose/working_dir",
+        r#""/$x""#,
+    );
+    check(
+        r#"{"StopTimeout": 0}"#,
+        "/compose/stop_grace_period",
+        r#""0s""#,
+    );
+    check(
+        r#"{"Healthcheck": {"Test": ["CMD", "a"], "Interval": 1500000000}}"#,
+        "/compose/healthcheck/interval",
+        r#""1.5s""#,
+    );
+    check(
+        r#"{"NetworkingConfig": {"EndpointsConfig": {"back": {"Aliases": ["a", "a"]}}}}"#,
+        "/networks/back/aliases",
+        r#"["a"]"#,
+    );
+}
+
+#[test]
+fn fields_of_the_host_become_attributes() {
+    let check = |host: &str, pointer, expect| {
+        check(&format!(r#"{{"HostConfig": {{{host}}}}}"#), pointer, expect)
+    };
+    check(r#""NanoCpus": 500000000"#, "/compose/cpus", "0.5");
+    check(
+        r#""RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 2}"#,
+        "/compose/restart",
+        r#""on-failure:2""#,
+    );
+    check(
+        r#""PublishAllPorts": true"#,
+        "/compose/ports/0/target",
+        "80",
+    );
+    check(
+        r#""NetworkMode": "container:db""#,
+        "/compose/network_mode",
+        r#""container:00000000000000db""#,
+    );
+    check(
+        r#""Binds": ["/run/docker.sock:/a.sock"]"#,
+        "/compose/volumes/0/source",
+        r#""/run/orc/docker.sock""#,
+    );
+    check(
+        r#""VolumesFrom": ["db:ro"]"#,
+        "/volumes",
+        r#"{"old": "old"}"#,
+    );
+    check(
+        r#""Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}]"#,
+        "/compose/ulimits/nofile/hard",
+        "2",
+    );
+    check(
+        r#""KernelMemory": 0, "Unknown": {"Too": ""}"#,
+        "/compose/deploy/placement/constraints",
+        r#"["node.id==00000007"]"#,
+    );
+}
+
+#[test]
+fn a_volume_of_the_image_gets_a_name_unless_something_is_mounted_there() {
+    let count = |host: Value| {
+        translated(&json!({"HostConfig": host}))
+            .unwrap()
+            .spec
+            .standalone()
+            .unwrap()
+            .anonymous
+            .len()
+    };
+    assert_eq!(count(json!({})), 1);
+    assert_eq!(count(json!({"Binds": ["/data"]})), 1);
+    assert_eq!(count(json!({"Binds": ["new:/data/"]})), 0);
+    assert_eq!(count(json!({"Tmpfs": {"/data": ""}})), 0);
+}
+
+#[test]
+fn a_refusal_names_the_field() {
+    for (request, expect) in [
+        (
+            json!({"HostConfig": {"CpusetMems": "0"}}),
+            "does not support HostConfig.CpusetMems",
+        ),
+        (
+            json!({"HostConfig": {"Mounts": [{"Type": "npipe", "Target": "/a"}]}}),
+            "HostConfig.Mounts[0].Type `npipe`",
+        ),
+        (
+            json!({"HostConfig": {"LogConfig": {"Type": "awslogs"}}}),
+            "HostConfig.LogConfig: ",
+        ),
+        (
+            json!({"HostConfig": {"Memory": "much"}}),
+            "HostConfig.Memory: ",
+        ),
+        (
+            json!({"HostConfig": {"Binds": "a:/b"}}),
+            "HostConfig.Binds: invalid type",
+        ),
+        (
+            json!({"HostConfig": {"Binds": ["../a:/b"]}}),
+            "Invalid volume name",
+        ),
+        (
+            json!({"HostConfig": {"Binds": ["a:/b", "c:/b"]}}),
+            "Duplicate mount point",
+        ),
+        (
+            json!({"HostConfig": {"AutoRemove": true, "RestartPolicy": {"Name": "always"}}}),
+            "AutoRemove",
+        ),
+        (
+            json!({"Entrypoint": [""], "Cmd": [], "Env": ["=a"]}),
+            "invalid environment variable",
+        ),
+        (json!({"HostConfig": []}), "HostConfig must be an object"),
+    ] {
+        let error = translated(&request).unwrap_err();
+        assert!(
+            error.status == 400 && error.message.contains(expect),
+            "{request}: {error:?}"
+        );
+    }
+}

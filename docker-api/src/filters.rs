@@ -1,0 +1,203 @@
+//! The parameter `filters`. An object must match one value of each filter, and all values of `label`.
+
+use std::collections::BTreeMap;
+
+use cluster::Timestamp;
+use regex::{Regex, RegexBuilder};
+use serde::Deserialize;
+
+use crate::error::{Error, Result};
+use crate::limits::PATTERN_BYTES;
+
+#[derive(Debug, Default)]
+pub(crate) struct Filters(BTreeMap<String, Vec<String>>);
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Values {
+    Set(BTreeMap<String, bool>),
+    List(Vec<String>),
+}
+
+impl Filters {
+    pub(crate) fn parse(text: &str, known: &[&str]) -> Result<Self> {
+        let parsed: Option<BTreeMap<String, Values>> =
+            serde_json::from_str(text).map_err(|_| Error::invalid("invalid filter"))?;
+        let filter = |(name, values): (String, Values)| match values {
+            _ if !known.contains(&name.as_str()) => {
+                Err(Error::invalid(format!("invalid filter '{name}'")))
+            }
+            Values::Set(set) => Ok((name, set.into_keys().collect())),
+            Values::List(list) => Ok((name, list)),
+        };
+        parsed
+            .into_iter()
+            .flatten()
+            .map(filter)
+            .collect::<Result<_>>()
+            .map(Self)
+    }
+
+    pub(crate) fn values(&self, name: &str) -> &[String] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether the filter is not set, or one of its values matches.
+    pub(crate) fn any(&self, name: &str, matches: impl Fn(&str) -> bool) -> bool {
+        self.values(name).is_empty() || self.values(name).iter().any(|value| matches(value))
+    }
+
+    pub(crate) fn is(&self, name: &str, actual: &str) -> bool {
+        self.any(name, |value| value == actual)
+    }
+
+    pub(crate) fn begins(&self, name: &str, actual: &str) -> bool {
+        self.any(name, |value| actual.starts_with(value))
+    }
+
+    /// Refuses other values than these.
+    pub(crate) fn check(&self, name: &str, valid: &[&str]) -> Result {
+        let invalid = self
+            .values(name)
+            .iter()
+            .find(|value| !valid.contains(&value.as_str()));
+        invalid.map_or(Ok(()), |value| {
+            Err(Error::invalid(format!("invalid filter '{name}={value}'")))
+        })
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>> {
+        self.check(name, &["true", "false", "1", "0", "True", "False"])?;
+        Ok(self
+            .values(name)
+            .first()
+            .map(|value| value.starts_with(['t', 'T', '1'])))
+    }
+
+    pub(crate) fn time(&self, name: &str) -> Result<Option<Timestamp>> {
+        self.values(name)
+            .first()
+            .map(|text| parse_time(text))
+            .transpose()
+    }
+
+    /// Returns a test for a filter whose values are regular expressions. An invalid one matches nothing.
+    pub(crate) fn pattern(&self, name: &str) -> impl Fn(&str) -> bool + use<> {
+        let compile = |text: &String| {
+            RegexBuilder::new(text)
+                .size_limit(PATTERN_BYTES)
+                .build()
+                .ok()
+        };
+        let patterns: Vec<Option<Regex>> = self.values(name).iter().map(compile).collect();
+        move |text| {
+            patterns.is_empty()
+                || patterns
+                    .iter()
+                    .flatten()
+                    .any(|pattern| pattern.is_match(text))
+        }
+    }
+
+    /// Applies the filters `label` and `label!`.
+    pub(crate) fn labels(&self, labels: &BTreeMap<String, String>) -> bool {
+        let unwanted = self.values("label!");
+        self.has_labels("label", labels)
+            && (unwanted.is_empty() || !self.has_labels("label!", labels))
+    }
+
+    pub(crate) fn has_labels(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.values(name)
+            .iter()
+            .all(|wanted| match wanted.split_once('=') {
+                Some((name, value)) => labels.get(name).is_some_and(|own| own == value),
+                None => labels.contains_key(wanted),
+            })
+    }
+}
+
+/// Parses seconds since 1970, a date, or a duration before now.
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp> {
+    let (seconds, decimals) = text.split_once('.').unwrap_or((text, ""));
+    let since_1970 = || {
+        let ms: u64 = format!("{decimals:0<3}").get(..3)?.parse().ok()?;
+        seconds
+            .parse::<u64>()
+            .ok()?
+            .checked_mul(1000)?
+            .checked_add(ms)
+    };
+    let date = || {
+        let local = || {
+            text.parse::<jiff::civil::DateTime>()
+                .ok()?
+                .to_zoned(jiff::tz::TimeZone::system())
+                .ok()
+        };
+        let at = text
+            .parse::<jiff::Timestamp>()
+            .ok()
+            .or_else(|| Some(local()?.timestamp()))?;
+        Some(u64::try_from(at.as_millisecond()).unwrap_or(0))
+    };
+    let ago = || {
+        Some(api::now_ms().saturating_add_signed(-(units::parse_duration(text).ok()? / 1_000_000)))
+    };
+    // Clients that have no time send the zero time of Go, which is before 1970.
+    let zero = || {
+        text.parse::<f64>()
+            .is_ok_and(|seconds| seconds < 0.0)
+            .then_some(0)
+    };
+    let ms = since_1970().or_else(zero).or_else(date).or_else(ago);
+    ms.map(Timestamp)
+        .ok_or_else(|| Error::invalid(format!("`{text}` is not a time")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_encodings_select_by_labels() {
+        let labels = BTreeMap::from([
+            ("a".to_owned(), "1".to_owned()),
+            ("b".to_owned(), String::new()),
+        ]);
+        for (text, expect) in [
+            ("null", true),
+            (r#"{"label": ["a", "b="]}"#, true),
+            (r#"{"label": {"a=1": true, "c": true}}"#, false),
+            (r#"{"label!": ["a=1"]}"#, false),
+            (r#"{"label!": ["a=2"]}"#, true),
+        ] {
+            assert_eq!(
+                Filters::parse(text, &["label", "label!"])
+                    .unwrap()
+                    .labels(&labels),
+                expect,
+                "{text}"
+            );
+        }
+        assert_eq!(
+            Filters::parse(r#"{"x": []}"#, &[]).unwrap_err().message,
+            "invalid filter 'x'"
+        );
+    }
+
+    #[test]
+    fn times_have_several_forms() {
+        for (text, expect) in [
+            ("12", Some(12_000)),
+            ("12.5", Some(12_500)),
+            ("12.000999999", Some(12_000)),
+            ("-62135596800.0", Some(0)),
+            ("1970-01-01T00:01:00Z", Some(60_000)),
+            ("99999999999999999999", None),
+            ("soon", None),
+        ] {
+            assert_eq!(parse_time(text).ok(), expect.map(Timestamp), "{text}");
+        }
+        assert!(parse_time("1h").unwrap().0 <= api::now_ms() - 3_600_000);
+    }
+}

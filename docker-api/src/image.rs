@@ -1,0 +1,416 @@
+//! The images of this node.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::node::{
+    Image, ImageBytes, ImageListRequest, ImageRemoveRequest, ImageSaveRequest, ImageTagRequest,
+};
+use cluster::{Access, Task, Timestamp};
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use crate::call::{Call, archive, json_stream, ok, status};
+use crate::container::config::hide_values;
+use crate::error::{Answer, Error, Result};
+use crate::events::Event;
+use crate::filters::Filters;
+use crate::limits::IMAGE_CONFIGS;
+use crate::{Object, locked, object, texts, time};
+
+/// Returns the whole OCI configuration of an image.
+fn document(image: &Image) -> Value {
+    serde_json::from_slice(&image.config_json).unwrap_or_default()
+}
+
+/// Returns the defaults of an image for its containers.
+pub(crate) fn config(image: &Image) -> Object {
+    object(
+        document(image)
+            .get_mut("config")
+            .map(Value::take)
+            .unwrap_or_default(),
+    )
+}
+
+/// Splits a name into its repository, and its tag or digest.
+pub(crate) fn split(name: &str) -> (&str, Option<&str>) {
+    let tagged = || name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    name.split_once('@')
+        .or_else(tagged)
+        .map_or((name, None), |(repository, tag)| (repository, Some(tag)))
+}
+
+/// Joins a repository and a tag or digest. Without one, a tag in `repository` stays.
+pub(crate) fn join(repository: &str, tag: Option<&str>) -> String {
+    match (split(repository), tag) {
+        ((name, _), Some(digest)) if digest.contains(':') => format!("{name}@{digest}"),
+        ((name, _), Some(tag)) => format!("{name}:{tag}"),
+        ((_, Some(_)), None) => repository.to_owned(),
+        ((name, None), None) => format!("{name}:latest"),
+    }
+}
+
+pub(crate) fn tags(image: &Image) -> Vec<String> {
+    image
+        .references
+        .iter()
+        .filter(|name| !name.contains('@'))
+        .map(|name| join(name, None))
+        .collect()
+}
+
+fn digests(image: &Image) -> BTreeSet<String> {
+    let first = image.references.first().into_iter();
+    let pulled = first
+        .zip(&image.digests)
+        .map(|(name, digest)| join(name, Some(digest)));
+    image
+        .references
+        .iter()
+        .filter(|name| name.contains('@'))
+        .cloned()
+        .chain(pulled)
+        .collect()
+}
+
+impl Call {
+    pub(crate) async fn images(&self, reference: Option<&str>) -> Result<Vec<Image>> {
+        let request = ImageListRequest {
+            reference: reference.map(str::to_owned),
+            with_config: true,
+        };
+        Ok(self
+            .client()
+            .node
+            .image_list(request)
+            .await?
+            .into_inner()
+            .images)
+    }
+
+    pub(crate) async fn image(&self, name: &str) -> Result<Image> {
+        let missing = || Error::not_found(format!("No such image: {}", join(name, None)));
+        self.images(Some(name)).await?.pop().ok_or_else(missing)
+    }
+
+    /// Returns the `config` of an image by its id, if this node has the image.
+    pub(crate) async fn image_config(&self, id: &str) -> Option<Arc<Object>> {
+        if let Some(known) = locked(&self.api.image_configs).get(id) {
+            return Some(known.clone());
+        }
+        let found = Arc::new(config(
+            &self
+                .image(Some(id).filter(|id| !id.is_empty())?)
+                .await
+                .ok()?,
+        ));
+        let mut known = locked(&self.api.image_configs);
+        if known.len() >= IMAGE_CONFIGS {
+            known.clear();
+        }
+        known.insert(id.to_owned(), found.clone());
+        Some(found)
+    }
+
+    /// Does the same for the task of a stack. A standalone container has taken its defaults when it was created.
+    pub(crate) async fn image_config_of(&self, task: &Task) -> Option<Arc<Object>> {
+        self.image_config(
+            &task
+                .container()
+                .filter(|_| task.spec.standalone().is_none())?
+                .image,
+        )
+        .await
+    }
+
+    pub(crate) fn record_image(&self, action: &str, id: &str, name: &str) {
+        self.api
+            .record(Event::now("image", action, id.to_owned()).with("name", name));
+    }
+
+    fn users_of_image(&self, id: &str) -> usize {
+        self.view()
+            .containers(Some(self.api.config.node))
+            .filter(|found| found.status.image == id)
+            .count()
+    }
+
+    pub(crate) async fn remove_image(&self, name: &str, force: bool) -> Result<Vec<Value>> {
+        let id = self.image(name).await?.id;
+        let reply = self
+            .client()
+            .node
+            .image_remove(ImageRemoveRequest {
+                references: vec![name.to_owned()],
+                force,
+            })
+            .await;
+        let reply = reply.map_err(|status| match Error::from(status) {
+            error if error.status == StatusCode::CONFLICT => Error::conflict(format!(
+                "conflict: unable to delete {name} - {}",
+                error.message
+            )),
+            error => error,
+        })?;
+        let mut changes = Vec::new();
+        for removed in reply.into_inner().images {
+            for name in &removed.references {
+                let name = name
+                    .trim_start_matches("docker.io/")
+                    .trim_start_matches("library/");
+                self.record_image("untag", &id, name);
+                changes.push(json!({"Untagged": name}));
+            }
+            if !removed.id.is_empty() {
+                self.record_image("delete", &id, &id);
+                changes.push(json!({"Deleted": id}));
+            }
+        }
+        Ok(changes)
+    }
+}
+
+/// Returns whether a name matches a pattern in which `*` and `?` stand for characters other than `/`.
+fn is_match(pattern: &str, name: &str) -> bool {
+    let pattern = regex::escape(pattern)
+        .replace(r"\*", "[^/]*")
+        .replace(r"\?", "[^/]");
+    regex::Regex::new(&format!("^{pattern}$"))
+        .is_ok_and(|pattern| pattern.is_match(name) || pattern.is_match(split(name).0))
+}
+
+/// Returns the images that match, the newest first.
+pub(crate) async fn rows(call: &Call, filters: &Filters) -> Result<Vec<Value>> {
+    let (dangling, mut before, mut since) = (
+        filters.flag("dangling")?,
+        filters.time("until")?.map(|until| until.0),
+        None,
+    );
+    for (name, bound) in [("before", &mut before), ("since", &mut since)] {
+        if let Some(other) = filters.values(name).first() {
+            *bound = Some(call.image(other).await?.created_at_ms);
+        }
+    }
+    let mut images = call.images(None).await?;
+    images.sort_by_key(|image| Reverse(image.created_at_ms));
+    let patterns = Vec::from_iter(
+        filters
+            .values("reference")
+            .iter()
+            .map(String::as_str)
+            .chain(call.text("filter")),
+    );
+    let is_wanted = |name: &String| {
+        patterns.is_empty() || patterns.iter().any(|pattern| is_match(pattern, name))
+    };
+    let row = |image: Image| {
+        let labels = texts(config(&image).get("Labels"));
+        let (tags, digests) = (
+            Vec::from_iter(tags(&image).into_iter().filter(is_wanted)),
+            Vec::from_iter(digests(&image).into_iter().filter(is_wanted)),
+        );
+        let matches = (patterns.is_empty() || !tags.is_empty() || !digests.is_empty())
+            && dangling.is_none_or(|dangling| dangling == image.references.is_empty())
+            && before.is_none_or(|before| image.created_at_ms < before)
+            && since.is_none_or(|since| image.created_at_ms > since)
+            && filters.labels(&labels);
+        matches.then(|| json!({
+            "Id": image.id, "ParentId": "", "RepoTags": tags, "RepoDigests": digests, "Created": image.created_at_ms / 1000, "Labels": labels,
+            "Size": image.size_bytes, "VirtualSize": image.size_bytes, "SharedSize": -1, "Containers": call.users_of_image(&image.id),
+        }))
+    };
+    Ok(images.into_iter().filter_map(row).collect())
+}
+
+pub(crate) async fn list(call: Call) -> Answer {
+    ok(rows(
+        &call,
+        &call.filters(&["before", "dangling", "label", "reference", "since", "until"])?,
+    )
+    .await?)
+}
+
+pub(crate) async fn inspect(call: Call) -> Answer {
+    let image = call.image(&call.name).await?;
+    let document = document(&image);
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let mut defaults = object(
+        json!({"Hostname": "", "User": "", "WorkingDir": "", "Env": null, "Cmd": null, "Entrypoint": null, "Volumes": null, "Labels": null, "OnBuild": null}),
+    );
+    defaults.extend(config(&image));
+    if call.access == Access::Read {
+        // The triggers of an image can set variables, too.
+        defaults.insert("OnBuild".to_owned(), Value::Null);
+        hide_values(&mut defaults);
+    }
+    let last_step = document["history"]
+        .as_array()
+        .and_then(|steps| steps.last())
+        .unwrap_or(&Value::Null);
+    ok(json!({
+        "Id": image.id, "RepoTags": tags(&image), "RepoDigests": digests(&image), "Parent": "", "DockerVersion": "",
+        "Comment": text(&last_step["comment"]), "Created": time(Timestamp(image.created_at_ms)), "Author": text(&document["author"]),
+        "Config": defaults, "Architecture": text(&document["architecture"]), "Os": text(&document["os"]),
+        "Size": image.size_bytes, "VirtualSize": image.size_bytes, "GraphDriver": {"Name": "overlay2", "Data": {}},
+        "RootFS": {"Type": "layers", "Layers": document["rootfs"]["diff_ids"]}, "Metadata": {"LastTagTime": time(Timestamp(image.named_at_ms))},
+    }))
+}
+
+pub(crate) async fn history(call: Call) -> Answer {
+    let image = call.image(&call.name).await?;
+    let step = |step: &Value| {
+        let text = |name: &str| step[name].as_str().unwrap_or_default();
+        let created = text("created")
+            .parse::<jiff::Timestamp>()
+            .unwrap_or_default()
+            .as_second();
+        json!({"Id": "<missing>", "Created": created, "CreatedBy": text("created_by"), "Comment": text("comment"), "Tags": null, "Size": 0})
+    };
+    let mut steps = Vec::from_iter(
+        document(&image)["history"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .rev()
+            .map(step),
+    );
+    if let Some(last) = steps.first_mut() {
+        (last["Id"], last["Tags"]) = (json!(image.id), json!(tags(&image)));
+    }
+    ok(steps)
+}
+
+pub(crate) async fn tag(call: Call) -> Answer {
+    let (id, name) = (
+        call.image(&call.name).await?.id,
+        join(call.required("repo")?, call.text("tag")),
+    );
+    call.client()
+        .node
+        .image_tag(ImageTagRequest {
+            reference: id.clone(),
+            name: name.clone(),
+        })
+        .await?;
+    call.record_image("tag", &id, &name);
+    status(StatusCode::CREATED)
+}
+
+pub(crate) async fn remove(call: Call) -> Answer {
+    ok(call.remove_image(&call.name, call.flag("force")).await?)
+}
+
+pub(crate) async fn prune(call: Call) -> Answer {
+    let filters = call.filters(&["dangling", "label", "label!", "until"])?;
+    let (only_dangling, until) = (
+        filters.flag("dangling")?.unwrap_or(true),
+        filters.time("until")?,
+    );
+    let (mut changes, mut bytes) = (Vec::new(), 0);
+    for image in call.images(None).await? {
+        let is_unused = (image.references.is_empty() || !only_dangling)
+            && call.users_of_image(&image.id) == 0
+            && until.is_none_or(|until| image.created_at_ms < until.0)
+            && filters.labels(&texts(config(&image).get("Labels")));
+        let names = if image.references.is_empty() {
+            std::slice::from_ref(&image.id)
+        } else {
+            &image.references
+        };
+        for name in names.iter().filter(|_| is_unused) {
+            // The store refuses images that it still needs.
+            changes.extend(call.remove_image(name, false).await.unwrap_or_default());
+        }
+        bytes += changes
+            .last()
+            .filter(|last| last["Deleted"] == image.id)
+            .map_or(0, |_| image.size_bytes);
+    }
+    ok(json!({"ImagesDeleted": changes, "SpaceReclaimed": bytes}))
+}
+
+pub(crate) async fn load(call: Call) -> Answer {
+    let parts = call.body_as(|data| ImageBytes { data });
+    let loaded = call
+        .client()
+        .node
+        .image_load(parts)
+        .await?
+        .into_inner()
+        .images;
+    json_stream(|sink| async move {
+        for image in loaded {
+            call.record_image("load", &image.id, &image.id);
+            let names = Vec::from_iter(
+                tags(&image)
+                    .iter()
+                    .map(|name| format!("Loaded image: {name}\n")),
+            );
+            for line in if names.is_empty() {
+                vec![format!("Loaded image ID: {}\n", image.id)]
+            } else {
+                names
+            } {
+                sink.json(json!({"stream": line})).await?;
+            }
+        }
+        Ok(())
+    })
+}
+
+pub(crate) async fn save(call: Call) -> Answer {
+    let mut references = Vec::new();
+    for name in call
+        .all("names")
+        .chain([call.name.as_str()])
+        .filter(|name| !name.is_empty())
+    {
+        // A repository stands for all its tags.
+        let all = call
+            .images(None)
+            .await?
+            .iter()
+            .flat_map(tags)
+            .filter(|tag| split(tag).0 == name)
+            .collect::<Vec<_>>();
+        if all.is_empty() {
+            call.image(name).await?;
+            references.push(name.to_owned());
+        }
+        references.extend(all);
+    }
+    Ok(archive(
+        call.client()
+            .node
+            .image_save(ImageSaveRequest { references })
+            .await?
+            .into_inner(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_joined_and_matched_as_in_docker() {
+        for (repository, tag, expect) in [
+            ("host:5000/app", None, "host:5000/app:latest"),
+            ("app:1", None, "app:1"),
+            ("app:1", Some("2"), "app:2"),
+            ("app", Some("sha256:ab"), "app@sha256:ab"),
+        ] {
+            assert_eq!(join(repository, tag), expect);
+        }
+        for (pattern, expect) in [
+            ("team/app", true),
+            ("*/a?p:1*", true),
+            ("*", false),
+            ("team/app:2", false),
+        ] {
+            assert_eq!(is_match(pattern, "team/app:1.0"), expect, "{pattern}");
+        }
+    }
+}

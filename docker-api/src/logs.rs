@@ -1,0 +1,200 @@
+//! The logs of containers, tasks and services.
+
+use api::node::{LogLine, LogsRequest};
+use bytes::Bytes;
+use client::Client;
+use cluster::view::TaskView;
+use cluster::{TaskId, Timestamp};
+
+use crate::call::{Call, Sink, produce, stream};
+use crate::error::{Answer, Error, Result};
+use crate::limits::STREAM_PARTS;
+use crate::relay::Streams;
+use crate::view::View;
+use crate::{Api, swarm, time};
+
+/// The lines that a client wants, and their form.
+#[derive(Clone)]
+pub(crate) struct Selection {
+    request: LogsRequest,
+    streams: Streams,
+    timestamps: bool,
+}
+
+impl Selection {
+    pub(crate) fn until_now(streams: Streams) -> Self {
+        let request = LogsRequest {
+            until_ms: Some(api::now_ms() + 1),
+            ..LogsRequest::default()
+        };
+        Self {
+            request,
+            streams,
+            timestamps: false,
+        }
+    }
+
+    fn of(call: &Call, tty: bool) -> Result<Self> {
+        let streams = Streams {
+            stdout: call.flag("stdout"),
+            stderr: call.flag("stderr"),
+            tty,
+        };
+        if !streams.stdout && !streams.stderr {
+            return Err(Error::invalid(
+                "Bad parameters: you must choose at least one stream",
+            ));
+        }
+        let until_ms = call.time("until")?.map(|until| until.0 + 1);
+        let request = LogsRequest {
+            tasks: Vec::new(),
+            follow: call.flag("follow") && until_ms.is_none_or(|until| until > api::now_ms()),
+            tail: call.text("tail").and_then(|tail| tail.parse().ok()),
+            since_ms: call.time("since")?.map(|since| since.0),
+            until_ms,
+        };
+        Ok(Self {
+            request,
+            streams,
+            timestamps: call.flag("timestamps"),
+        })
+    }
+
+    /// Sends the lines of a task, each after `details`. Unlike the agent's stream, this one ends when the container exits.
+    pub(crate) async fn send(
+        &self,
+        api: &Api,
+        mut client: Client,
+        task: TaskId,
+        details: &str,
+        sink: &Sink,
+    ) -> Result {
+        let has_exited = |view: &View| {
+            view.container(task)
+                .is_none_or(|found| !found.status.is_alive() && !found.service.removing)
+        };
+        let follow = self.request.follow && !has_exited(&api.view.borrow());
+        let mut request = LogsRequest {
+            tasks: vec![task.to_string()],
+            follow,
+            ..self.request.clone()
+        };
+        let mut last = LogLine {
+            at_ms: api::now_ms(),
+            ..LogLine::default()
+        };
+        loop {
+            let mut lines = client
+                .node
+                .logs(client.request(request.clone()))
+                .await?
+                .into_inner();
+            let mut end =
+                std::pin::pin!(self.end(api.until(|view| has_exited(view).then_some(()))));
+            loop {
+                let line = tokio::select! {
+                    biased;
+                    line = lines.message() => line?,
+                    () = &mut end, if request.follow => break,
+                };
+                let Some(line) = line else { return Ok(()) };
+                if line.seq > last.seq {
+                    let stamp = if self.timestamps {
+                        time(Timestamp(line.at_ms)) + " "
+                    } else {
+                        String::new()
+                    };
+                    if let Some(frame) = self.streams.frame(
+                        line.stderr,
+                        &[stamp.as_bytes(), details.as_bytes(), &line.line].concat(),
+                    ) {
+                        sink.send(frame).await?;
+                    }
+                    last = line;
+                }
+            }
+            // The last lines may still be on their way, so they are read from the file.
+            request.follow = false;
+            if last.seq > 0 || request.tail == Some(0) {
+                (request.tail, request.since_ms) = (None, Some(last.at_ms));
+            }
+        }
+    }
+
+    async fn end(&self, exit: impl Future<Output = ()>) {
+        let left = self
+            .request
+            .until_ms
+            .map_or(u64::MAX, |until| until.saturating_sub(api::now_ms()));
+        let _ = tokio::time::timeout(std::time::Duration::from_millis(left), exit).await;
+    }
+}
+
+pub(crate) async fn of_container(call: Call) -> Answer {
+    let view = call.task()?;
+    if view
+        .task
+        .spec
+        .compose
+        .logging
+        .as_ref()
+        .is_some_and(|logging| logging.driver.as_deref() == Some("none"))
+    {
+        return Err(Error::not_implemented(
+            "configured logging driver does not support reading",
+        ));
+    }
+    of_tasks(call, vec![view], false).await
+}
+
+pub(crate) async fn of_task(call: Call) -> Answer {
+    let (view, details) = (
+        swarm::find_task(&call.view(), &call.name)?.clone(),
+        call.flag("details"),
+    );
+    of_tasks(call, vec![view], details).await
+}
+
+pub(crate) async fn of_service(call: Call) -> Answer {
+    let views = Vec::from_iter(
+        swarm::find_service(&call.view(), &call.name)?
+            .1
+            .tasks
+            .values()
+            .filter(|view| !view.is_node_down)
+            .cloned(),
+    );
+    let details = call.flag("details");
+    of_tasks(call, views, details).await
+}
+
+async fn of_tasks(call: Call, views: Vec<TaskView>, with_details: bool) -> Answer {
+    let selection = Selection::of(&call, views.iter().any(|view| view.task.spec.compose.tty))?;
+    let mut sources = Vec::new();
+    for view in &views {
+        let (task, service) = (&view.task, swarm::service_id(&view.task.service));
+        let details = format!(
+            "com.docker.swarm.node.id={},com.docker.swarm.service.id={service},com.docker.swarm.task.id={} ",
+            task.node, task.id
+        );
+        sources.push((
+            call.client_at(view).await?,
+            task.id,
+            if with_details { details } else { String::new() },
+        ));
+    }
+    let content_type = selection.streams.content_type(&call);
+    stream(
+        content_type,
+        produce(
+            STREAM_PARTS,
+            |_| Bytes::new(),
+            |sink| async move {
+                let all = sources.iter().map(|(client, task, details)| {
+                    selection.send(&call.api, client.clone(), *task, details, &sink)
+                });
+                futures_util::future::try_join_all(all).await.map(drop)
+            },
+        ),
+    )
+}

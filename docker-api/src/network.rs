@@ -1,0 +1,394 @@
+//! Networks, including Docker's own three.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cluster::view::{Member, NetworkView};
+use cluster::{ContainerAction, Network, NetworkName, ResourceAction};
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use crate::call::{Call, created, no_content, ok, status};
+use crate::compose_file::{ComposeFile, check_name};
+use crate::create::{attachment, renamed};
+use crate::error::{Answer, Error, Result};
+use crate::fields::without_zeros;
+use crate::view::View;
+use crate::{container, hash_id, object, texts, time};
+
+/// The networks that always exist, with their drivers.
+const PREDEFINED: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
+
+pub(crate) fn id(name: &str) -> String {
+    hash_id(&format!("network {name}"))
+}
+
+fn is_predefined(name: &str) -> bool {
+    PREDEFINED.iter().any(|(own, _)| *own == name)
+}
+
+fn names(view: &View) -> BTreeSet<&str> {
+    PREDEFINED
+        .iter()
+        .map(|(name, _)| *name)
+        .chain(view.networks.keys().map(|name| name.0.as_str()))
+        .collect()
+}
+
+/// Returns the name of a network, given that name or the beginning of its id.
+pub(crate) fn find(view: &View, text: &str) -> Result<String> {
+    let names = names(view);
+    let mut by_id = names
+        .iter()
+        .filter(|name| !text.is_empty() && id(name).starts_with(text));
+    match names
+        .get(text)
+        .map_or_else(|| (by_id.next(), by_id.next()), |name| (Some(name), None))
+    {
+        (Some(name), None) => Ok((*name).to_owned()),
+        (Some(_), Some(_)) => Err(Error::invalid(format!("network {text} is ambiguous"))),
+        (None, _) => Err(Error::not_found(format!("network {text} not found"))),
+    }
+}
+
+pub(crate) fn prefix_length(network: &Network, address: IpAddr) -> Option<u8> {
+    network
+        .subnets()
+        .find(|subnet| subnet.contains(&address))
+        .map(|subnet| subnet.prefix_len())
+}
+
+fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
+    let key = NetworkName(name.to_owned());
+    let Some(network) = view.networks.get(&key) else {
+        return json!({
+            "Name": name, "Id": id(name), "Created": time(None), "Scope": "local", "EnableIPv6": false, "Internal": false, "Attachable": false,
+            "Driver": PREDEFINED.iter().find(|(own, _)| *own == name).map(|(_, driver)| driver), "Ingress": false, "ConfigOnly": false,
+            "IPAM": {"Driver": "default", "Options": null, "Config": []}, "ConfigFrom": {"Network": ""}, "Containers": {}, "Options": {}, "Labels": {},
+        });
+    };
+    let mut details = client::docker::network::details(&NetworkView {
+        network: network.clone(),
+        users: Vec::new(),
+        containers,
+    });
+    let members = object(details["Containers"].take()).into_iter();
+    details["Containers"] = members
+        .filter_map(|(task, member)| Some((container::id(task.parse().ok()?), member)))
+        .collect();
+    // Proxies for Swarm ignore the networks of other scopes.
+    let has_services = view
+        .services
+        .values()
+        .any(|service| service.spec.one_off.is_none() && service.spec.networks.contains_key(&key));
+    (details["Id"], details["Scope"]) = (
+        json!(id(name)),
+        json!(if has_services && !key.is_shared() {
+            "swarm"
+        } else {
+            "local"
+        }),
+    );
+    details
+}
+
+fn is_used(view: &View, name: &str) -> bool {
+    view.services
+        .values()
+        .any(|service| !service.removing && service.spec.networks.keys().any(|own| own.0 == name))
+}
+
+pub(crate) async fn list(call: Call) -> Answer {
+    let filters = call.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
+    filters.check("type", &["builtin", "custom"])?;
+    let (has_name, dangling, view) = (
+        filters.pattern("name"),
+        filters.flag("dangling")?,
+        call.view(),
+    );
+    let named = names(&view).into_iter().filter(|name| {
+        has_name(name)
+            && filters.begins("id", &id(name))
+            && filters.is(
+                "type",
+                if is_predefined(name) {
+                    "builtin"
+                } else {
+                    "custom"
+                },
+            )
+            && dangling
+                .is_none_or(|dangling| dangling == (!is_predefined(name) && !is_used(&view, name)))
+    });
+    let matches = |network: &Value| {
+        filters.any("driver", |driver| network["Driver"] == driver)
+            && filters.any("scope", |scope| network["Scope"] == scope)
+            && filters.labels(&texts(network.get("Labels")))
+    };
+    ok(Vec::from_iter(
+        named
+            .map(|name| describe(&view, name, Vec::new()))
+            .filter(matches),
+    ))
+}
+
+pub(crate) async fn inspect(call: Call) -> Answer {
+    let view = call.view();
+    let name = find(&view, &call.name)?;
+    let members = view
+        .containers(call.node)
+        .filter(|found| found.status.is_alive())
+        .filter_map(|found| {
+            let endpoint = found
+                .view
+                .task
+                .endpoints
+                .iter()
+                .find(|endpoint| endpoint.network.0 == name)?;
+            Some(Member {
+                task: found.view.task.id,
+                name: found.name().to_owned(),
+                addresses: endpoint.addresses(),
+            })
+        });
+    let network = describe(&view, &name, members.collect());
+    match call
+        .text("scope")
+        .is_none_or(|scope| network["Scope"] == scope)
+    {
+        true => ok(network),
+        false => Err(Error::not_found(format!("network {name} not found"))),
+    }
+}
+
+pub(crate) async fn create(call: Call) -> Answer {
+    let mut fields = call.fields().await?;
+    let name = fields.text("Name")?;
+    check_name("network", &name)?;
+    if is_predefined(&name) {
+        return Err(Error::forbidden(format!(
+            "{name} is a pre-defined network and cannot be created"
+        )));
+    } else if names(&call.view()).contains(name.as_str()) {
+        return Err(Error::conflict(format!(
+            "network with name {name} already exists"
+        )));
+    }
+    let mut file = ComposeFile::new();
+    file.begin("networks", &name);
+    for (field, attribute) in [
+        ("Driver", "driver"),
+        ("Options", "driver_opts"),
+        ("Internal", "internal"),
+        ("Attachable", "attachable"),
+        ("EnableIPv6", "enable_ipv6"),
+    ] {
+        file.set(field.to_owned(), attribute, fields.take(field));
+    }
+    let (labels, mut ipam): (BTreeMap<String, String>, _) =
+        (fields.get("Labels")?, fields.object("IPAM")?);
+    let pool = [
+        ("Subnet", "subnet"),
+        ("IPRange", "ip_range"),
+        ("Gateway", "gateway"),
+        ("AuxiliaryAddresses", "aux_addresses"),
+    ];
+    let pools = ipam
+        .objects("Config")?
+        .into_iter()
+        .map(|fields| renamed(fields, &pool))
+        .collect::<Result<Vec<_>>>()?;
+    file.set(
+        "IPAM.Config".to_owned(),
+        "ipam",
+        without_zeros(json!({"config": pools})),
+    );
+    ipam.only("Driver", &["default"])?;
+    ipam.finish()?;
+    // Each network can span all nodes.
+    fields.skip(&["CheckDuplicate", "Scope", "EnableIPv4"]);
+    fields.finish()?;
+    let mut spec = file
+        .load()?
+        .networks
+        .remove(&name)
+        .ok_or_else(|| Error::invalid(format!("a network cannot be named {name}")))?;
+    spec.compose.labels = labels;
+    let key = spec.name.clone();
+    call.change(&ResourceAction::CreateNetwork(Box::new(spec)))
+        .await?;
+    if call
+        .soon(|view| view.networks.contains_key(&key).then_some(Ok(())))
+        .await
+        .is_err()
+    {
+        call.change(&ResourceAction::RemoveNetwork(key)).await?;
+        return Err(Error::failed(
+            "all predefined address pools have been fully subnetted",
+        ));
+    }
+    created(&json!({"Id": id(&name), "Warning": ""}))
+}
+
+async fn remove_network(call: &Call, name: &str) -> Result {
+    if is_predefined(name) {
+        return Err(Error::forbidden(format!(
+            "{name} is a pre-defined network and cannot be removed"
+        )));
+    }
+    // As in Docker, stopped containers do not keep a network.
+    let key = NetworkName(name.to_owned());
+    let users = Vec::from_iter(
+        call.view()
+            .containers(None)
+            .filter(|found| {
+                found.service.spec.networks.contains_key(&key) && !found.service.removing
+            })
+            .map(|found| (found.view.clone(), found.is_running())),
+    );
+    if let Some((user, _)) = users
+        .iter()
+        .find(|(user, is_running)| *is_running || user.task.spec.standalone().is_none())
+    {
+        return Err(Error::forbidden(format!(
+            "error while removing network: network {name} id {} has active endpoints: {}",
+            id(name),
+            user.container_name
+        )));
+    }
+    for (user, _) in &users {
+        call.change_container(user, ContainerAction::Disconnect(key.clone()), "`networks`")
+            .await?;
+    }
+    call.change(&ResourceAction::RemoveNetwork(key.clone()))
+        .await?;
+    call.soon(|view| {
+        view.networks
+            .get(&key)
+            .is_none_or(|network| !network.removing)
+            .then_some(Ok(()))
+    })
+    .await
+}
+
+pub(crate) async fn remove(call: Call) -> Answer {
+    let name = find(&call.view(), &call.name)?;
+    remove_network(&call, &name).await?;
+    no_content()
+}
+
+/// Removes the unused networks that no stack has created.
+pub(crate) async fn prune(call: Call) -> Answer {
+    let filters = call.filters(&["label", "label!", "until"])?;
+    let until = filters.time("until")?;
+    let unused = {
+        let view = call.view();
+        let own = view.networks.values().filter(|network| {
+            network.stack.is_standalone() && !is_used(&view, &network.spec.name.0)
+        });
+        let matching = own.filter(|network| {
+            until.is_none_or(|until| network.created_at < until)
+                && filters.labels(&network.spec.compose.labels)
+        });
+        Vec::from_iter(matching.map(|network| network.spec.name.0.clone()))
+    };
+    let mut deleted = Vec::new();
+    for name in unused {
+        deleted.extend(remove_network(&call, &name).await.is_ok().then_some(name));
+    }
+    ok(json!({"NetworksDeleted": deleted}))
+}
+
+pub(crate) async fn connect(mut call: Call) -> Answer {
+    let mut fields = call.fields().await?;
+    let network = NetworkName(find(&call.view(), &call.name)?);
+    call.name = fields.text("Container")?;
+    let (view, settings) = (call.task()?, attachment(fields.object("EndpointConfig")?)?);
+    fields.finish()?;
+    if view.task.spec.networks.contains_key(&network) {
+        return Err(Error::forbidden(format!(
+            "endpoint with name {} already exists in network {network}",
+            view.container_name
+        )));
+    } else if view
+        .task
+        .spec
+        .compose
+        .network_mode
+        .as_ref()
+        .is_some_and(|mode| mode != "bridge")
+        || matches!(network.0.as_str(), "host" | "none")
+    {
+        return Err(Error::invalid(
+            "a container in the network `host` or `none`, or in that of another container, cannot be connected to another network",
+        ));
+    }
+    call.change_container(
+        &view,
+        ContainerAction::Connect(network.clone(), Box::new(settings)),
+        "`networks`",
+    )
+    .await?;
+    let connected = call.soon(|state| {
+        let Some(found) = state.task(view.task.id) else {
+            return Some(Err(container::no_such_container(&call.name)));
+        };
+        let is_connected = found
+            .task
+            .endpoints
+            .iter()
+            .any(|endpoint| endpoint.network == network);
+        let refusal = || {
+            found.waits.as_ref().filter(|wait| {
+                wait.permanent || found.task.is_alive() && state.networks.contains_key(&network)
+            })
+        };
+        is_connected
+            .then_some(Ok(()))
+            .or_else(|| Some(Err(Error::invalid(refusal()?.reason.clone()))))
+    });
+    if let Err(error) = connected.await {
+        call.change_container(&view, ContainerAction::Disconnect(network), "`networks`")
+            .await?;
+        return Err(error);
+    }
+    wait_for_interfaces(&call, &view, &network, true).await
+}
+
+pub(crate) async fn disconnect(mut call: Call) -> Answer {
+    let mut fields = call.fields().await?;
+    let network = NetworkName(find(&call.view(), &call.name)?);
+    call.name = fields.text("Container")?;
+    let view = call.task()?;
+    call.change_container(
+        &view,
+        ContainerAction::Disconnect(network.clone()),
+        "`networks`",
+    )
+    .await?;
+    wait_for_interfaces(&call, &view, &network, false).await
+}
+
+/// Waits until the agent has added or removed the interface, because the client may use it at once.
+async fn wait_for_interfaces(
+    call: &Call,
+    view: &cluster::view::TaskView,
+    network: &NetworkName,
+    exists: bool,
+) -> Answer {
+    call.soon(|state| {
+        let Some(found) = state
+            .container(view.task.id)
+            .filter(|found| found.view.task.status.networks.contains(network) != exists)
+        else {
+            return Some(Ok(()));
+        };
+        found
+            .view
+            .task
+            .problem()
+            .map(|problem| Err(Error::failed(problem.message.clone())))
+    })
+    .await?;
+    status(StatusCode::OK)
+}

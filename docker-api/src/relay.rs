@@ -1,0 +1,142 @@
+//! Connects a client to the streams of a process, on a connection that has left HTTP.
+
+use std::io::ErrorKind;
+
+use api::node::exec_input::Kind as Input;
+use api::node::exec_output::Kind as Output;
+use api::node::{ExecInput, ExecOutput, ExecStart};
+use axum::response::IntoResponse;
+use bytes::{BufMut, Bytes};
+use http::StatusCode;
+use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::call::{Call, stream};
+use crate::error::Answer;
+use crate::limits::STREAM_PARTS;
+
+/// The output that a client wants, and its form.
+#[derive(Clone, Copy)]
+pub(crate) struct Streams {
+    pub(crate) stdout: bool,
+    pub(crate) stderr: bool,
+    /// The output of a terminal is raw. Other output is in frames, which name their stream.
+    pub(crate) tty: bool,
+}
+
+impl Streams {
+    /// Returns the bytes to send, if the client wants this stream.
+    pub(crate) fn frame(self, is_stderr: bool, bytes: &[u8]) -> Option<Bytes> {
+        let mut frame = Vec::with_capacity(bytes.len() + 8);
+        if !self.tty {
+            frame.put_slice(&[1 + u8::from(is_stderr), 0, 0, 0]);
+            frame.put_u32(bytes.len().try_into().ok()?);
+        }
+        frame.put_slice(bytes);
+        if is_stderr { self.stderr } else { self.stdout }.then(|| frame.into())
+    }
+
+    pub(crate) fn frame_of(self, output: &ExecOutput) -> Option<Bytes> {
+        match output.kind.as_ref()? {
+            Output::Stdout(bytes) => self.frame(false, bytes),
+            Output::Stderr(bytes) => self.frame(true, bytes),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn content_type(self, call: &Call) -> &'static str {
+        match self.tty || call.minor < 42 {
+            true => "application/vnd.docker.raw-stream",
+            false => "application/vnd.docker.multiplexed-stream",
+        }
+    }
+}
+
+pub(crate) fn input(kind: Input) -> ExecInput {
+    ExecInput { kind: Some(kind) }
+}
+
+/// Creates the input of a process, which begins with its start.
+pub(crate) fn inputs(start: ExecStart) -> (mpsc::Sender<ExecInput>, ReceiverStream<ExecInput>) {
+    let (sender, receiver) = mpsc::channel(STREAM_PARTS);
+    // The channel is new and has room.
+    let _ = sender.try_send(input(Input::Start(start)));
+    (sender, ReceiverStream::new(receiver))
+}
+
+/// Sends `output` to the client, and its input to `stdin`. A client that asks for no upgrade only gets the output.
+pub(crate) fn relay(
+    call: &Call,
+    streams: Streams,
+    mut output: mpsc::Receiver<Bytes>,
+    stdin: Option<mpsc::Sender<ExecInput>>,
+) -> Answer {
+    let content_type = streams.content_type(call);
+    let Some(upgrade) = call.head.extensions.get::<OnUpgrade>().cloned() else {
+        return stream(content_type, output);
+    };
+    let connection = call.connection.clone();
+    tokio::spawn(async move {
+        let (reader, mut writer) = tokio::io::split(TokioIo::new(upgrade.await.ok()?));
+        let write = async {
+            while let Some(bytes) = output.recv().await {
+                writer.write_all(&bytes).await.ok()?;
+            }
+            writer.shutdown().await.ok()
+        };
+        // The end of the input does not end the output. Only a client that has closed both directions is gone.
+        let read = async {
+            forward(reader, stdin).await;
+            let socket = UnixStream::from_std(connection.socket.try_clone().ok()?.into()).ok()?;
+            while !socket
+                .ready(Interest::WRITABLE)
+                .await
+                .ok()?
+                .is_write_closed()
+            {
+                // This makes the next wait last until something changes.
+                let _ = socket.try_io(Interest::WRITABLE, || {
+                    Err::<(), _>(ErrorKind::WouldBlock.into())
+                });
+            }
+            None
+        };
+        tokio::select! {
+            ended = write => ended,
+            ended = read => ended,
+        }
+    });
+    Ok((
+        StatusCode::SWITCHING_PROTOCOLS,
+        [
+            (CONNECTION, "Upgrade"),
+            (UPGRADE, "tcp"),
+            (CONTENT_TYPE, content_type),
+        ],
+    )
+        .into_response())
+}
+
+async fn forward(mut reader: impl AsyncRead + Unpin, stdin: Option<mpsc::Sender<ExecInput>>) {
+    let mut buffer = vec![0; api::limits::CHUNK_BYTES / 4];
+    loop {
+        let count = reader.read(&mut buffer).await.unwrap_or(0);
+        let next = if count == 0 {
+            Input::StdinClosed(true)
+        } else {
+            Input::Stdin(buffer[..count].to_vec())
+        };
+        if let Some(stdin) = &stdin {
+            // A process that has exited needs no input.
+            let _ = stdin.send(input(next)).await;
+        }
+        if count == 0 {
+            return;
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Volumes.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use cluster::{Access, ResourceAction, Volume, VolumeName};
+use serde_json::{Value, json};
+
+use crate::call::{Call, created, no_content, ok};
+use crate::compose_file::{ComposeFile, check_name};
+use crate::error::{Answer, Error, Result};
+use crate::view::View;
+use crate::{container, random_id, time};
+
+/// Docker's label for the volumes that `prune` removes by default.
+pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
+/// Returns the ids of the containers that use a volume.
+fn users(view: &View, name: &VolumeName) -> Vec<String> {
+    let uses = |task: &cluster::Task| {
+        task.spec
+            .volumes
+            .values()
+            .chain(&task.status.volumes)
+            .any(|own| own == name)
+    };
+    view.containers(None)
+        .filter(|found| uses(&found.view.task) && !found.service.removing)
+        .map(container::Container::id)
+        .collect()
+}
+
+fn labels(volume: &Volume) -> BTreeMap<String, String> {
+    client::docker::labels(&volume.spec.compose.labels, &volume.stack)
+}
+
+impl Call {
+    pub(crate) fn mount_point(&self, name: &VolumeName) -> PathBuf {
+        self.api
+            .config
+            .dirs
+            .data
+            .join("volumes")
+            .join(&name.0)
+            .join("_data")
+    }
+
+    /// Returns the volumes of the caller's node, and those that have no node yet.
+    fn volumes<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v Volume> {
+        let is_near = |volume: &Volume| {
+            self.node
+                .is_none_or(|node| volume.node.is_none() || volume.is_on(node))
+        };
+        view.volumes
+            .values()
+            .filter(move |volume| !volume.removing && is_near(volume))
+    }
+
+    fn describe_volume(&self, volume: &Volume) -> Value {
+        let spec = &volume.spec;
+        let options = Some(&spec.compose.driver_opts)
+            .filter(|options| self.access == Access::Full && !options.is_empty());
+        json!({
+            "Name": spec.name, "Driver": "local", "Scope": "local", "Mountpoint": self.mount_point(&spec.name),
+            "CreatedAt": time(volume.created_at), "Labels": labels(volume), "Options": options,
+        })
+    }
+
+    fn volume(&self, name: &str) -> Result<Value> {
+        let view = self.view();
+        let found = view
+            .volumes
+            .get(&VolumeName(name.to_owned()))
+            .filter(|volume| !volume.removing);
+        found
+            .map(|volume| self.describe_volume(volume))
+            .ok_or_else(|| Error::not_found(format!("get {name}: no such volume")))
+    }
+
+    pub(crate) async fn remove_volume(&self, name: &VolumeName) -> Result {
+        self.volume(&name.0)?;
+        let users = users(&self.view(), name);
+        if !users.is_empty() {
+            return Err(Error::conflict(format!(
+                "remove {name}: volume is in use - [{}]",
+                users.join(", ")
+            )));
+        }
+        self.change(&ResourceAction::RemoveVolume(name.clone()))
+            .await?;
+        self.soon(|view| {
+            view.volumes
+                .get(name)
+                .is_none_or(|volume| !volume.removing)
+                .then_some(Ok(()))
+        })
+        .await
+    }
+}
+
+/// Returns the volumes with the number of their users. Their size is not known.
+pub(crate) fn usage(call: &Call) -> Vec<Value> {
+    let view = call.view();
+    let with_usage = |volume: &Volume| {
+        let mut described = call.describe_volume(volume);
+        described["UsageData"] =
+            json!({"Size": -1, "RefCount": users(&view, &volume.spec.name).len()});
+        described
+    };
+    call.volumes(&view).map(with_usage).collect()
+}
+
+pub(crate) async fn list(call: Call) -> Answer {
+    let filters = call.filters(&["dangling", "driver", "label", "name"])?;
+    let (has_name, dangling, view) = (
+        filters.pattern("name"),
+        filters.flag("dangling")?,
+        call.view(),
+    );
+    let matching = call.volumes(&view).filter(|volume| {
+        has_name(&volume.spec.name.0)
+            && filters.is("driver", "local")
+            && filters.labels(&labels(volume))
+            // `docker volume rm $(docker volume ls -qf dangling=true)` must not delete the data of a stack that is down.
+            && dangling.is_none_or(|dangling| dangling == is_dangling(&view, volume))
+    });
+    ok(
+        json!({"Volumes": Vec::from_iter(matching.map(|volume| call.describe_volume(volume))), "Warnings": null}),
+    )
+}
+
+/// Returns whether a volume is unused, and belongs to no stack and no source.
+fn is_dangling(view: &View, volume: &Volume) -> bool {
+    let is_own = volume.stack.is_standalone()
+        && !volume.tracking.is_undeclared
+        && !volume.spec.is_working_directory();
+    is_own && users(view, &volume.spec.name).is_empty()
+}
+
+pub(crate) async fn inspect(call: Call) -> Answer {
+    ok(call.volume(&call.name)?)
+}
+
+pub(crate) async fn create(call: Call) -> Answer {
+    let mut fields = call.fields().await?;
+    let (mut name, mut labels): (_, BTreeMap<String, String>) =
+        (fields.text("Name")?, fields.get("Labels")?);
+    if name.is_empty() {
+        name = random_id()?;
+        labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+    }
+    check_name("volume", &name)?;
+    let mut file = ComposeFile::new();
+    file.begin("volumes", &name);
+    file.set(
+        "DriverOpts".to_owned(),
+        "driver_opts",
+        fields.take("DriverOpts"),
+    );
+    fields.only("Driver", &["local"])?;
+    fields.finish()?;
+    for mut spec in file
+        .load()?
+        .volumes
+        .into_values()
+        .filter(|_| call.volume(&name).is_err())
+    {
+        spec.compose.labels = labels.clone();
+        spec.device().map_err(Error::invalid)?;
+        call.change(&ResourceAction::CreateVolume(Box::new(spec)))
+            .await?;
+    }
+    created(&call.volume(&name)?)
+}
+
+pub(crate) async fn remove(call: Call) -> Answer {
+    match call.remove_volume(&VolumeName(call.name.clone())).await {
+        Err(error) if !(error.is_not_found() && call.flag("force")) => Err(error),
+        _ => no_content(),
+    }
+}
+
+pub(crate) async fn prune(call: Call) -> Answer {
+    let filters = call.filters(&["all", "label", "label!"])?;
+    let takes_named = filters.flag("all")?.unwrap_or(call.minor < 42);
+    let unused = {
+        let view = call.view();
+        let own = call.volumes(&view).filter(|volume| {
+            takes_named || volume.spec.compose.labels.contains_key(ANONYMOUS_LABEL)
+        });
+        Vec::from_iter(
+            own.filter(|volume| is_dangling(&view, volume) && filters.labels(&labels(volume)))
+                .map(|volume| volume.spec.name.clone()),
+        )
+    };
+    let mut deleted = Vec::new();
+    for name in unused {
+        deleted.extend(call.remove_volume(&name).await.is_ok().then_some(name));
+    }
+    ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": 0}))
+}

@@ -1,0 +1,96 @@
+//! `orc docker`: points Docker's clients at the engine, and decides what services may do with that API.
+
+use client::Client;
+use client::cluster::{ResourceAction, ServiceKey, StackName};
+use client::failure::{Context, Outcome};
+
+use crate::global::Global;
+use crate::output::Output;
+use crate::project;
+
+/// The subcommands of `orc docker`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Print the variables that make Docker's clients use orc: `eval "$(orc docker env)"`
+    ///
+    /// These clients cannot start the engine, so from now on it does not exit when it is idle.
+    Env {
+        /// Print the opposite, and let an idle engine exit again
+        #[arg(short, long)]
+        unset: bool,
+    },
+    /// Give a service that mounts Docker's socket full access, which equals root on its node
+    Grant {
+        /// Service
+        service: String,
+    },
+    /// Take a grant back; the service can still read
+    Revoke {
+        /// Service
+        service: String,
+    },
+}
+
+pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
+    match command {
+        Command::Env { unset } => env(*unset, global, output).await,
+        Command::Grant { service } => grant(service, true, global, output).await,
+        Command::Revoke { service } => grant(service, false, global, output).await,
+    }
+}
+
+async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
+    let dirs = global.dirs()?;
+    let marker = dirs.docker_api_in_use();
+    let failed = || format!("cannot change `{}`", marker.display());
+    if unset {
+        if marker.exists() {
+            std::fs::remove_file(&marker).doing(failed)?;
+        }
+        output.line("unset DOCKER_HOST DOCKER_BUILDKIT COMPOSE_BAKE");
+        return Ok(());
+    }
+    Client::connect(&dirs)
+        .await?
+        .restart_if_outdated(output)
+        .await?;
+    std::fs::create_dir_all(dirs.docker_api())
+        .and_then(|()| std::fs::write(&marker, ""))
+        .doing(failed)?;
+    let socket = dirs
+        .docker_socket()
+        .display()
+        .to_string()
+        .replace('\'', r"'\''");
+    output.line(&format!(
+        "export DOCKER_HOST='unix://{socket}'\nexport DOCKER_BUILDKIT=0\nexport COMPOSE_BAKE=false"
+    ));
+    Ok(())
+}
+
+async fn grant(service: &str, is_full: bool, global: &Global, output: &Output) -> Outcome {
+    let key = ServiceKey::new(&StackName(project::stack(global, output)?.name), service);
+    let mut client = Client::connect(&global.dirs()?).await?;
+    let doing = format!("cannot change the access of `{service}`");
+    client
+        .set_resource(
+            &ResourceAction::GrantDockerApi(key.clone(), is_full),
+            &doing,
+        )
+        .await?;
+    let stack = client.stack(&key.stack.0).await?;
+    let has_attribute = stack
+        .as_ref()
+        .and_then(|stack| stack.services.get(service))
+        .is_some_and(|view| view.spec.compose.use_api_socket);
+    match is_full {
+        true => output.note(&format!(
+            "`{service}` has full access to Docker's API, until `orc docker revoke {service}`"
+        )),
+        false if has_attribute => output.warning(&format!(
+            "`{service}` keeps full access, because its file has `use_api_socket: true`"
+        )),
+        false => output.note(&format!("`{service}` can only read Docker's API")),
+    }
+    Ok(())
+}
