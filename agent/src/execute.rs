@@ -135,12 +135,10 @@ impl Tools {
             Action::FindVolume(name) => self.find_volume(name).await,
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name).await,
-            Action::CreateNetns(task) => net
-                .create_netns(&task.to_string())
-                .await
-                .map(Outcome::Path)
-                .map_err(|e| net_failure(&e)),
-            Action::RemoveNetns(task) => of_net(net.remove_netns(&task.to_string()).await),
+            Action::CreateNetns(task, hostname) => {
+                self.create_netns(&task.to_string(), &hostname).await
+            }
+            Action::RemoveNetns(task) => self.remove_netns(&task.to_string()).await,
             Action::Attach(task, endpoints) => {
                 of_net(net.attach(&task.to_string(), &endpoints).await)
             }
@@ -184,6 +182,22 @@ impl Tools {
                 })
             }
         }
+    }
+
+    async fn create_netns(&self, id: &str, hostname: &str) -> ActionResult {
+        let held = self.runtime.hold_netns(id, hostname).await;
+        let created = match held.map_err(|error| runtime_failure(&error))? {
+            Some(source) => self.net.adopt_netns(id, source).await,
+            None => self.net.create_netns(id).await,
+        };
+        created
+            .map(Outcome::Path)
+            .map_err(|error| net_failure(&error))
+    }
+
+    async fn remove_netns(&self, id: &str) -> ActionResult {
+        of_runtime(self.runtime.release_netns(id).await)?;
+        of_net(self.net.remove_netns(id).await)
     }
 
     async fn run_hook(&self, task: TaskId, exec: ExecConfig) -> ActionResult {
@@ -287,6 +301,7 @@ fn runtime_failure(error: &runtime::Error) -> Failure {
     let kind = match error {
         runtime::Error::Command { code, .. } => FailureKind::Command(*code),
         runtime::Error::NotFound { .. } | runtime::Error::NotRunning { .. } => FailureKind::Gone,
+        runtime::Error::NetnsGone { .. } => FailureKind::NetnsGone,
         runtime::Error::Invalid { .. } => FailureKind::Permanent,
         _ => FailureKind::Transient,
     };

@@ -76,7 +76,8 @@ impl Heartbeats {
     /// Starts the heartbeats. A single machine has none, and its containers need no lease.
     pub(crate) fn start(
         config: &crate::AgentConfig,
-        runtime: Runtime,
+        runtime: &Runtime,
+        backend: &crate::backend::Containers,
         peers: &Peers,
         events: &mpsc::Sender<Event>,
     ) -> Result<Option<Arc<Self>>, crate::Error> {
@@ -102,12 +103,17 @@ impl Heartbeats {
         let (needs, asked) = watch::channel(BTreeSet::new());
         let (answers, provides) = watch::channel(Vec::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(needs::answer(runtime.clone(), asked, answers));
+        tasks.spawn(needs::answer(
+            runtime.clone(),
+            backend.clone(),
+            asked,
+            answers,
+        ));
         tasks.spawn(watch_peers(link.subscribe(), peers.clone(), events.clone()));
         Ok(Some(Arc::new(Self {
             node,
             link,
-            runtime,
+            runtime: runtime.clone(),
             events: events.clone(),
             needs,
             provides,

@@ -51,6 +51,7 @@ pub use execute::TaskSocket;
 pub use node::NodeService;
 
 use execute::Executor;
+use heartbeat::Heartbeats;
 use outbox::Outbox;
 use store::Store;
 
@@ -71,6 +72,8 @@ pub struct AgentConfig {
     pub labels: BTreeMap<String, String>,
     /// The path of `crun`, `runc` or `youki`, to use it instead of the built-in runtime.
     pub oci_runtime: Option<PathBuf>,
+    /// The socket of a Docker daemon that runs the containers. Builds use the built-in runtime even then.
+    pub docker: Option<PathBuf>,
     /// Docker's `config.json` with credentials for registries.
     pub docker_config: Option<PathBuf>,
     /// Podman's files with credentials for registries.
@@ -134,13 +137,12 @@ pub struct Agent {
 ///
 /// Fails if a store, the runtime or the network cannot be opened.
 pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error> {
-    let (containers, net) = open_host(&config).await?;
-    let runtime: backend::Containers = Arc::new(containers.clone());
+    let (containers, runtime, net) = open_host(&config).await?;
     let store = Store::open(&config.data_dir.join("agent.redb"))?;
     let (events, inbox) = run::channel();
     let (tracker, outbox) = <(pull_tracker::PullTracker, Arc<Outbox>)>::default();
     let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
-    let heartbeats = heartbeat::Heartbeats::start(&config, containers.clone(), &peers, &events)?;
+    let heartbeats = Heartbeats::start(&config, &containers, &runtime, &peers, &events)?;
     let volumes = images::volume::Volumes::open(&config.data_dir)?;
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
@@ -205,11 +207,21 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
 }
 
 /// Opens the containers and networks of this host, and removes what interrupted builds left.
-async fn open_host(config: &AgentConfig) -> Result<(runtime::Runtime, overlay_net::Net), Error> {
+async fn open_host(
+    config: &AgentConfig,
+) -> Result<(runtime::Runtime, backend::Containers, overlay_net::Net), Error> {
     let containers = runtime::Runtime::open(runtime_config(config)).await?;
     let net = overlay_net::Net::open(net_config(config)).await?;
     build::remove_leftovers(&config.data_dir.join("build"), &containers, &net).await;
-    Ok((containers, net))
+    let backend: backend::Containers = match &config.docker {
+        Some(socket) => Arc::new(backend::docker::Docker::new(
+            socket,
+            containers.clone(),
+            &config.engine_id,
+        )?),
+        None => Arc::new(containers.clone()),
+    };
+    Ok((containers, backend, net))
 }
 
 fn machine_of(config: AgentConfig) -> machine::Machine {

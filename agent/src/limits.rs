@@ -126,3 +126,9 @@ pub const NEWER_FILES_AT_LEAST: usize = 100;
 pub(crate) const SHUTDOWN_NETWORK_MS: u64 = 10_000;
 /// Refused sessions after which a node believes that it was removed. A manager may not have heard of a new node yet.
 pub(crate) const REMOVED_AFTER_REFUSALS: u32 = 3;
+/// Milliseconds in which a Docker daemon must say whether it has an image.
+pub const DOCKER_ANSWER_MS: u64 = 5_000;
+/// Seconds in which a Docker daemon must begin to answer. It packs a whole image before it sends the first byte.
+pub const DOCKER_SILENCE_SECONDS: u64 = 600;
+/// Milliseconds between two attempts to reach a Docker daemon.
+pub const DOCKER_RETRY_MS: u64 = 500;

@@ -7,10 +7,12 @@ use std::time::Duration;
 use cluster::HostNeed;
 use cluster::compose_spec::cpu_numbers;
 use runtime::Runtime;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::backend::Containers;
 use crate::limits::{NEED_ANSWER_MS, NEED_RETRY_MS};
 
 /// Needs, and whether this host meets them.
@@ -19,6 +21,7 @@ pub(crate) type Answers = Vec<(HostNeed, bool)>;
 /// Keeps the answers up to date. No event of the kernel covers all needs, so it repeats the checks while there are any.
 pub(crate) async fn answer(
     runtime: Runtime,
+    backend: Containers,
     mut asked: watch::Receiver<BTreeSet<HostNeed>>,
     answers: watch::Sender<Answers>,
 ) {
@@ -32,8 +35,8 @@ pub(crate) async fn answer(
             if hanging.contains_key(need) {
                 continue;
             }
-            let (runtime, wanted) = (runtime.clone(), need.clone());
-            let mut check = spawn_blocking(move || provides(&runtime, &wanted));
+            let (runtime, backend, wanted) = (runtime.clone(), backend.clone(), need.clone());
+            let mut check = spawn_blocking(move || provides(&runtime, &backend, &wanted));
             match timeout(Duration::from_millis(NEED_ANSWER_MS), &mut check).await {
                 Ok(result) => *has = result.unwrap_or(false),
                 Err(_) => _ = hanging.insert(need.clone(), check),
@@ -48,10 +51,10 @@ pub(crate) async fn answer(
     }
 }
 
-fn provides(runtime: &Runtime, need: &HostNeed) -> bool {
+fn provides(runtime: &Runtime, backend: &Containers, need: &HostNeed) -> bool {
     match need {
         HostNeed::Device(name) => runtime.has_device(name),
-        HostNeed::Runtime(name) => runtime.has_oci_runtime(name),
+        HostNeed::Runtime(name) => Handle::current().block_on(backend.has_oci_runtime(name)),
         HostNeed::Cgroup(path) => runtime.has_cgroup(path),
         HostNeed::Path(path) => Path::new(path).exists(),
         HostNeed::Cpus(list) => {

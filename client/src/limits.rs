@@ -54,3 +54,9 @@ pub const SHORT_PASS: Duration = Duration::from_secs(1);
 pub const MOVE_START: Duration = Duration::from_secs(60);
 /// Milliseconds for which a command waits for a node that is down or has no room.
 pub(crate) const STALL_MS: u64 = 5_000;
+/// The time in which a Docker daemon must answer a simple question.
+pub const DOCKER_ANSWER: Duration = Duration::from_secs(2);
+/// The time in which it must begin to answer other requests, such as the stop of a database.
+pub const DOCKER_SILENCE: Duration = Duration::from_secs(3_600);
+/// The time in which the services of an imported project must become healthy.
+pub const IMPORT_WAIT: Duration = Duration::from_secs(300);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use cluster::VolumeName;
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Project, Severity, Target};
 
+use crate::engine::dirs::Dirs;
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::host;
@@ -23,6 +24,23 @@ pub fn request(options: LoadRequest) -> Outcome<LoadRequest> {
         env,
         ..options
     })
+}
+
+/// The entry in the environment of a request that marks it for the Docker back end. No shell can set this name.
+const DOCKER_BACKEND: &str = "=docker";
+
+/// Adapts a request to the engine that will run the project: clusters and back ends do not support the same attributes.
+pub fn for_engine(mut request: LoadRequest, dirs: &Dirs) -> Outcome<LoadRequest> {
+    request.target = if dirs.is_node() {
+        Target::Cluster
+    } else {
+        Target::Node
+    };
+    // In a cluster, each node has its own back end, and refuses for itself.
+    if !dirs.is_node() && crate::engine::backend::docker_socket(dirs)?.is_some() {
+        request.env.insert(DOCKER_BACKEND.to_owned(), String::new());
+    }
+    Ok(request)
 }
 
 /// Loads a project and reports all diagnostics. Fails if there are errors.
@@ -97,6 +115,9 @@ pub(crate) fn findings(loaded: &Loaded, request: &LoadRequest) -> Vec<Diagnostic
     findings.extend(refusals);
     if request.target == Target::Node {
         findings.extend(host::check(loaded));
+    }
+    if request.env.contains_key(DOCKER_BACKEND) {
+        host::docker::adjust(loaded, &mut findings);
     }
     findings
 }

@@ -1,4 +1,4 @@
-//! Which services can use Docker's API, and what they may see of others.
+//! The access of services to Docker's API, and the parts of others that they may see.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock
 /// The path at which a mount always means the socket of orc.
 pub const OWN_SOCKET: &str = "/run/orc/docker.sock";
 
-/// What a client of Docker's API may do.
+/// The rights of a client of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Access {
@@ -74,6 +74,7 @@ impl ServiceSpec {
             domainname: own.domainname,
             entrypoint: own.entrypoint,
             expose: own.expose,
+            external_links: own.external_links,
             healthcheck: own.healthcheck,
             hostname: own.hostname,
             image: own.image,

@@ -34,8 +34,8 @@ pub enum ContainerAction {
     },
     /// Sets the name.
     Rename(String),
-    /// Adds an interface in a network.
-    Connect(NetworkName, Box<Attachment>),
+    /// Adds an interface in a network, and entries of `external_links`.
+    Connect(NetworkName, Box<Attachment>, Vec<String>),
     /// Removes the interface in a network.
     Disconnect(NetworkName),
     /// Sets the restart policy, as `restart` in a Compose file.

@@ -1,19 +1,20 @@
-//! Copies files into and out of containers, as tar archives.
+//! Copies files into and out of containers as tar archives, and lists those that have changed.
 
 use std::path::Path;
 
 use api::node::copy_part::Kind;
-use api::node::{CopyPart, CopyRequest, CopyTarget, ImageBytes, TaskRequest};
+use api::node::{ChangedFile, CopyPart, CopyRequest, CopyTarget, ImageBytes, TaskRequest};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::Client;
 use cluster::Timestamp;
+use cluster::view::TaskView;
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 use tar::EntryType;
 use tonic::Streaming;
 
-use crate::call::{Call, archive, status};
+use crate::call::{Call, archive, ok, status};
 use crate::error::{Answer, Error, Result};
 use crate::time;
 
@@ -153,4 +154,49 @@ pub(crate) async fn export(call: Call) -> Answer {
         .await?;
     call.record(view.task.id, "export", &[]);
     Ok(archive(parts.into_inner()))
+}
+
+impl Call {
+    async fn changed_files(&self, view: &TaskView) -> Result<Vec<ChangedFile>> {
+        let mut client = self.client_at(view).await?;
+        let request = client.request(TaskRequest {
+            task: view.task.id.to_string(),
+        });
+        Ok(client.node.changes(request).await?.into_inner().files)
+    }
+
+    /// Returns the size of the files that a container has written; 0 if that is not known.
+    pub(crate) async fn written_bytes(&self, view: &TaskView) -> u64 {
+        self.changed_files(view)
+            .await
+            .iter()
+            .flatten()
+            .map(|file| file.bytes)
+            .sum()
+    }
+
+    /// Adds `SizeRw` and `SizeRootFs` to the description of a container.
+    pub(crate) async fn add_sizes(&self, container: &mut Value) {
+        let id = container["Id"].as_str().unwrap_or_default();
+        let Ok((view, image)) = self
+            .find(&self.view(), id)
+            .map(|found| (found.view.clone(), found.status.image.clone()))
+        else {
+            return;
+        };
+        let (written, image) = (
+            self.written_bytes(&view).await,
+            self.image(&image).await.map_or(0, |image| image.size_bytes),
+        );
+        (container["SizeRw"], container["SizeRootFs"]) = (json!(written), json!(written + image));
+    }
+}
+
+pub(crate) async fn changes(call: Call) -> Answer {
+    let files = call.changed_files(&call.task()?).await?;
+    ok(Vec::from_iter(
+        files
+            .iter()
+            .map(|file| json!({"Path": file.path, "Kind": file.kind})),
+    ))
 }

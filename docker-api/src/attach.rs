@@ -11,7 +11,7 @@ use crate::container::id;
 use crate::error::{Answer, Error, Result};
 use crate::limits::STREAM_PARTS;
 use crate::logs::Selection;
-use crate::relay::{Streams, inputs, relay};
+use crate::relay::{Keyboard, Streams, detach_keys, inputs, relay};
 
 /// Reads the rows and columns of a `ConsoleSize`.
 pub(crate) fn console_size(value: &Value) -> Option<WindowSize> {
@@ -61,8 +61,9 @@ pub(crate) async fn attach(call: Call) -> Answer {
             .is_none_or(|request| request.config.get("StdinOnce") != Some(&Value::Bool(true))),
         ..ExecStart::default()
     };
+    let escape = detach_keys(call.text("detachKeys"), compose.tty)?;
     let mut client = call.client_at(&view).await?;
-    let (has_stdin, (stdin, input)) = (start.stdin, inputs(start));
+    let (has_stdin, (process, input)) = (start.stdin, inputs(start));
     let live = match call.flag("stream") {
         true => Some(
             client
@@ -92,7 +93,12 @@ pub(crate) async fn attach(call: Call) -> Answer {
             Ok(())
         },
     );
-    relay(&call, streams, output, has_stdin.then_some(stdin))
+    relay(
+        &call,
+        streams,
+        output,
+        has_stdin.then_some(Keyboard { process, escape }),
+    )
 }
 
 /// An attachment sets the size of the terminal, so a short one is enough.

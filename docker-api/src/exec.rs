@@ -19,7 +19,7 @@ use crate::container::life::cannot_execute;
 use crate::container::{self, no_such_container};
 use crate::error::{Answer, Error, Result};
 use crate::limits::{EXECS, STREAM_PARTS};
-use crate::relay::{Streams, input, inputs, relay};
+use crate::relay::{Keyboard, Streams, detach_keys, input, inputs, relay};
 use crate::{locked, random_id};
 
 /// The commands, the oldest first.
@@ -32,6 +32,7 @@ struct Exec {
     task: TaskId,
     start: ExecStart,
     streams: Streams,
+    escape: Vec<u8>,
     /// Leads to the process while it runs.
     input: Option<mpsc::Sender<ExecInput>>,
     exit_code: Option<i32>,
@@ -97,7 +98,8 @@ pub(crate) async fn create(call: Call) -> Answer {
         stderr: fields.flag("AttachStderr")?,
         tty: start.tty,
     };
-    fields.skip(&["Container", "Detach", "DetachKeys"]);
+    let escape = detach_keys(Some(&fields.text("DetachKeys")?), start.tty)?;
+    fields.skip(&["Container", "Detach"]);
     fields.finish()?;
     let id = random_id()?;
     call.record(
@@ -110,6 +112,7 @@ pub(crate) async fn create(call: Call) -> Answer {
         task: view.task.id,
         start,
         streams,
+        escape,
         input: None,
         exit_code: None,
     })?;
@@ -158,7 +161,10 @@ pub(crate) async fn start(call: Call) -> Answer {
             &call,
             exec.streams,
             output,
-            exec.start.stdin.then_some(stdin),
+            exec.start.stdin.then(|| Keyboard {
+                process: stdin,
+                escape: exec.escape.clone(),
+            }),
         ),
     };
     tokio::spawn(run(

@@ -1,4 +1,4 @@
-//! Reads the fields of a request. Each field is taken once, so that those which nobody has taken can be refused by name.
+//! Reads the fields of a request. Each field is taken once, so that the remaining ones can be refused by name.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

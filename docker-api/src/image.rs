@@ -4,14 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::node::{
-    Image, ImageBytes, ImageListRequest, ImageRemoveRequest, ImageSaveRequest, ImageTagRequest,
-};
+use api::node::{Image, ImageListRequest, ImageRemoveRequest, ImageTagRequest};
 use cluster::{Access, Task, Timestamp};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::call::{Call, archive, json_stream, ok, status};
+use crate::call::{Call, ok, status};
 use crate::container::config::hide_values;
 use crate::error::{Answer, Error, Result};
 use crate::events::Event;
@@ -329,65 +327,6 @@ pub(crate) async fn prune(call: Call) -> Answer {
             .map_or(0, |_| image.size_bytes);
     }
     ok(json!({"ImagesDeleted": changes, "SpaceReclaimed": bytes}))
-}
-
-pub(crate) async fn load(call: Call) -> Answer {
-    let parts = call.body_as(|data| ImageBytes { data });
-    let loaded = call
-        .client()
-        .node
-        .image_load(parts)
-        .await?
-        .into_inner()
-        .images;
-    json_stream(|sink| async move {
-        for image in loaded {
-            call.record_image("load", &image.id, &image.id);
-            let names = Vec::from_iter(
-                tags(&image)
-                    .iter()
-                    .map(|name| format!("Loaded image: {name}\n")),
-            );
-            for line in if names.is_empty() {
-                vec![format!("Loaded image ID: {}\n", image.id)]
-            } else {
-                names
-            } {
-                sink.json(json!({"stream": line})).await?;
-            }
-        }
-        Ok(())
-    })
-}
-
-pub(crate) async fn save(call: Call) -> Answer {
-    let mut references = Vec::new();
-    for name in call
-        .all("names")
-        .chain([call.name.as_str()])
-        .filter(|name| !name.is_empty())
-    {
-        // A repository stands for all its tags.
-        let all = call
-            .images(None)
-            .await?
-            .iter()
-            .flat_map(tags)
-            .filter(|tag| split(tag).0 == name)
-            .collect::<Vec<_>>();
-        if all.is_empty() {
-            call.image(name).await?;
-            references.push(name.to_owned());
-        }
-        references.extend(all);
-    }
-    Ok(archive(
-        call.client()
-            .node
-            .image_save(ImageSaveRequest { references })
-            .await?
-            .into_inner(),
-    ))
 }
 
 #[cfg(test)]

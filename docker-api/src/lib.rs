@@ -18,6 +18,7 @@ mod fields;
 mod filters;
 mod follow;
 mod image;
+mod image_archive;
 mod limits;
 mod logs;
 mod network;

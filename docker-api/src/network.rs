@@ -214,6 +214,9 @@ pub(crate) async fn create(call: Call) -> Answer {
         .remove(&name)
         .ok_or_else(|| Error::invalid(format!("a network cannot be named {name}")))?;
     spec.compose.labels = labels;
+    if spec.subnets().any(|subnet| subnet.contains(':')) {
+        spec.compose.enable_ipv6 = Some(true);
+    }
     let key = spec.name.clone();
     call.change(&ResourceAction::CreateNetwork(Box::new(spec)))
         .await?;
@@ -303,7 +306,8 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
     let mut fields = call.fields().await?;
     let network = NetworkName(find(&call.view(), &call.name)?);
     call.name = fields.text("Container")?;
-    let (view, settings) = (call.task()?, attachment(fields.object("EndpointConfig")?)?);
+    let (view, mut settings) = (call.task()?, fields.object("EndpointConfig")?);
+    let (links, settings) = (settings.list("Links")?, attachment(settings)?);
     fields.finish()?;
     if view.task.spec.networks.contains_key(&network) {
         return Err(Error::forbidden(format!(
@@ -325,7 +329,7 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
     }
     call.change_container(
         &view,
-        ContainerAction::Connect(network.clone(), Box::new(settings)),
+        ContainerAction::Connect(network.clone(), Box::new(settings), links),
         "`networks`",
     )
     .await?;

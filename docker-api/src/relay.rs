@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::call::{Call, stream};
-use crate::error::Answer;
+use crate::error::{Answer, Error, Result};
 use crate::limits::STREAM_PARTS;
 
 /// The output that a client wants, and its form.
@@ -74,7 +74,7 @@ pub(crate) fn relay(
     call: &Call,
     streams: Streams,
     mut output: mpsc::Receiver<Bytes>,
-    stdin: Option<mpsc::Sender<ExecInput>>,
+    stdin: Option<Keyboard>,
 ) -> Answer {
     let content_type = streams.content_type(call);
     let Some(upgrade) = call.head.extensions.get::<OnUpgrade>().cloned() else {
@@ -91,7 +91,7 @@ pub(crate) fn relay(
         };
         // The end of the input does not end the output. Only a client that has closed both directions is gone.
         let read = async {
-            forward(reader, stdin).await;
+            forward(reader, stdin).await?;
             let socket = UnixStream::from_std(connection.socket.try_clone().ok()?.into()).ok()?;
             while !socket
                 .ready(Interest::WRITABLE)
@@ -122,21 +122,55 @@ pub(crate) fn relay(
         .into_response())
 }
 
-async fn forward(mut reader: impl AsyncRead + Unpin, stdin: Option<mpsc::Sender<ExecInput>>) {
-    let mut buffer = vec![0; api::limits::CHUNK_BYTES / 4];
+/// The input of a process.
+pub(crate) struct Keyboard {
+    pub(crate) process: mpsc::Sender<ExecInput>,
+    /// The keys with which the client leaves the process; none without a terminal.
+    pub(crate) escape: Vec<u8>,
+}
+
+/// Parses keys such as `ctrl-p,ctrl-q`, which is the default. Only a terminal has any.
+pub(crate) fn detach_keys(text: Option<&str>, tty: bool) -> Result<Vec<u8>> {
+    let key = |name: &str| match (
+        name.strip_prefix("ctrl-").map(str::as_bytes),
+        name.as_bytes(),
+    ) {
+        (Some(&[key @ (b'a'..=b'z' | b'@' | b'['..=b'_')]), _) => Ok(key & 0x1f),
+        (_, b"DEL") => Ok(0x7f),
+        (_, &[key]) => Ok(key),
+        _ => Err(Error::invalid(format!(
+            "Invalid detach keys ({}) provided",
+            text.unwrap_or_default()
+        ))),
+    };
+    let keys = text
+        .filter(|text| !text.is_empty())
+        .unwrap_or("ctrl-p,ctrl-q")
+        .split(',')
+        .map(key)
+        .collect::<Result<_>>()?;
+    Ok(if tty { keys } else { Vec::new() })
+}
+
+/// Passes the client's input on until it ends. Returns `None` if the client has detached.
+async fn forward(mut reader: impl AsyncRead + Unpin, stdin: Option<Keyboard>) -> Option<()> {
+    let (mut buffer, mut held) = (vec![0; api::limits::CHUNK_BYTES / 4], Vec::new());
     loop {
         let count = reader.read(&mut buffer).await.unwrap_or(0);
-        let next = if count == 0 {
-            Input::StdinClosed(true)
-        } else {
-            Input::Stdin(buffer[..count].to_vec())
-        };
-        if let Some(stdin) = &stdin {
+        if let Some(Keyboard { process, escape }) = &stdin {
+            // Keys that may begin the sequence wait for the next one. Pasted text does not detach.
+            held.extend_from_slice(&buffer[..count]);
+            let next = match count {
+                0 => Input::StdinClosed(true),
+                _ if held == *escape => return None,
+                _ if escape.starts_with(&held) => continue,
+                _ => Input::Stdin(std::mem::take(&mut held)),
+            };
             // A process that has exited needs no input.
-            let _ = stdin.send(input(next)).await;
+            let _ = process.send(input(next)).await;
         }
         if count == 0 {
-            return;
+            return Some(());
         }
     }
 }

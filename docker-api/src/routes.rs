@@ -10,8 +10,8 @@ use crate::call::Call;
 use crate::container::{describe, life, list};
 use crate::error::{Answer, Error};
 use crate::{
-    archive, attach, build, create, events, exec, image, logs, network, registry, stats, swarm,
-    system, volume,
+    archive, attach, build, create, events, exec, image, image_archive, logs, network, registry,
+    stats, swarm, system, volume,
 };
 
 type Handler = fn(Call) -> BoxFuture<'static, Answer>;
@@ -73,6 +73,7 @@ const FULL: &[Route] = routes![
     POST "/containers/{name}/attach" => attach::attach,
     POST "/containers/{name}/resize" => attach::resize,
     GET "/containers/{name}/top" => stats::top,
+    GET "/containers/{name}/changes" => archive::changes,
     GET "/containers/{name}/export" => archive::export,
     GET "/containers/{name}/archive" => archive::get,
     PUT "/containers/{name}/archive" => archive::put,
@@ -81,11 +82,11 @@ const FULL: &[Route] = routes![
     POST "/exec/{name}/resize" => exec::resize,
     GET "/exec/{name}/json" => exec::inspect,
     POST "/images/create" => registry::pull,
-    POST "/images/load" => image::load,
+    POST "/images/load" => image_archive::load,
     POST "/images/prune" => image::prune,
-    GET "/images/get" => image::save,
+    GET "/images/get" => image_archive::save,
     DELETE "/images/{name}" => image::remove,
-    GET "/images/{name}/get" => image::save,
+    GET "/images/{name}/get" => image_archive::save,
     GET "/images/{name}/history" => image::history,
     POST "/images/{name}/tag" => image::tag,
     POST "/images/{name}/push" => registry::push,
@@ -121,10 +122,6 @@ const MISSING: &[(&[&str], &str)] = &[
     ),
     (&["plugins"], "orc has no plugins"),
     (&["search"], "orc cannot search registries"),
-    (
-        &["changes"],
-        "orc cannot list the changed files of a container; use `docker export`",
-    ),
     (&["checkpoints"], "orc creates no checkpoints"),
     (
         &["ws"],

@@ -82,7 +82,7 @@ pub(crate) async fn info(call: Call) -> Answer {
         "CgroupDriver": "cgroupfs", "CgroupVersion": if is_unified { "2" } else { "1" }, "DefaultRuntime": "runc", "Runtimes": {"runc": {}},
         "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "null", "overlay"], "Log": ["journald", "json-file", "local", "syslog"]},
         "MemoryLimit": true, "SwapLimit": true, "CpuCfsPeriod": true, "CpuCfsQuota": true, "CPUShares": true, "CPUSet": true, "PidsLimit": true,
-        "IPv4Forwarding": true, "LiveRestoreEnabled": true, "SecurityOptions": ["name=seccomp,profile=builtin"],
+        "Debug": false, "ExperimentalBuild": false, "IPv4Forwarding": true, "LiveRestoreEnabled": true, "SecurityOptions": ["name=seccomp,profile=builtin"],
         "IndexServerAddress": "https://index.docker.io/v1/", "SystemTime": time(cluster::Timestamp(api::now_ms())),
         "Labels": Vec::from_iter(description.labels.iter().map(|(name, value)| format!("{name}={value}"))),
     }))

@@ -22,7 +22,6 @@ mod config;
 pub mod copy;
 mod demo;
 mod digest;
-mod docker;
 mod download;
 mod error;
 pub mod inside;
@@ -51,7 +50,6 @@ pub use clock::now_ms;
 pub use commit::CommitOptions;
 pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
-pub use docker::DockerExport;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use libraries::{libraries, loader};
@@ -60,7 +58,7 @@ pub use pull::blocking;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::platform::ARCHITECTURE;
-pub use store::{CacheLimit, ImageStore, Removed, Trimmed};
+pub use store::{CacheLimit, ImageStore, Removed, Trimmed, is_demo};
 
 /// Reference of the built-in image, which is created from the program's own executable.
 pub const DEMO_REFERENCE: &str = "orc/demo";

@@ -92,10 +92,6 @@ pub const UPLOAD_REPORT: Duration = Duration::from_millis(200);
 /// Number of layers of an image that are downloaded or uploaded at the same time.
 pub const PULL_PARALLEL: usize = 3;
 
-/// How long a Docker daemon may take to say whether it has an image.
-pub const DOCKER_ANSWER: Duration = Duration::from_secs(5);
-/// How long a Docker daemon may stay silent during an export. It packs the whole image before it sends the first byte.
-pub const DOCKER_EXPORT: Duration = Duration::from_secs(600);
 /// Size of the buffers through which the files of a build are copied.
 pub const COPY_BUFFER_BYTES: usize = 256 << 10;
 /// Bytes at the beginning of a program in which linkers put the path of its loader.

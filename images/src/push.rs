@@ -102,9 +102,19 @@ impl ImageStore {
     /// # Errors
     /// [`Error::NoArchive`] for the layer of the built-in image, whose digest is not that of an archive.
     pub(crate) fn compressed(&self, layer: &Layer, image: &str) -> Result<Blob> {
+        match self.compress(layer)? {
+            Compressed::Stored(blob) => Ok(blob),
+            Compressed::BuiltIn { .. } => Err(Error::NoArchive {
+                reference: image.to_owned(),
+            }),
+        }
+    }
+
+    /// Does the same, also for the layer of the built-in image.
+    pub(crate) fn compress(&self, layer: &Layer) -> Result<Compressed> {
         let is_plain = |blob: &&Blob| blob.digest == layer.diff_id;
         if let Some(blob) = layer.blob.as_ref().filter(|blob| !is_plain(blob)) {
-            return Ok(blob.clone());
+            return Ok(Compressed::Stored(blob.clone()));
         }
         let file = tempfile::Builder::new()
             .prefix("layer-")
@@ -121,19 +131,33 @@ impl ImageStore {
                 Tree::open(&self.layers().tree(&layer.chain))?.pack_layer(&mut archive)?;
             }
         }
-        if archive.finish()? != layer.diff_id {
-            return Err(Error::NoArchive {
-                reference: image.to_owned(),
-            });
-        }
+        let diff_id = archive.finish()?;
         let mut content = File::open(file.path()).map_err(Error::io("cannot read a layer"))?;
         let hashed = copy_hashed(&mut content, &mut io::sink(), limits::BLOB_BYTES);
         let (digest, size) = hashed.map_err(Error::io("cannot read a layer"))?;
-        self.blobs().adopt(file.path(), &digest)?;
         let blob = Blob { digest, size };
+        if diff_id != layer.diff_id {
+            return Ok(Compressed::BuiltIn {
+                file,
+                blob,
+                diff_id,
+            });
+        }
+        self.blobs().adopt(file.path(), &blob.digest)?;
         self.replace_blob(&layer.diff_id, &blob)?;
-        Ok(blob)
+        Ok(Compressed::Stored(blob))
     }
+}
+
+/// The compressed archive of a layer.
+pub(crate) enum Compressed {
+    Stored(Blob),
+    /// The archive of the built-in layer, which has another digest than the layer.
+    BuiltIn {
+        file: tempfile::NamedTempFile,
+        blob: Blob,
+        diff_id: Digest,
+    },
 }
 
 /// Compresses an archive, and computes the digest of its uncompressed content.

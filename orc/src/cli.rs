@@ -7,9 +7,9 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     attach, build, cluster, commit, completion, config, cp, diff, docker, down, engine, events,
-    exec, export, git, graph, history, image, images, join, kill, leave, lifecycle, login, logs,
-    ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top, up,
-    version, volume, volumes, wait, why,
+    exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle, login,
+    logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top,
+    up, version, volume, volumes, wait, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -188,6 +188,9 @@ pub(crate) enum Command {
     /// Use Docker's clients and tools with orc
     #[command(subcommand)]
     Docker(docker::Command),
+    /// Take a running project over from Docker
+    #[command(subcommand)]
+    Import(import::Command),
     /// Manage the background engine, which starts automatically
     #[command(subcommand)]
     Engine(engine::Command),

@@ -46,7 +46,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
         &["cluster", "join", "leave", "node", "rebalance", "secret"],
     ),
     ("Git", &["git"]),
-    ("Docker", &["docker"]),
+    ("Docker", &["docker", "import"]),
     (
         "orc",
         &["ls", "engine", "completion", "man", "version", "help"],

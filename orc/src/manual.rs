@@ -229,7 +229,7 @@ fn all_commands_in_documents_exist() {
                 .trim_start_matches("sudo ");
             let word = typed
                 .strip_prefix("orc ")
-                .and_then(|line| unknown_word(&program, line.trim_end_matches(')')));
+                .and_then(|line| unknown_word(&program, line.split(')').next()?));
             // These are named as missing, or are not commands for users.
             let word =
                 word.filter(|word| !["watch", "shim", "init", "compose", "->"].contains(word));

@@ -1,6 +1,6 @@
 //! Loads the project that the global flags select.
 
-use compose_spec::{LoadRequest, Target};
+use compose_spec::LoadRequest;
 
 pub(crate) use client::project::{
     Stack, docker_config_text, load, load_briefly, load_runnable, project, refuse_errors,
@@ -15,16 +15,9 @@ pub(crate) fn request(global: &Global, services: &[String]) -> Outcome<LoadReque
     client::project::request(load_options(global, services))
 }
 
-/// Like [`request`], for a project that will run on this engine. Clusters do not support all attributes.
+/// Like [`request`], for a project that will run on this engine.
 pub(crate) fn runnable_request(global: &Global, services: &[String]) -> Outcome<LoadRequest> {
-    let target = match global.dirs()?.is_node() {
-        true => Target::Cluster,
-        false => Target::Node,
-    };
-    Ok(LoadRequest {
-        target,
-        ..request(global, services)?
-    })
+    client::project::for_engine(request(global, services)?, &global.dirs()?)
 }
 
 /// Returns the stack that a command refers to, by its name or its file.

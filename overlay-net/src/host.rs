@@ -60,9 +60,13 @@ impl Host {
         Ok(host)
     }
 
-    pub(crate) fn create_netns(&mut self, id: &str) -> Result<PathBuf> {
+    pub(crate) fn create_netns(
+        &mut self,
+        id: &str,
+        source: Option<&std::path::Path>,
+    ) -> Result<PathBuf> {
         check::id(id)?;
-        self.namespaces.create(id)
+        self.namespaces.create(id, source)
     }
 
     pub(crate) fn remove_netns(&mut self, id: &str) -> Result<()> {

@@ -49,7 +49,25 @@ impl Net {
     /// [`Net::remove_netns`]. An existing namespace is kept.
     pub async fn create_netns(&self, id: &str) -> Result<PathBuf> {
         let id = id.to_owned();
-        self.worker.run(move |host| host.create_netns(&id)).await
+        self.worker
+            .run(move |host| host.create_netns(&id, None))
+            .await
+    }
+
+    /// Does the same for the namespace at `source`, such as `/proc/PID/ns/net`. Another one with this id is removed.
+    pub async fn adopt_netns(&self, id: &str, source: PathBuf) -> Result<PathBuf> {
+        use std::os::unix::fs::MetadataExt;
+        let adopt = |id: String, source: PathBuf| {
+            self.worker
+                .run(move |host| host.create_netns(&id, Some(&source)))
+        };
+        let inode = |path: &PathBuf| path.metadata().map(|file| file.ino()).ok();
+        let path = adopt(id.to_owned(), source.clone()).await?;
+        if inode(&path) == inode(&source) {
+            return Ok(path);
+        }
+        self.remove_netns(id).await?;
+        adopt(id.to_owned(), source).await
     }
 
     /// Stops the DNS server of a namespace, and removes its endpoints and the namespace itself. Does nothing if the

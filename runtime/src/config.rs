@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use images::volume::VolumeDevice;
-pub use log::{Forward, LogConfig, SyslogAddress, SyslogFormat};
+pub use log::{Forward, LogConfig, LogDriver, SyslogAddress, SyslogFormat};
 pub use resources::{BlockIo, BlockRate, BlockRateKind, Resources};
 pub use tmpfs::Tmpfs;
 
@@ -134,9 +134,9 @@ pub struct ApiSocket {
 }
 
 impl Mount {
-    /// Creates a bind mount of an existing socket.
+    /// Creates a read-only bind mount of an existing file or socket.
     #[must_use]
-    pub fn of_socket(path: PathBuf, target: String) -> Mount {
+    pub fn of_file(path: PathBuf, target: String) -> Mount {
         let source = MountSource::Bind {
             path,
             create: false,

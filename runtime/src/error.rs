@@ -24,6 +24,9 @@ pub enum Error {
     NotRunning { id: String },
     #[error("container `{id}` is already running")]
     AlreadyRunning { id: String },
+    /// Another back end held the container's network namespace in a process that has ended.
+    #[error("the network of container `{id}` has ended")]
+    NetnsGone { id: String },
     #[error("cannot create container `{id}`: {reason}")]
     Invalid { id: String, reason: String },
     /// The container's program could not be executed. [`crate::Exit`] has the same code and reason.

@@ -45,19 +45,20 @@ pub use images::copy;
 pub use cgroup::unit::leave_unit;
 pub use config::{
     ApiSocket, AttachInput, BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig,
-    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, Mount, MountSource, PreStartCommand,
-    Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress, SyslogFormat, Tmpfs,
-    TtySize, Ulimit, VolumesFrom,
+    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, LogDriver, Mount, MountSource,
+    PreStartCommand, Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress,
+    SyslogFormat, Tmpfs, TtySize, Ulimit, VolumesFrom,
 };
 pub use container_dirs::has_shims;
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
-pub use runtime::{ContainerFiles, Runtime};
+pub use runtime::{ContainerFiles, Runtime, network_bytes};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;
 pub use status::{
-    Exit, Found, FoundState, JoinedRuns, LogLine, LogQuery, ProcessStatus, Started, Stats, Stream,
+    Change, ChangeKind, Exit, Found, FoundState, JoinedRuns, LogLine, LogQuery, ProcessStatus,
+    Started, Stats, Stream,
 };
 pub use user::find_owner;
 

@@ -59,3 +59,5 @@ pub const LEASE_KILL_MS: u64 = 1_000;
 pub const LEASE_GRACE_MS: u64 = 8_000;
 /// Milliseconds after which a shim reads its lease again. Timers stand still while a machine is suspended, and leases do not.
 pub const LEASE_CHECK_MS: u64 = 500;
+/// Changed files of a container that are listed.
+pub const CHANGED_FILES: usize = 100_000;

@@ -1,6 +1,7 @@
 //! Manages all containers of one engine.
 
 mod adopt;
+mod changes;
 mod create;
 mod exec;
 mod explain;
@@ -9,6 +10,7 @@ mod inner;
 mod inspect;
 mod join;
 mod launch;
+mod lend;
 mod memory;
 mod oci_runtime;
 mod pre_start;
@@ -31,7 +33,7 @@ use crate::log;
 use crate::status::{Exit, Found, FoundState, LogLine, LogQuery, Started};
 use images::ImageStore;
 use inner::{Inner, blocking, detached};
-pub use inspect::ContainerFiles;
+pub use inspect::{ContainerFiles, network_bytes};
 use watch::Entry;
 
 /// The containers of one engine. Cheap to clone. Open only one per data directory and process.

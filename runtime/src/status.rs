@@ -122,3 +122,18 @@ pub struct ProcessStatus {
     /// The command line, or the process name in brackets if there is none.
     pub command: String,
 }
+
+/// A file in which a container differs from its image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub path: std::path::PathBuf,
+    pub kind: ChangeKind,
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    Changed,
+    Added,
+    Deleted,
+}

@@ -1,22 +1,19 @@
-//! The interface between the agent and what runs containers: one trait, and its built-in
-//! implementation in `native`.
+//! The interface between the agent and what runs containers: the built-in runtime (`native`), or a Docker daemon (`docker`).
 //!
-//! Its types (`ContainerConfig`, `Exit`, ...) are those of the `runtime` crate. Another
-//! implementation, such as one that drives Docker, translates them, and the rest of the agent stays
-//! the same. Images, volumes and networks are not part of this interface: orc provides them for
-//! every back end.
+//! Its types (`ContainerConfig`, `Exit`, ...) are those of the `runtime` crate. Images, volumes, networks, health checks and
+//! restarts are outside of the trait: orc provides them for every back end. A back end refuses in `create` what it cannot honour,
+//! and leaves out the calls that it does not have.
 
+pub(crate) mod docker;
 mod exec_events;
 mod native;
 
-use std::io::{Read, Write};
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::Stream;
 use images::CommitOptions;
-use images::copy::PackOptions;
+use images::copy::Tree;
 use runtime::{
     AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogLine, LogQuery, PreStartCommand,
     ProcessStatus, Result, Started, Stats, TtySize,
@@ -41,7 +38,20 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns all containers of this engine, sorted by id.
     async fn list(&self) -> Result<Vec<Found>>;
 
-    /// Creates a container with a writable layer. Can be repeated while the container is stopped.
+    /// Returns whether containers can name this OCI runtime.
+    async fn has_oci_runtime(&self, name: &str) -> bool;
+
+    /// Creates a network namespace for a container, if the back end cannot join one of orc. Returns its path. Can be repeated.
+    async fn hold_netns(&self, _id: &str, _hostname: &str) -> Result<Option<std::path::PathBuf>> {
+        Ok(None)
+    }
+
+    /// Reverses [`Backend::hold_netns`].
+    async fn release_netns(&self, _id: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Creates a container with a writable layer, and provides its image. Can be repeated while the container is stopped.
     async fn create(&self, config: ContainerConfig) -> Result<()>;
 
     /// Checks that a start of the container will find what it needs on the host and in the image.
@@ -81,10 +91,14 @@ pub(crate) trait Backend: Send + Sync {
     async fn remove(&self, id: &str) -> Result<()>;
 
     /// Runs a `pre_start` command in a separate container before this one starts.
-    async fn run_pre_start(&self, id: &str, before: PreStartCommand) -> Result<Exit>;
+    async fn run_pre_start(&self, id: &str, _before: PreStartCommand) -> Result<Exit> {
+        Err(unsupported(id, "`pre_start`"))
+    }
 
     /// Kills the command of [`Backend::run_pre_start`], if there is one.
-    async fn stop_pre_start(&self, id: &str) -> Result<()>;
+    async fn stop_pre_start(&self, _id: &str) -> Result<()> {
+        Ok(())
+    }
 
     /// Starts another process in a running container. Dropping the returned value kills it, unless it is detached.
     async fn exec(&self, id: &str, config: ExecConfig) -> Result<Box<dyn Command>>;
@@ -100,7 +114,9 @@ pub(crate) trait Backend: Send + Sync {
     ) -> Result<Attached>;
 
     /// Returns the listener behind the `api_sockets` of a running container, if it has any.
-    async fn api_socket(&self, id: &str) -> Result<Option<std::os::unix::net::UnixListener>>;
+    async fn api_socket(&self, _id: &str) -> Result<Option<std::os::unix::net::UnixListener>> {
+        Ok(None)
+    }
 
     /// Changes the size of the main process's terminal.
     async fn resize(&self, id: &str, size: TtySize) -> Result<()>;
@@ -116,7 +132,28 @@ pub(crate) trait Backend: Send + Sync {
     async fn files(&self, id: &str) -> Result<Box<dyn Files>>;
 
     /// Creates an image from the container and returns its id.
-    async fn commit(&self, id: &str, changes: CommitOptions, pause: bool) -> Result<String>;
+    async fn commit(&self, _id: &str, _changes: CommitOptions, _pause: bool) -> Result<String> {
+        Err(lacks("commit containers"))
+    }
+
+    /// Returns the files in which the container differs from its image.
+    async fn changes(&self, _id: &str) -> Result<Vec<runtime::Change>> {
+        Err(lacks("list changed files"))
+    }
+}
+
+/// Creates the error for a container that only the built-in back end can run.
+fn unsupported(id: &str, what: &str) -> runtime::Error {
+    runtime::Error::Invalid {
+        id: id.to_owned(),
+        reason: format!("the back end of this node does not support {what}"),
+    }
+}
+
+fn lacks(ability: &str) -> runtime::Error {
+    runtime::Error::Host {
+        reason: format!("the back end of this node cannot {ability}"),
+    }
 }
 
 /// An event of a command.
@@ -154,17 +191,13 @@ pub(crate) struct Attached {
     pub(crate) _connection: Box<dyn Send>,
 }
 
-/// The files of a container, valid while this value is held. Both methods block.
+/// The files of a container, valid while this value is held.
 pub(crate) trait Files: Send {
-    /// Writes an archive of the file or directory at a path.
-    fn pack(&self, path: &Path, packing: PackOptions, to: &mut dyn Write) -> images::Result<()>;
+    fn tree(&self) -> &Tree;
+}
 
-    /// Unpacks an archive at a path; see [`images::copy::Tree::unpack`].
-    fn unpack(
-        &self,
-        path: &Path,
-        content: bool,
-        owner: Option<(u32, u32)>,
-        archive: &mut dyn Read,
-    ) -> images::Result<()>;
+impl Files for Tree {
+    fn tree(&self) -> &Tree {
+        self
+    }
 }

@@ -1,10 +1,7 @@
 //! The built-in back end, which calls the `runtime` crate.
 
-use std::io::{Read, Write};
-use std::path::Path;
-
 use images::CommitOptions;
-use images::copy::PackOptions;
+use images::copy::Tree;
 use runtime::{
     AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogQuery, PreStartCommand,
     ProcessStatus, Result, Runtime, Started, Stats, TtySize,
@@ -19,7 +16,22 @@ impl Backend for Runtime {
         Runtime::list(self).await
     }
 
+    async fn has_oci_runtime(&self, name: &str) -> bool {
+        Runtime::has_oci_runtime(self, name)
+    }
+
     async fn create(&self, config: ContainerConfig) -> Result<()> {
+        if let Some(reason) = config
+            .log
+            .driver
+            .as_ref()
+            .and_then(|driver| driver.refusal.clone())
+        {
+            return Err(runtime::Error::Invalid {
+                id: config.id,
+                reason,
+            });
+        }
         Runtime::create(self, config).await
     }
 
@@ -121,23 +133,17 @@ impl Backend for Runtime {
         Ok(Box::new(Runtime::files(self, id).await?))
     }
 
+    async fn changes(&self, id: &str) -> Result<Vec<runtime::Change>> {
+        Runtime::changes(self, id).await
+    }
+
     async fn commit(&self, id: &str, changes: CommitOptions, pause: bool) -> Result<String> {
         Runtime::commit(self, id, changes, pause).await
     }
 }
 
 impl Files for runtime::ContainerFiles {
-    fn pack(&self, path: &Path, packing: PackOptions, to: &mut dyn Write) -> images::Result<()> {
-        self.tree.pack(path, packing, to)
-    }
-
-    fn unpack(
-        &self,
-        path: &Path,
-        content: bool,
-        owner: Option<(u32, u32)>,
-        archive: &mut dyn Read,
-    ) -> images::Result<()> {
-        self.tree.unpack(path, content, owner, archive)
+    fn tree(&self) -> &Tree {
+        &self.tree
     }
 }

@@ -136,8 +136,9 @@ pub enum Action {
     CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
     RemoveVolume(String),
-    /// Creates the task's network namespace unless it exists. Results in [`Outcome::Path`].
-    CreateNetns(TaskId),
+    /// Creates the task's network namespace unless it exists. Some back ends need the host name for that. Results in
+    /// [`Outcome::Path`].
+    CreateNetns(TaskId, String),
     /// Removes the task's network namespace, interfaces and DNS server.
     RemoveNetns(TaskId),
     /// Replaces the interfaces in the task's network namespace.
@@ -249,6 +250,8 @@ pub enum FailureKind {
     Command(i32),
     /// The container or image does not exist, or the container does not run.
     Gone,
+    /// The back end has lost the network namespace of the container.
+    NetnsGone,
 }
 
 impl fmt::Display for Action {
@@ -264,7 +267,7 @@ impl fmt::Display for Action {
             Action::FindVolume(name) => write!(f, "find volume {name}"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
-            Action::CreateNetns(task) => write!(f, "create netns {task}"),
+            Action::CreateNetns(task, _) => write!(f, "create netns {task}"),
             Action::RemoveNetns(task) => write!(f, "remove netns {task}"),
             Action::Attach(task, endpoints) => {
                 write!(f, "attach {task}")?;

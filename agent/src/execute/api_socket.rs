@@ -29,7 +29,7 @@ impl Tools {
                 .take()
                 .filter(|path| host_ops::file::is_other_socket(path, &self.run_dir))
             {
-                Some(path) => config.mounts.push(Mount::of_socket(path, socket.target)),
+                Some(path) => config.mounts.push(Mount::of_file(path, socket.target)),
                 None => config.api_sockets.push(socket),
             }
         }

@@ -7,7 +7,8 @@ use api::chunks::{ChunkReader, ChunkWriter};
 use api::convert::from_json;
 use api::node::copy_part::Kind;
 use api::node::{
-    CommitReply, CommitRequest, CopyPart, CopyRequest, CopyTarget, Done, ImageBytes, TaskRequest,
+    ChangedFile, ChangesReply, CommitReply, CommitRequest, CopyPart, CopyRequest, CopyTarget, Done,
+    ImageBytes, TaskRequest,
 };
 use images::CommitOptions;
 use images::copy::PackOptions;
@@ -63,7 +64,7 @@ fn send(files: Box<dyn Files>, path: PathBuf, packing: PackOptions) -> Answers<I
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     tokio::task::spawn_blocking(move || {
         let mut sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
-        let packed = files.pack(&path, packing, &mut sink);
+        let packed = files.tree().pack(&path, packing, &mut sink);
         let sent = packed.map_err(|error| file_status(&error)).and_then(|()| {
             sink.flush()
                 .map_err(|error| Status::internal(format!("cannot send the archive: {error}")))
@@ -116,7 +117,7 @@ pub(super) async fn copy_in(
     let (bytes, receiver) = mpsc::channel(STREAM_PARTS);
     let unpacking = tokio::task::spawn_blocking(move || {
         let owner = (!keep_owner).then_some((0, 0));
-        files.unpack(
+        files.tree().unpack(
             &PathBuf::from(path),
             content,
             owner,
@@ -137,6 +138,25 @@ pub(super) async fn copy_in(
         .map_err(|error| Status::internal(error.to_string()))?;
     unpacked.map_err(|error| Status::internal(chain(&error)))?;
     Ok(Done {})
+}
+
+/// Lists the files in which a container differs from its image.
+pub(super) async fn changes(
+    runtime: &dyn Backend,
+    request: &TaskRequest,
+) -> Result<ChangesReply, Status> {
+    let changes = runtime
+        .changes(&task_id(&request.task)?)
+        .await
+        .map_err(|error| status(&error))?;
+    let message = |change: runtime::Change| ChangedFile {
+        path: change.path.display().to_string(),
+        kind: change.kind as u32,
+        bytes: change.bytes,
+    };
+    Ok(ChangesReply {
+        files: changes.into_iter().map(message).collect(),
+    })
 }
 
 /// Creates an image from a container.

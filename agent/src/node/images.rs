@@ -79,7 +79,8 @@ pub(super) fn copy_from_docker(
     tokio::spawn(async move {
         let ImageFromDockerRequest { reference, socket } = request;
         if let Ok(None) = images.get(&reference)
-            && let Some(export) = images::DockerExport::find(socket.as_ref(), &reference).await
+            && let Some(export) =
+                crate::backend::docker::images::Export::find(socket.as_ref(), &reference).await
         {
             // The client may have disconnected.
             let _ = answers.send(Ok(ImageProgress::default())).await;
@@ -168,7 +169,7 @@ pub(super) async fn list(
         };
         let images = all
             .into_iter()
-            .filter_map(without_cache)
+            .filter_map(|image| without_cache(image, request.reference.is_some()))
             .map(describe)
             .collect::<Result<_, Error>>()?;
         Ok(ImageListReply { images })
@@ -257,12 +258,12 @@ pub(super) async fn remove(
     .await
 }
 
-/// Hides the build cache: its names, and images that have no other name.
-fn without_cache(mut image: ImageSummary) -> Option<ImageSummary> {
+/// Hides the build cache: its names, and images that have no other name, unless the user `has_asked` for this one.
+fn without_cache(mut image: ImageSummary, has_asked: bool) -> Option<ImageSummary> {
     let is_cache = |name: &String| name.starts_with(crate::build::CACHE);
     let is_hidden = !image.references.is_empty() && image.references.iter().all(is_cache);
     image.references.retain(|name| !is_cache(name));
-    (!is_hidden).then_some(image)
+    (has_asked || !is_hidden).then_some(image)
 }
 
 pub(super) fn status(error: &Error) -> Status {

@@ -192,6 +192,12 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
+    async fn changes(&self, request: Request<TaskRequest>) -> Answer<api::node::ChangesReply> {
+        files::changes(&*self.runtime, request.get_ref())
+            .await
+            .map(Response::new)
+    }
+
     async fn commit(&self, request: Request<CommitRequest>) -> Answer<CommitReply> {
         files::commit(&*self.runtime, request.into_inner())
             .await

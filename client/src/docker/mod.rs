@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub mod container;
+pub mod daemon;
 pub mod event;
 pub mod network;
 mod times;
@@ -13,7 +14,7 @@ use cluster::StackName;
 pub use times::{ago, rfc3339, time};
 
 /// Docker Compose's label for the project that created an object.
-const PROJECT_LABEL: &str = "com.docker.compose.project";
+pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.
 pub fn labels(own: &BTreeMap<String, String>, stack: &StackName) -> BTreeMap<String, String> {

@@ -1,5 +1,6 @@
 //! Finds, starts and stops the engine of this machine.
 
+pub mod backend;
 pub mod dirs;
 pub mod identity;
 pub mod lock;

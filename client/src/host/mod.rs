@@ -1,6 +1,7 @@
 //! Checks that this host has the files, devices, CPUs and kernel settings that the services of a project need, before
 //! anything starts. The engine checks host ports, because it knows its own.
 
+pub(crate) mod docker;
 mod limits;
 mod mounts;
 

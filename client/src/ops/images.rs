@@ -10,6 +10,7 @@ use super::build::build_all;
 use super::transfer;
 use crate::Client;
 use crate::build::{BuildOptions, image_name, in_build_order};
+use crate::docker::daemon::Daemon;
 use crate::failure::Outcome;
 use crate::files::DiskFiles;
 use crate::limits::NEWER_FILES_PATIENCE;
@@ -110,7 +111,7 @@ impl NeededImages<'_> {
         services: impl Iterator<Item = &Service>,
         output: &dyn Report,
     ) {
-        let Some(socket) = crate::project::docker_socket().filter(|_| !self.dry_run) else {
+        let Some(daemon) = Daemon::find(&client.dirs).filter(|_| !self.dry_run) else {
             return;
         };
         let services =
@@ -118,22 +119,7 @@ impl NeededImages<'_> {
         let images: BTreeSet<&str> = services
             .filter_map(|service| service.image.as_deref())
             .collect();
-        let board = Board::new(output.progress(), images.iter().copied());
-        for image in images {
-            let show = |text, note, status| board.show(image, text, note, status);
-            let request = ImageFromDockerRequest {
-                reference: image.to_owned(),
-                socket: socket.clone(),
-            };
-            let begin = || show("copying from Docker", String::new(), Status::Working);
-            match client.copy_from_docker(request, begin).await {
-                Ok(false) => {}
-                Ok(true) => show("copied from Docker", String::new(), Status::Done),
-                // The registry or the build may still provide the image.
-                Err(failure) => show("not copied", failure.in_one_line(), Status::Failed),
-            }
-        }
-        board.renderer().finish();
+        copy_from_docker(client, &daemon, &images, output).await;
     }
 
     async fn needs_build(
@@ -197,4 +183,29 @@ impl NeededImages<'_> {
         }
         Ok(())
     }
+}
+
+/// Copies those of the images that only Docker has.
+pub(crate) async fn copy_from_docker(
+    client: &mut Client,
+    daemon: &Daemon,
+    images: &BTreeSet<&str>,
+    output: &dyn Report,
+) {
+    let board = Board::new(output.progress(), images.iter().copied());
+    for &image in images {
+        let show = |text, note, status| board.show(image, text, note, status);
+        let request = ImageFromDockerRequest {
+            reference: image.to_owned(),
+            socket: daemon.socket.display().to_string(),
+        };
+        let begin = || show("copying from Docker", String::new(), Status::Working);
+        match client.copy_from_docker(request, begin).await {
+            Ok(false) => {}
+            Ok(true) => show("copied from Docker", String::new(), Status::Done),
+            // The registry or the build may still provide the image.
+            Err(failure) => show("not copied", failure.in_one_line(), Status::Failed),
+        }
+    }
+    board.renderer().finish();
 }

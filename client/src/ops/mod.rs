@@ -4,6 +4,7 @@
 pub mod build;
 pub mod down;
 pub mod images;
+pub mod import;
 pub mod lifecycle;
 pub mod transfer;
 pub mod up;

@@ -28,12 +28,16 @@ impl Step<'_> {
                 self.check_name(&name)?;
                 spec.compose.container_name = Some(name);
             }
-            ContainerAction::Connect(network, _) if spec.networks.contains_key(&network) => {
+            ContainerAction::Connect(network, ..) if spec.networks.contains_key(&network) => {
                 return Err(conflict(format!(
                     "container `{name}` is in network `{network}` already"
                 )));
             }
-            ContainerAction::Connect(network, attachment) => {
+            ContainerAction::Connect(network, attachment, links) => {
+                spec.compose
+                    .external_links
+                    .retain(|link| !links.contains(link));
+                spec.compose.external_links.extend(links);
                 self.check_joinable(&network)?;
                 add_interface(&mut spec, network, *attachment);
             }

@@ -183,7 +183,7 @@ pub struct ServiceView {
     /// The virtual address in each network, for `endpoint_mode: vip`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<NetworkName, IpAddr>,
-    /// What its containers may do with Docker's API, if they ask for it.
+    /// The access of its containers to Docker's API, if they ask for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub docker_access: Option<crate::Access>,
 }

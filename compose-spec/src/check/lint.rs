@@ -168,6 +168,8 @@ fn check_host_access(service: &Node, report: &mut Report) {
         };
         let what = match source {
             Some("/") if !read_only => "mount",
+            // orc answers at these paths, and only lets the container read. `up` says so if a real Docker is there.
+            Some("/var/run/docker.sock" | "/run/docker.sock" | "/run/orc/docker.sock") => continue,
             Some(source) if ENGINE_SOCKETS.iter().any(|socket| source.ends_with(socket)) => {
                 "socket"
             }

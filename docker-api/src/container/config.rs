@@ -220,9 +220,13 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
         .standalone()
         .into_iter()
         .flat_map(|request| request.host_config.clone());
-    let has_driver =
-        |(name, value): &(String, Value)| name != "LogConfig" || !is_zero(&value["Type"]);
-    config.extend(requested.filter(has_driver));
+    config.extend(requested);
+    if let Some(driver) = config
+        .get_mut("LogConfig")
+        .filter(|driver| is_zero(&driver["Type"]))
+    {
+        driver["Type"] = json!("json-file");
+    }
     let policy = compose.restart.as_deref().unwrap_or("no");
     let (name, retries) = policy.split_once(':').unwrap_or((policy, "0"));
     config.insert(

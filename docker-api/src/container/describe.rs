@@ -12,15 +12,23 @@ use serde_json::{Value, json};
 use super::config::{command, config, hide_values, host_config};
 use super::{Container, no_such_container};
 use crate::call::{Call, ok};
-use crate::error::Answer;
+use crate::error::{Answer, Result};
 use crate::limits::DETAIL_WAIT;
 use crate::view::View;
 use crate::{Object, hash_id, network, time};
 
 pub(crate) async fn inspect(call: Call) -> Answer {
+    let mut described = describe(&call).await?;
+    if call.flag("size") {
+        call.add_sizes(&mut described).await;
+    }
+    ok(described)
+}
+
+async fn describe(call: &Call) -> Result<Value> {
     let found = call.task()?;
     let image = call.image_config_of(&found.task).await;
-    let own_status = own_status(&call, &found).await;
+    let mut own_status = own_status(call, &found).await;
     let view = call.view();
     let container = view
         .container(found.task.id)
@@ -28,6 +36,12 @@ pub(crate) async fn inspect(call: Call) -> Answer {
     let mut task = container.view.task.clone();
     if call.access == Access::Read {
         task.spec = task.spec.for_readers().into();
+        // A check that fails often prints its command, with the password in it.
+        own_status
+            .iter_mut()
+            .filter_map(|own| own.container.as_mut())
+            .flat_map(|own| &mut own.checks)
+            .for_each(|check| check.output.clear());
     }
     let mut config = config(&task, image.as_deref());
     config.insert(
@@ -38,14 +52,14 @@ pub(crate) async fn inspect(call: Call) -> Answer {
         hide_values(&mut config);
     }
     let command = command(&config);
-    ok(json!({
+    Ok(json!({
         "Id": container.id(), "Name": format!("/{}", container.name()), "Created": time(task.created_at),
         "Path": command.first().unwrap_or(&""), "Args": command.get(1..).unwrap_or_default(),
         "State": state(container, own_status.as_ref()), "RestartCount": container.status.restarts, "Image": container.status.image,
         "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": "", "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
         "Driver": "overlay2", "Platform": "linux", "GraphDriver": {"Name": "overlay2", "Data": {}},
         "ExecIDs": crate::locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),
-        "Mounts": mounts(&call, container, &config), "NetworkSettings": network_settings(&view, container, &config), "Config": config,
+        "Mounts": mounts(call, container, &config), "NetworkSettings": network_settings(&view, container, &config), "Config": config,
     }))
 }
 
@@ -201,10 +215,12 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             .into_iter()
             .chain(aliases.clone())
             .chain([container.id()[..12].to_owned()]);
-        let fixed = attachment.filter(|own| own.ipv4.or(own.ipv6).is_some());
+        let fixed =
+            attachment.filter(|own| own.ipv4.or(own.ipv6).is_some() || !own.link_local.is_empty());
         json!({
-            "IPAMConfig": fixed.map(|own| crate::fields::without_zeros(json!({"IPv4Address": own.ipv4, "IPv6Address": own.ipv6}))),
-            "Links": null, "DriverOpts": null, "Aliases": (!aliases.is_empty()).then_some(&aliases),
+            "IPAMConfig": fixed.map(|own| crate::fields::without_zeros(json!({"IPv4Address": own.ipv4, "IPv6Address": own.ipv6, "LinkLocalIPs": own.link_local}))),
+            "Links": Some(&task.spec.compose.external_links).filter(|links| !links.is_empty()), "DriverOpts": null,
+            "Aliases": (!aliases.is_empty()).then_some(&aliases),
             "DNSNames": (name != "bridge" && endpoint.is_some()).then(|| Vec::from_iter(names)),
             "NetworkID": network::id(name), "EndpointID": alive.map(|_| hash_id(&format!("{name}/{}", task.id))).unwrap_or_default(),
             "MacAddress": attachment.and_then(|own| own.mac.as_deref()).or(task.spec.compose.mac_address.as_deref()).unwrap_or_default(),

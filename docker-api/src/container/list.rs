@@ -50,6 +50,9 @@ pub(crate) async fn list(call: Call) -> Answer {
     let all = call.flag("all") || limit.is_some() || !filters.values("status").is_empty();
     let mut rows = rows(&call, &filters, all).await?;
     rows.truncate(limit.unwrap_or(usize::MAX));
+    for row in rows.iter_mut().filter(|_| call.flag("size")) {
+        call.add_sizes(row).await;
+    }
     ok(rows)
 }
 

@@ -1,5 +1,6 @@
 //! Tasks as Docker's containers.
 
+mod change;
 pub(crate) mod config;
 pub(crate) mod describe;
 pub(crate) mod life;

@@ -89,7 +89,39 @@ pub(super) fn read_config(mut fields: Fields, file: &mut ComposeFile) -> Result<
             .map(|port| with_protocol(port)),
     );
     file.set("ExposedPorts".to_owned(), "expose", exposed.clone());
-    let mut check = fields.object("Healthcheck")?;
+    add_healthcheck(fields.object("Healthcheck")?, file)?;
+    // These describe the client or the build of the image.
+    fields.skip(&[
+        "AttachStdin",
+        "AttachStdout",
+        "AttachStderr",
+        "StdinOnce",
+        "ArgsEscaped",
+        "OnBuild",
+        "Shell",
+        "Name",
+        "Platform",
+        "Runtime",
+    ]);
+    let mut config = fields.finish()?;
+    config.retain(|name, _| {
+        ![
+            "HostConfig",
+            "NetworkingConfig",
+            "Name",
+            "Platform",
+            "Runtime",
+        ]
+        .contains(&name.as_str())
+    });
+    config.insert(
+        "ExposedPorts".to_owned(),
+        exposed.into_iter().map(|port| (port, json!({}))).collect(),
+    );
+    Ok(config)
+}
+
+fn add_healthcheck(mut check: Fields, file: &mut ComposeFile) -> Result<()> {
     let mut attribute = json!({"test": check.list("Test")?, "retries": check.take("Retries")});
     for (field, name) in [
         ("Interval", "interval"),
@@ -109,27 +141,7 @@ pub(super) fn read_config(mut fields: Fields, file: &mut ComposeFile) -> Result<
         "healthcheck",
         without_zeros(attribute),
     );
-    // These describe the client or the build of the image.
-    fields.skip(&[
-        "AttachStdin",
-        "AttachStdout",
-        "AttachStderr",
-        "StdinOnce",
-        "ArgsEscaped",
-        "OnBuild",
-        "Shell",
-        "Name",
-        "Platform",
-    ]);
-    let mut config = fields.finish()?;
-    config.retain(|name, _| {
-        !["HostConfig", "NetworkingConfig", "Name", "Platform"].contains(&name.as_str())
-    });
-    config.insert(
-        "ExposedPorts".to_owned(),
-        exposed.into_iter().map(|port| (port, json!({}))).collect(),
-    );
-    Ok(config)
+    Ok(())
 }
 
 pub(super) fn add_host_config(

@@ -255,6 +255,7 @@ fn agent_config(
         member,
         labels: node_labels(&project::variable("ORC_NODE_LABELS").unwrap_or_default())?,
         oci_runtime: project::variable("ORC_RUNTIME").map(PathBuf::from),
+        docker: client::engine::backend::docker_socket(dirs)?,
         docker_config: project::docker_config(),
         podman_logins: project::podman_logins(),
         docker_certs: Some(PathBuf::from("/etc/docker/certs.d")),

@@ -68,7 +68,10 @@ impl ImageStore {
     }
 
     /// Loads the first image of an archive that has this id, if one is given.
-    pub(crate) fn load_first(
+    ///
+    /// # Errors
+    /// As [`ImageStore::load`].
+    pub fn load_first(
         &self,
         archive: impl Read,
         id: Option<&str>,

@@ -1,7 +1,7 @@
 //! Writes images to an archive.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::{Read, Seek, Write};
 
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
@@ -10,6 +10,7 @@ use super::{
     CONTAINERD_NAME, DOCKER_MANIFEST, DockerImage, OCI_INDEX, OCI_LAYOUT, OCI_LAYOUT_CONTENT,
     OCI_NAME, blob_path,
 };
+use crate::push::Compressed;
 use crate::store::{Blob, Record};
 use crate::{Digest, Error, ImageStore, Reference, Result, limits};
 
@@ -20,10 +21,10 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 impl ImageStore {
     /// Writes images, selected by name or id, to an archive that both `docker load` and OCI tools can read.
-    /// Blocking.
+    /// An image with the built-in layer has another id there. Blocking.
     ///
     /// # Errors
-    /// [`Error::NotFound`], [`Error::NoArchive`] for the built-in image, or an I/O error.
+    /// [`Error::NotFound`], or an I/O error.
     pub fn save(&self, references: &[String], archive: impl Write) -> Result<()> {
         let images = self.select(references)?;
         let mut writer = Writer {
@@ -33,22 +34,39 @@ impl ImageStore {
         writer.bytes(OCI_LAYOUT, OCI_LAYOUT_CONTENT.as_bytes())?;
         let (mut docker, mut oci) = (Vec::new(), Vec::new());
         for (id, (record, names)) in &images {
-            let config = self.blobs().read(id, limits::CONFIG_BYTES)?;
-            writer.blob_bytes(id, &config)?;
+            let mut config = self.blobs().read(id, limits::CONFIG_BYTES)?;
             let (mut layers, mut paths) = (Vec::new(), Vec::new());
             for layer in &record.layers {
-                let display_name = || {
-                    names
-                        .first()
-                        .map_or_else(|| id.to_string(), Reference::familiar)
+                let archive = layer
+                    .blob
+                    .clone()
+                    .map_or_else(|| self.compress(layer), |blob| Ok(Compressed::Stored(blob)));
+                let (descriptor, blob) = match archive? {
+                    Compressed::Stored(blob) => (self.write_layer(&mut writer, &blob)?, blob),
+                    Compressed::BuiltIn {
+                        mut file,
+                        blob,
+                        diff_id,
+                    } => {
+                        if writer.written.insert(blob.digest.clone()) {
+                            file.rewind().map_err(Error::io("cannot read a layer"))?;
+                            writer.entry(&blob_path(&blob.digest), blob.size, &mut file)?;
+                        }
+                        let text = String::from_utf8_lossy(&config);
+                        config = text
+                            .replace(&layer.diff_id.to_string(), &diff_id.to_string())
+                            .into();
+                        (
+                            json!({"mediaType": format!("{LAYER_TYPE}+gzip"), "digest": blob.digest, "size": blob.size}),
+                            blob,
+                        )
+                    }
                 };
-                let blob = match &layer.blob {
-                    Some(blob) => blob.clone(),
-                    None => self.compressed(layer, &display_name())?,
-                };
-                layers.push(self.write_layer(&mut writer, &blob)?);
+                layers.push(descriptor);
                 paths.push(blob_path(&blob.digest));
             }
+            let id = &Digest::of(&config);
+            writer.blob_bytes(id, &config)?;
             let descriptor = Blob {
                 digest: id.clone(),
                 size: config.len() as u64,

@@ -23,7 +23,6 @@ use reqwest::{Response, StatusCode, Url, header};
 use super::store::{Blob, PartialBlob};
 use super::{Credentials, Digest, Error, PullProgress, Reference, Result, limits};
 pub(super) use connect::Access;
-pub(super) use http::client_builder;
 pub(super) use http::{Auth, Body, Http, check};
 use manifest::{ImageManifest, Manifest};
 pub use retry::LOGIN_ADVICE;

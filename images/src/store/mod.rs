@@ -336,7 +336,8 @@ fn parse_new_name(name: &str) -> Result<Reference> {
 }
 
 /// Returns whether the reference names the built-in image.
-pub(super) fn is_demo(reference: &Reference) -> bool {
+#[must_use]
+pub fn is_demo(reference: &Reference) -> bool {
     reference.to_string() == format!("docker.io/{DEMO_REFERENCE}:latest")
 }
 

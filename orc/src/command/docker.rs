@@ -2,6 +2,9 @@
 
 use client::Client;
 use client::cluster::{ResourceAction, ServiceKey, StackName};
+use client::docker::daemon::Daemon;
+use client::engine::backend;
+use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
 
 use crate::global::Global;
@@ -92,5 +95,23 @@ async fn grant(service: &str, is_full: bool, global: &Global, output: &Output) -
         )),
         false => output.note(&format!("`{service}` can only read Docker's API")),
     }
+    Ok(())
+}
+
+/// Shows the back end of the engine, or sets it.
+pub(crate) async fn backend(name: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
+    if let Some(name) = name {
+        let daemon = match name {
+            "docker" => Some(Daemon::connect(dirs).await?),
+            _ => None,
+        };
+        backend::set(dirs, daemon.as_ref().map(|daemon| daemon.socket.as_path()))?;
+        // A node of a cluster must not stay away.
+        Client::connect(dirs).await?;
+    }
+    output.line(&backend::docker_socket(dirs)?.map_or_else(
+        || "native".to_owned(),
+        |socket| format!("docker (unix://{})", socket.display()),
+    ));
     Ok(())
 }

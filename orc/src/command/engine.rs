@@ -49,6 +49,12 @@ pub(crate) enum Command {
         #[arg(long, hide = true)]
         if_host_stops: bool,
     },
+    /// Show or choose what runs the containers of this machine
+    Backend {
+        /// `docker` uses the daemon at DOCKER_HOST or /var/run/docker.sock [default: show the current one]
+        #[arg(value_parser = ["native", "docker"])]
+        name: Option<String>,
+    },
     /// Print the log of the engine
     Logs,
     /// Install as a system service, so that stacks start at boot
@@ -96,6 +102,9 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
                 output.note("containers and engine stopped");
             }
             Ok(())
+        }
+        Command::Backend { name } => {
+            super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs, output))
         }
         Command::Logs => {
             print_log(&dirs.log(), output)?;

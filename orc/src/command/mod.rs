@@ -21,6 +21,7 @@ pub(crate) mod graph;
 pub(crate) mod history;
 pub(crate) mod image;
 pub(crate) mod images;
+pub(crate) mod import;
 pub(crate) mod join;
 pub(crate) mod kill;
 pub(crate) mod leave;
@@ -136,6 +137,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Network(command) => run_async(network::run(&command, global, output)),
         Command::Volume(command) => run_async(volume::run(&command, global, output)),
         Command::Docker(command) => run_async(docker::run(&command, global, output)),
+        Command::Import(command) => run_async(import::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),
     }
 }

@@ -51,8 +51,8 @@ impl Namespaces {
         self.directory.join(id)
     }
 
-    /// Creates the namespace, unless it exists.
-    pub(crate) fn create(&self, id: &str) -> Result<PathBuf> {
+    /// Creates the namespace, unless it exists. With `source`, it is the one at that path, not a new one.
+    pub(crate) fn create(&self, id: &str, source: Option<&Path>) -> Result<PathBuf> {
         let path = self.path(id);
         let failed = |source| {
             Error::system(
@@ -65,7 +65,7 @@ impl Namespaces {
         }
         std::fs::create_dir_all(&self.directory).map_err(failed)?;
         File::create(&path).map_err(failed)?;
-        if let Err(error) = in_thread(|| make(&path)) {
+        if let Err(error) = in_thread(|| make(&path, source)) {
             // Removes the file, so that it is not mistaken for a namespace later.
             let _ = std::fs::remove_file(&path);
             return Err(error);
@@ -154,18 +154,30 @@ impl Namespaces {
     }
 }
 
-/// Moves the calling thread to a new namespace, and mounts that at `path`.
-fn make(path: &Path) -> Result<()> {
+/// Moves the calling thread to a new namespace or that at `source`, and mounts it at `path`.
+fn make(path: &Path, source: Option<&Path>) -> Result<()> {
     let failed = |action: &str, source: io::Error| {
         Error::system(
             format!("{action} for the network namespace {}", path.display()),
             source,
         )
     };
-    // SAFETY: NEWNET changes only this thread's network namespace. The flag that makes `unshare` unsafe
-    // (FILES, which parts the threads' tables of descriptors) is not among the flags.
-    unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
-        .map_err(|source| failed("unshare", source.into()))?;
+    if let Some(source) = source {
+        let enter = |file: File| {
+            Ok(move_into_link_name_space(
+                file.as_fd(),
+                Some(LinkNameSpaceType::Network),
+            )?)
+        };
+        File::open(source)
+            .and_then(enter)
+            .map_err(|source| failed("enter another namespace", source))?;
+    } else {
+        // SAFETY: NEWNET changes only this thread's network namespace. The flag that makes `unshare` unsafe
+        // (FILES, which parts the threads' tables of descriptors) is not among the flags.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
+            .map_err(|source| failed("unshare", source.into()))?;
+    }
     for (name, value) in SYSCTLS {
         sysctl::write_if_known(name, value)?;
     }

@@ -84,7 +84,7 @@ impl Machine {
         };
         // The LAN's namespace must not look like one of the engine's.
         let namespaces = Namespaces::new(&run_dir.join("world"));
-        namespaces.create(LAN).unwrap();
+        namespaces.create(LAN, None).unwrap();
         let file = namespaces.open(LAN).unwrap();
         let mut links = Links::open().unwrap();
         links.add_bridge("lan0", [2, 0, 0, 0, 0, 1], None).unwrap();
@@ -146,7 +146,7 @@ impl Machine {
         number: u8,
         mtu: Option<u32>,
     ) -> Machine {
-        self.namespaces.create(name).unwrap();
+        self.namespaces.create(name, None).unwrap();
         let file = self.namespaces.open(name).unwrap();
         let mut links = Links::open().unwrap();
         let bridge = links.get("lan0").unwrap().index;
@@ -189,7 +189,7 @@ impl Machine {
 
     /// Adds another machine at 192.168.<number>.2 and fd<number>::2, for which this one is the way to everywhere else.
     pub(super) fn neighbour(&self, name: &str, number: u8) {
-        self.namespaces.create(name).unwrap();
+        self.namespaces.create(name, None).unwrap();
         let file = self.namespaces.open(name).unwrap();
         let mut links = Links::open().unwrap();
         links

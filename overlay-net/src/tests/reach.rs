@@ -235,7 +235,7 @@ fn frames_between_ports_of_a_foreign_bridge_pass() {
         with_vpn(machine, "0");
         // Bridged frames pass the packet filter as if they were forwarded.
         sysctl::write_if_known("net/bridge/bridge-nf-call-iptables", "1").unwrap();
-        machine.namespaces.create("vm").unwrap();
+        machine.namespaces.create("vm", None).unwrap();
         let file = machine.namespaces.open("vm").unwrap();
         let mut links = Links::open().unwrap();
         let bridge = links.get("vpn0").unwrap().index;

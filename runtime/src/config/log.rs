@@ -18,6 +18,17 @@ pub struct LogConfig {
     /// Writes to the log of this container, which must not write to it at the same time.
     #[serde(default)]
     pub append_to: Option<String>,
+    /// The settings as the user wrote them, for another back end. This runtime does not use them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub driver: Option<LogDriver>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogDriver {
+    pub name: Option<String>,
+    pub options: std::collections::BTreeMap<String, String>,
+    /// Why this runtime cannot honour them, if it cannot.
+    pub refusal: Option<String>,
 }
 
 /// A log service of the host. If it cannot accept a line at once, the line is only in the container's own log.
@@ -60,6 +71,7 @@ impl Default for LogConfig {
             files: crate::limits::LOG_FILES,
             forward: None,
             append_to: None,
+            driver: None,
         }
     }
 }

@@ -219,8 +219,7 @@ mod tests {
                 disabled: false,
                 max_bytes: 300,
                 files: 100,
-                forward: None,
-                append_to: None,
+                ..Default::default()
             },
         )
         .unwrap()

@@ -124,8 +124,7 @@ impl Runtime {
         let pid = self.running(id)?.pid;
         let cgroup = self.inner.cgroup(id)?;
         blocking(move || {
-            let (received_bytes, sent_bytes) =
-                traffic(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default());
+            let (received_bytes, sent_bytes) = network_bytes(pid);
             Ok(Stats {
                 received_bytes,
                 sent_bytes,
@@ -148,6 +147,12 @@ pub(super) fn root_of(pid: u32) -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty())
         .map_err(Error::system("cannot open the container's root directory"))
+}
+
+/// Returns the bytes received and sent in the network namespace of a process; 0 if it has ended.
+#[must_use]
+pub fn network_bytes(pid: u32) -> (u64, u64) {
+    traffic(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
 }
 
 /// Adds up the bytes received and sent by all interfaces except `lo`, from the table in `/proc/<pid>/net/dev`.

@@ -32,7 +32,7 @@ pub(super) fn listen(
     let mounts = config
         .api_sockets
         .iter()
-        .map(|socket| Mount::of_socket(path.clone(), socket.target.clone()));
+        .map(|socket| Mount::of_file(path.clone(), socket.target.clone()));
     config.mounts.extend(mounts);
     Ok(Some(listener))
 }

@@ -178,11 +178,9 @@ async fn followed_logs_end_when_the_container_is_removed() {
     let runtime = machine.runtime().await;
     let mut config = config(&runtime, "lines", &["lines", "20000"]).await;
     config.log = runtime::LogConfig {
-        disabled: false,
         max_bytes: 100_000,
         files: 50,
-        forward: None,
-        append_to: None,
+        ..Default::default()
     };
     runtime.create(config).await.unwrap();
     let mut lines = runtime.logs(

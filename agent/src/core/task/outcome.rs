@@ -146,6 +146,7 @@ impl LocalTask {
             (Step::PreStart, FailureKind::Gone) => self.lose_container(),
             // The container was removed by someone else, so it is recreated.
             (Step::Start | Step::Refresh, FailureKind::Gone) => self.lose_container(),
+            (Step::Start, FailureKind::NetnsGone) => self.netns = NetnsState::Left,
             (Step::RemoveContainer, FailureKind::Gone) => self.lose_container(),
             // The container exited, so no more hooks can run. Its watch reports the exit.
             (Step::PostStart, FailureKind::Gone) => self.hooks_done = usize::MAX,

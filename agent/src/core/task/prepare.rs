@@ -72,7 +72,10 @@ impl LocalTask {
             return Ok(());
         }
         if matches!(self.netns, NetnsState::Absent | NetnsState::Left) {
-            return Err(Some((Step::Netns, Action::CreateNetns(self.id))));
+            return Err(Some((
+                Step::Netns,
+                Action::CreateNetns(self.id, translate::hostname(task)),
+            )));
         }
         let endpoints = translate::endpoints(task);
         self.or_permanent_failure(endpoints)?;
@@ -137,9 +140,10 @@ impl LocalTask {
             return Ok(());
         }
         match &self.netns {
-            NetnsState::Absent | NetnsState::Left => {
-                Err(Some((Step::Netns, Action::CreateNetns(self.id))))
-            }
+            NetnsState::Absent | NetnsState::Left => Err(Some((
+                Step::Netns,
+                Action::CreateNetns(self.id, translate::hostname(task)),
+            ))),
             NetnsState::Made(_) if isolated && task.spec.standalone().is_none() => Ok(()),
             NetnsState::Made(_) => {
                 let networks = translate::networks(task);

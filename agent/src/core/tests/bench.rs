@@ -238,7 +238,9 @@ impl Bench {
                 id: "sha256:1".into(),
                 config: Arc::new(self.image.clone()),
             },
-            Action::CreateNetns(task) => Outcome::Path(PathBuf::from(format!("/run/netns/{task}"))),
+            Action::CreateNetns(task, _) => {
+                Outcome::Path(PathBuf::from(format!("/run/netns/{task}")))
+            }
             Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
                 Outcome::Path(PathBuf::from(format!("/volumes/{name}")))
             }

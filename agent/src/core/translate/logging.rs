@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use cluster::Task;
 use cluster::compose_spec::{self, LogTarget, expand_tag};
-use runtime::{Forward, LogConfig, SyslogAddress, SyslogFormat};
+use runtime::{Forward, LogConfig, LogDriver, SyslogAddress, SyslogFormat};
 
 use super::short_id;
 
@@ -19,7 +19,17 @@ pub(super) fn log(task: &Task, image: &str) -> Result<LogConfig, String> {
     let Some(logging) = &task.spec.compose.logging else {
         return Ok(config);
     };
-    let options = logging.read().map_err(|error| error.to_string())?;
+    let read = logging.read();
+    let (name, options) = (logging.driver.clone(), logging.options.clone());
+    let refusal = read.as_ref().err().map(ToString::to_string);
+    config.driver = Some(LogDriver {
+        name,
+        options,
+        refusal,
+    });
+    let Ok(options) = read else {
+        return Ok(config);
+    };
     config.disabled = options.target == LogTarget::Nothing;
     config.max_bytes = options.max_bytes.unwrap_or(config.max_bytes);
     config.files = options.max_files.unwrap_or(config.files);

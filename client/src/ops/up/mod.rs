@@ -67,6 +67,7 @@ impl Up {
         client.restart_if_outdated(output).await?;
         let mut up = Self::check(client, request, output).await?;
         up.check_variables(request).await?;
+        beside_docker::warn_of_volumes(&mut up.client, &request.put, output).await?;
         crate::project::mention_attributes_without_effect(loaded, output);
         let images = NeededImages {
             loaded,

@@ -1,0 +1,167 @@
+//! Translates the configuration of a container to Docker's request.
+
+use runtime::{
+    BlockRateKind, ContainerConfig, Joined, Mount, MountSource, Recursive, Result, Seccomp,
+};
+use serde_json::{Map, Value, json};
+
+use crate::backend::unsupported;
+
+/// Holds `runtime` in the stored configuration, where the built-in runtime would refuse the names of Docker's.
+const RUNTIME: &str = "dev.orc.docker.runtime";
+
+/// Refuses what Docker cannot do, and returns the configuration to store. `client/src/host/docker.rs` reports the same with
+/// the line in the file.
+pub(super) fn for_store(mut config: ContainerConfig) -> Result<ContainerConfig> {
+    let is_special = |mount: &Mount| match &mount.source {
+        MountSource::Volume {
+            subpath, device, ..
+        } => subpath.is_some() || device.is_some(),
+        MountSource::Bind { recursive, .. } => *recursive == Recursive::Writable,
+        source => matches!(source, MountSource::Image { .. }),
+    };
+    let refusals = [
+        // Only a shim can stop such a container while the engine is dead.
+        (
+            config.leased.is_some(),
+            "services that must never run twice",
+        ),
+        (
+            config.joined != Joined::default() || !config.volumes_from.is_empty(),
+            "the namespaces or volumes of another container",
+        ),
+        (
+            !config.api_sockets.is_empty(),
+            "the socket of orc for Docker's API",
+        ),
+        (
+            config.mounts.iter().any(is_special),
+            "mounts of images, subpaths, `recursive: writable` and volumes with `driver_opts`",
+        ),
+        (
+            config.sysctls.keys().any(|name| name.starts_with("net.")),
+            "`sysctls` of the network",
+        ),
+        (config.writable_cgroups, "`writable-cgroups`"),
+    ];
+    if let Some((_, what)) = refusals.iter().find(|(applies, _)| *applies) {
+        return Err(unsupported(&config.id, what));
+    }
+    config
+        .annotations
+        .extend(config.runtime.take().map(|name| (RUNTIME.to_owned(), name)));
+    Ok(config)
+}
+
+/// Returns the request for a holder, whose containers also get its host name.
+pub(super) fn holder(hostname: &str) -> Value {
+    json!({
+        "Cmd": ["demo", "sleep"], "Hostname": hostname, "User": "65534",
+        "HostConfig": {"NetworkMode": "none", "ReadonlyRootfs": true, "CapDrop": ["ALL"], "LogConfig": {"Type": "none"}},
+    })
+}
+
+/// Returns the request for a container. Docker neither checks its health nor restarts it.
+pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
+    let mode = |is_host: bool| if is_host { "host" } else { "" };
+    let network = match (&config.netns, config.host_network) {
+        (Some(_), _) => format!("container:{holder}"),
+        (None, true) => "host".to_owned(),
+        (None, false) => "none".to_owned(),
+    };
+    let options = [
+        (config.no_new_privileges, "no-new-privileges"),
+        (config.seccomp == Seccomp::Unconfined, "seccomp=unconfined"),
+    ];
+    let limit = |value: u64| i64::try_from(value).unwrap_or(-1);
+    let mut annotations = config.annotations.clone();
+    let unmasked = config.unmasked.then_some([""; 0]);
+    let mut host = json!({
+        "NetworkMode": network, "Runtime": annotations.remove(RUNTIME), "Annotations": annotations,
+        "Mounts": Vec::from_iter(config.mounts.iter().filter_map(bind)), "Tmpfs": Map::from_iter(config.mounts.iter().filter_map(tmpfs)),
+        "CgroupnsMode": mode(config.host.cgroup), "IpcMode": mode(config.host.ipc), "PidMode": mode(config.host.pid), "UTSMode": mode(config.host.uts),
+        "CapAdd": config.cap_add, "CapDrop": config.cap_drop, "Privileged": config.privileged, "GroupAdd": config.groups,
+        "SecurityOpt": Vec::from_iter(options.iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option)),
+        "MaskedPaths": unmasked, "ReadonlyPaths": unmasked, "ReadonlyRootfs": config.read_only, "Init": config.init, "Sysctls": config.sysctls,
+        "CgroupParent": config.cgroup_parent, "DeviceCgroupRules": config.device_rules,
+        "Devices": Vec::from_iter(config.devices.iter().map(|device| json!({"PathOnHost": device.source, "PathInContainer": device.target, "CgroupPermissions": device.access}))),
+        "DeviceRequests": (!config.device_names.is_empty()).then(|| json!([{"Driver": "cdi", "DeviceIDs": config.device_names}])),
+        "Ulimits": Vec::from_iter(config.ulimits.iter().map(|own| json!({"Name": own.name, "Soft": limit(own.soft), "Hard": limit(own.hard)}))),
+        "LogConfig": config.log.driver.as_ref().map(|driver| json!({"Type": driver.name, "Config": driver.options})),
+    });
+    for (name, value) in resources(config).as_object().into_iter().flatten() {
+        host[name] = value.clone();
+    }
+    json!({
+        "Entrypoint": config.args, "Env": Vec::from_iter(config.env.iter().map(|(name, value)| format!("{name}={value}"))),
+        "Hostname": config.netns.is_none().then_some(&config.hostname), "WorkingDir": config.working_dir, "User": config.user,
+        "Tty": config.tty, "OpenStdin": config.stdin_open, "StdinOnce": config.stdin_open, "StopSignal": config.stop_signal,
+        "Labels": config.labels, "Healthcheck": {"Test": ["NONE"]}, "HostConfig": host,
+    })
+}
+
+fn resources(config: &ContainerConfig) -> Value {
+    let (own, disks) = (&config.resources, &config.resources.block_io);
+    let rates = |kind| {
+        Vec::from_iter(
+            disks
+                .rates
+                .iter()
+                .filter(|rate| rate.kind == kind)
+                .map(|rate| json!({"Path": rate.device, "Rate": rate.rate})),
+        )
+    };
+    let period = own.cpu_period_us.unwrap_or(100_000);
+    json!({
+        "Memory": own.memory_bytes, "MemorySwap": own.memory_swap_bytes, "MemoryReservation": own.memory_reservation_bytes,
+        "MemorySwappiness": own.memory_swappiness, "OomKillDisable": own.oom_kill_disable, "OomScoreAdj": own.oom_score_adj,
+        "CpuPeriod": own.cpu_nanos.map(|_| period), "CpuQuota": own.cpu_nanos.map(|nanos| nanos.saturating_mul(period) / 1_000_000_000),
+        "CpuShares": own.cpu_shares, "CpusetCpus": own.cpuset, "CpuRealtimeRuntime": own.realtime_us, "CpuRealtimePeriod": own.realtime_period_us,
+        "PidsLimit": own.pids, "ShmSize": own.shm_bytes, "StorageOpt": own.written_bytes.map(|bytes| json!({"size": bytes.to_string()})),
+        "BlkioWeight": disks.weight, "BlkioWeightDevice": Vec::from_iter(disks.weights.iter().map(|(path, weight)| json!({"Path": path, "Weight": weight}))),
+        "BlkioDeviceReadBps": rates(BlockRateKind::BytesRead), "BlkioDeviceWriteBps": rates(BlockRateKind::BytesWritten),
+        "BlkioDeviceReadIOps": rates(BlockRateKind::Reads), "BlkioDeviceWriteIOps": rates(BlockRateKind::Writes),
+    })
+}
+
+/// Volumes are bind mounts, too, so that nothing in Docker can delete them.
+fn bind(mount: &Mount) -> Option<Value> {
+    let (path, options) = match &mount.source {
+        MountSource::Bind {
+            path,
+            create,
+            propagation,
+            recursive,
+        } => {
+            let propagation = format!("{propagation:?}").to_lowercase();
+            (
+                path,
+                json!({"CreateMountpoint": create, "Propagation": propagation, "NonRecursive": *recursive == Recursive::No}),
+            )
+        }
+        MountSource::Volume { path, .. } => (path, Value::Null),
+        MountSource::Image { .. } | MountSource::Tmpfs(_) => return None,
+    };
+    Some(
+        json!({"Type": "bind", "Source": path, "Target": mount.target, "ReadOnly": mount.read_only, "BindOptions": options}),
+    )
+}
+
+fn tmpfs(mount: &Mount) -> Option<(String, Value)> {
+    let MountSource::Tmpfs(own) = &mount.source else {
+        return None;
+    };
+    let settings = [
+        own.size_bytes.map(|bytes| format!("size={bytes}")),
+        own.mode.map(|mode| format!("mode={mode:o}")),
+        own.uid.map(|uid| format!("uid={uid}")),
+        own.gid.map(|gid| format!("gid={gid}")),
+        mount.read_only.then(|| "ro".to_owned()),
+    ];
+    Some((
+        mount.target.clone(),
+        Vec::from_iter(settings.into_iter().flatten().chain(own.options.clone()))
+            .join(",")
+            .into(),
+    ))
+}

@@ -1,0 +1,56 @@
+//! The choice of what runs an engine's containers. It is stored, because an engine with another back end would not find
+//! them, and would start them a second time on the same volumes.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::dirs::Dirs;
+use crate::failure::{Context, Failure, Outcome};
+
+fn file(dirs: &Dirs) -> PathBuf {
+    dirs.data.join("docker-backend")
+}
+
+/// Returns the socket of the Docker daemon that runs the containers; `None` for the built-in runtime.
+pub fn docker_socket(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
+    match std::fs::read_to_string(file(dirs)) {
+        Ok(path) => Ok(Some(path.trim_end().into())),
+        // Users who cannot read it cannot use the engine either, and get that error later.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::PermissionDenied
+            ) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(error).doing(|| format!("cannot read `{}`", file(dirs).display())),
+    }
+}
+
+/// Chooses the back end, and stops the engine. Refuses while the engine has containers.
+pub fn set(dirs: &Dirs, socket: Option<&Path>) -> Outcome {
+    if docker_socket(dirs)?.as_deref() == socket {
+        return Ok(());
+    }
+    let refuse_containers = || match std::fs::read_dir(dirs.data.join("containers"))
+        .is_ok_and(|mut entries| entries.next().is_some())
+    {
+        true => Err(
+            Failure::new("cannot change the back end while this engine has containers")
+                .hint("`orc down` or `orc node drain` removes them, and keeps their volumes"),
+        ),
+        false => Ok(()),
+    };
+    refuse_containers()?;
+    super::start::stop(dirs)?;
+    refuse_containers()?;
+    super::lock::private_dir(&dirs.data)?;
+    let written = match socket {
+        Some(socket) => {
+            host_ops::file::replace(&file(dirs), format!("{}\n", socket.display()).as_bytes())
+        }
+        None => std::fs::remove_file(file(dirs)),
+    };
+    written.doing(|| format!("cannot change `{}`", file(dirs).display()))
+}

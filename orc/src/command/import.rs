@@ -1,0 +1,39 @@
+//! `orc import`: takes a project over from another program.
+
+use client::failure::Outcome;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::global::Global;
+use crate::output::Output;
+use crate::project;
+
+/// The subcommands of `orc import`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Move this Compose project from Docker to orc, with its images and volumes
+    ///
+    /// Copies the images, stops the containers, copies the volumes, starts the stack, and waits until it is healthy. Nothing in
+    /// Docker is deleted. If a step fails, the old containers are started again.
+    Docker,
+}
+
+pub(crate) async fn run(Command::Docker: &Command, global: &Global, output: &Output) -> Outcome {
+    // A closed terminal must not leave both copies of the project stopped.
+    let interrupted = async {
+        let kinds = [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ];
+        match kinds.map(signal) {
+            [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] => tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
+            },
+            _ => std::future::pending().await,
+        }
+    };
+    let request = project::runnable_request(global, &[])?;
+    client::ops::import::from_docker(&global.dirs()?, &request, interrupted, output).await
+}
