@@ -132,7 +132,7 @@ fn all_errors_of_a_file_are_reported_at_once() {
         "
 services:
   a: {image: orc/demo, isolation: x, secrets: [gone]}
-  b: {image: orc/demo, use_api_socket: true}
+  b: {image: orc/demo, credential_spec: {file: x}}
 secrets:
   gone: {file: ./not-there}
 ",
@@ -141,7 +141,7 @@ secrets:
         .orc(&["up", "-d"])
         .exits(1)
         .says("a.isolation` is not supported")
-        .says("b.use_api_socket` is not supported yet")
+        .says("b.credential_spec` is not supported")
         .says("cannot read secret `gone`")
         .says("not-there");
     machine.orc(&["config", "-q"]).ok();

@@ -13,6 +13,7 @@ mod confinement;
 mod data;
 mod dependencies;
 mod devices;
+mod docker;
 mod drivers;
 mod engine;
 mod errors;

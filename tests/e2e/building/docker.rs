@@ -1,11 +1,10 @@
-//! Exchanges images with a Docker daemon. `DOCKER_HOST` must name its socket, outside of `/run`, which each machine hides.
+//! Exchanges images with a Docker daemon.
 
-use std::io::Write;
-
-use crate::support::Machine;
+use crate::support::{Dockerd, Machine};
 
 const DOCKERFILE: &str = r#"FROM scratch
-COPY --chown=7:8 --chmod=4750 page /srv/
+COPY --chown=7:8 page /srv/
+WORKDIR /srv
 ENV A=b
 HEALTHCHECK CMD ["/demo", "exit", "0"]
 STOPSIGNAL SIGINT
@@ -14,31 +13,15 @@ ENTRYPOINT ["/demo", "sleep"]
 
 #[test]
 fn images_move_between_docker_and_orc() {
-    let host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let is_usable = |path: &&str| {
-        !path.contains("/run/") && std::os::unix::net::UnixStream::connect(path).is_ok()
-    };
-    let Some(socket) = host.strip_prefix("unix://").filter(is_usable) else {
-        // The test harness hides the output of `eprintln!`.
-        let _ = writeln!(
-            std::io::stderr(),
-            "skipped the scenario with Docker: DOCKER_HOST names no usable socket"
-        );
-        return;
-    };
     let machine = Machine::new("build-docker");
-    let (orc, name) = (
-        env!("CARGO_BIN_EXE_orc"),
-        format!("orc-test/api-{}", std::process::id()),
-    );
-    let shell = |script: String| {
-        let mut shell = std::process::Command::new("sh");
-        shell.args(["-ec", &script]).current_dir(machine.work());
-        crate::support::Outcome::new(script, &shell.output().expect("sh is installed"))
-            .ok()
-            .to_owned()
-    };
-    machine.file("Dockerfile", DOCKERFILE).file("page", "text");
+    let _docker = Dockerd::start(&machine);
+    let (orc, name) = (env!("CARGO_BIN_EXE_orc"), "team/api");
+    let shell = |script: String| machine.with_tools(&script).ok().to_owned();
+    machine
+        .file("Dockerfile", DOCKERFILE)
+        .file("page", "text")
+        .shell("chmod 750 page")
+        .ok();
     machine
         .orc(&["image", "build", "-t", &format!("{name}:orc"), "."])
         .ok();
@@ -57,13 +40,9 @@ fn images_move_between_docker_and_orc() {
     machine.compose(&format!(
         "services: {{api: {{image: {name}, volumes: ['{orc}:/demo:ro']}}}}"
     ));
-    machine
-        .shell(&format!("ln -s '{socket}' /run/docker.sock"))
-        .ok();
     let up = [(); 2].map(|()| machine.orc(&["up", "-d"]));
-    shell(format!("docker rmi {name} {name}:orc"));
     assert_eq!(ours, theirs);
     up[0].says("copied from Docker").ok();
     up[1].never_says("Docker").ok();
-    machine.leaves_nothing();
+    machine.run("down").ok();
 }

@@ -20,7 +20,11 @@ fn all_examples_run_on_three_nodes() {
         .map(|entry| entry.expect("an entry").path())
         .collect();
     examples.sort();
-    for example in examples.iter().filter(|path| path.is_dir()) {
+    // The example with Traefik has its own scenario, which also provides its image.
+    for example in examples
+        .iter()
+        .filter(|path| path.is_dir() && !path.ends_with("traefik"))
+    {
         n1.shell(&format!(
             "rm -rf stack && cp -a '{}' stack",
             example.display()

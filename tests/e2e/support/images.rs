@@ -11,28 +11,32 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
-/// The exit code of the script if Debian packages are unavailable.
+/// The exit code of the script if its packages are unavailable.
 const UNAVAILABLE: i32 = 75;
 
 /// Returns the directory with the images, and creates them on the first call.
 pub(super) fn directory() -> &'static Path {
     static DIRECTORY: OnceLock<Option<PathBuf>> = OnceLock::new();
     skip::unless_installed(&["python3"]);
-    let directory = DIRECTORY.get_or_init(create).as_deref();
-    directory.unwrap_or_else(|| skip::needs("Debian's packages, for images of real programs"))
+    let directory = DIRECTORY.get_or_init(|| {
+        let mut script = Command::new("python3");
+        script.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/images/build"));
+        create(script, "images")
+    });
+    directory
+        .as_deref()
+        .unwrap_or_else(|| skip::needs("Debian's packages, for images of real programs"))
 }
 
-fn create() -> Option<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/images/build");
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("images");
-    let output = Command::new("python3").arg(&script).arg(target).output();
-    let output = output.expect("python3 runs");
+/// Runs a script that fills a directory among the build's files. Returns the path that it prints.
+pub(super) fn create(mut script: Command, directory: &str) -> Option<PathBuf> {
+    script.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join(directory));
+    let output = script.output().expect("the script runs");
     match output.status.code() {
         Some(0) => Some(String::from_utf8_lossy(&output.stdout).trim_end().into()),
         Some(UNAVAILABLE) => None,
         _ => panic!(
-            "{} failed: {}",
-            script.display(),
+            "{script:?} failed: {}",
             String::from_utf8_lossy(&output.stderr)
         ),
     }

@@ -11,11 +11,12 @@ use super::link;
 const OWN_INTERFACES: [&str; 3] = ["lo", "eth0", "eth1"];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 15] = [
+const KEPT_FILES: [&str; 16] = [
     "agent.redb",
     "blobs",
     "build",
     "containers",
+    "docker-api",
     "engine.id",
     "engine.lock",
     "engine.log",

@@ -1,6 +1,7 @@
 //! Support for scenarios: machines, commands, and checks of their real state.
 
 mod cluster;
+mod docker;
 mod git;
 mod http;
 mod images;
@@ -15,6 +16,7 @@ mod uploads;
 mod wait;
 
 pub(crate) use cluster::Cluster;
+pub(crate) use docker::{Dockerd, tools};
 pub(crate) use git::{GitDaemon, GitServer};
 pub(crate) use http::Response;
 pub(crate) use load::Load;

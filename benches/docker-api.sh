@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# Measures the same `docker` program with orc and with a Docker daemon, in turns. Needs a static busybox.
+#
+#   benches/docker-api.sh     RUNS=21  BUSYBOX=/bin/busybox  TOOLS=directory/with/docker/and/dockerd
+set -euo pipefail
+# shellcheck source=benches/lib.sh
+. "$(dirname "$0")/lib.sh"
+export TOOLS=${TOOLS:-$(tests/docker/install target/tools)}
+own_machine "$@"
+PATH=$TOOLS:$PATH
+runs=${RUNS:-21}
+
+declare -A hosts=([docker]=unix:///run/docker.sock [orc]=$(eval "$("$orc" docker env)" && echo "$DOCKER_HOST"))
+on() { docker --host "${hosts[$1]}" "${@:2}"; }
+
+clean_up() {
+    for name in orc docker; do on "$name" ps -aq | xargs -r docker --host "${hosts[$name]}" rm -f >/dev/null; done
+    "$orc" engine stop >/dev/null 2>&1
+    kill "$daemon" && wait "$daemon"
+    # The daemon leaves its directory mounted on itself.
+    umount "$work/docker/data" 2>/dev/null || true
+    rm -rf "$work"
+}
+
+# compare NAME ARGUMENT... : runs a command of `docker` with both daemons
+compare() {
+    local what=$1 ours=() theirs=() i
+    shift
+    for ((i = 0; i < runs; i++)); do
+        ours+=("$(ms on orc "$@")")
+        theirs+=("$(ms on docker "$@")")
+    done
+    row "$what: orc" ms "${ours[@]}"
+    row "$what: Docker" ms "${theirs[@]}"
+}
+
+tests/docker/dockerd "$work/docker" 2>"$work/dockerd.log" &
+daemon=$!
+trap clean_up EXIT
+until on docker version >/dev/null 2>&1; do kill -0 "$daemon" && sleep 0.1; done
+on docker version --format 'client {{.Client.Version}}, daemon {{.Server.Version}}'
+
+mkdir -p "$work/root/bin"
+cp "${BUSYBOX:-$(command -v busybox)}" "$work/root/bin/busybox"
+ln -s busybox "$work/root/bin/true"
+ln -s busybox "$work/root/bin/sleep"
+for name in orc docker; do tar -C "$work/root" -c . | on "$name" import - busybox >/dev/null; done
+
+compare "run --rm busybox true" run --rm busybox true
+for name in orc docker; do
+    for _ in {1..100}; do on "$name" run -d busybox sleep 1000 >/dev/null; done
+done
+compare "ps of 100 containers" ps

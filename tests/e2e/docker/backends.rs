@@ -1,0 +1,240 @@
+//! One suite of scenarios for both back ends.
+
+use crate::support::{Dockerd, Load, Machine, eventually};
+
+const HELLO: &str = include_str!("../../../examples/stacks/hello/compose.yaml");
+
+/// Makes two tests of each scenario.
+macro_rules! on_both {
+    ($($scenario:ident),*) => {$(
+        mod $scenario {
+            use crate::support::Machine;
+
+            #[test]
+            fn native() {
+                let machine = Machine::new(concat!(stringify!($scenario), "-native"));
+                super::$scenario(&machine);
+                machine.leaves_nothing();
+            }
+
+            #[test]
+            fn docker() {
+                super::on_docker(concat!(stringify!($scenario), "-docker"), super::$scenario);
+            }
+        }
+    )*};
+}
+
+on_both!(
+    names_ports_and_data,
+    updates_fail_no_request,
+    commands_reach_a_container,
+    exits_and_restarts,
+    settings_apply
+);
+
+fn on_docker(name: &str, scenario: fn(&Machine)) {
+    let machine = Machine::new(name);
+    let _docker = Dockerd::start(&machine);
+    machine.run("engine backend docker").ok();
+    scenario(&machine);
+    assert_ne!(
+        machine.with_tools("docker ps -q").ok(),
+        "",
+        "Docker runs the containers"
+    );
+    assert!(machine.pids_of("orc shim").is_empty());
+    machine.run("down -v -t 1").ok();
+    assert_eq!(machine.with_tools("docker ps -aq; docker volume ls -q; orc engine stop; grep $ORC_DATA_DIR /proc/mounts || true").ok(), "");
+}
+
+fn names_ports_and_data(machine: &Machine) {
+    machine.compose(HELLO).run("up -d --wait").ok();
+    machine
+        .run("exec web demo put http://store/kv/kept yes")
+        .ok();
+    machine.run("down -t 1").ok();
+    machine.run("up -d --wait").ok();
+    let ids = machine.run("ps -q");
+    machine.kill_engine();
+    assert_eq!(machine.run("ps -q").ok(), ids.ok());
+    eventually("the value is there", || {
+        machine
+            .get("127.0.0.1:8080", "/kv/kept")
+            .is_ok_and(|answer| answer.body.trim_end() == "yes")
+    });
+}
+
+fn updates_fail_no_request(machine: &Machine) {
+    let file = |version: u32, program: &str| {
+        format!(
+            "services:
+  web:
+    image: orc/demo
+    entrypoint: [{program}, serve]
+    environment: {{VERSION: '{version}'}}
+    ports: ['8080:80']
+    healthcheck: {{test: [CMD, demo, get, 'http://localhost/healthz'], interval: 300ms}}
+    deploy: {{replicas: 2, update_config: {{order: start-first, parallelism: 1, delay: 1s}}}}"
+        )
+    };
+    machine.compose(&file(1, "demo")).run("up -d --wait").ok();
+    let load = Load::start(machine, "127.0.0.1:8080");
+    machine.compose(&file(2, "demo")).run("up -d --wait").ok();
+    machine
+        .compose(&file(3, "missing"))
+        .run("up -d --wait")
+        .exits(1)
+        .says("missing");
+    assert_eq!(load.failures().len(), 0);
+    assert_eq!(machine.run("exec web demo env VERSION").ok(), "2");
+}
+
+fn commands_reach_a_container(machine: &Machine) {
+    machine
+        .compose("services: {app: {image: orc/demo, command: [demo, count, '50']}}")
+        .run("up -d")
+        .ok();
+    eventually("it counts", || {
+        machine
+            .run("logs --no-log-prefix")
+            .stdout
+            .starts_with("1\n2\n3\n")
+    });
+    machine
+        .with_tools("orc logs -f --tail 0 | head -2 | wc -l")
+        .says("2");
+    machine
+        .with_tools("echo sent | orc exec -T app demo cat")
+        .says("sent")
+        .ok();
+    machine.run("exec -u 7:8 app demo id").says("7").ok();
+    machine.run("exec app demo exit 3").exits(3);
+    machine
+        .with_tools("echo piped | orc run --rm -T app demo cat")
+        .says("piped")
+        .ok();
+    machine
+        .with_tools("script -qec 'orc exec app demo tty' /dev/null")
+        .says("terminal ")
+        .ok();
+    machine.file("note", "copied").run("cp note app:/note").ok();
+    machine.run("exec app demo cat /note").says("copied").ok();
+    machine.run("top").says("count 50").ok();
+    machine.run("stats --no-stream").says("app-1").ok();
+    machine.run("pause").ok();
+    assert_eq!(machine.container("app")["State"], "paused");
+    machine.run("unpause").ok();
+    machine.run("restart -t 1").ok();
+    machine.run("exec app demo cat /note").says("copied").ok();
+}
+
+fn exits_and_restarts(machine: &Machine) {
+    machine.compose(
+        "
+services:
+  job: {image: orc/demo, command: [demo, exit, '4']}
+  web: {image: orc/demo, command: [demo, serve], restart: always, ports: ['8080:80']}
+  deaf: {image: orc/demo, command: [demo, stubborn], stop_grace_period: 200ms}
+",
+    );
+    machine.run("up -d");
+    eventually("the job has ended", || {
+        machine.container("job")["ExitCode"] == 4
+    });
+    machine.run("stop deaf").ok();
+    assert_eq!(machine.container("deaf")["ExitCode"], 137);
+    let server = || machine.pids_of("demo serve");
+    let killed = server();
+    machine.kill(killed[0], "KILL");
+    eventually("it runs again", || {
+        !server().is_empty() && server() != killed
+    });
+    machine.answers("127.0.0.1:8080");
+}
+
+fn settings_apply(machine: &Machine) {
+    machine
+        .file("key", "the key")
+        .file("shared/file", "bound")
+        .compose(
+            "
+services:
+  app:
+    image: orc/demo
+    command: [demo, sleep]
+    user: '7:8'
+    hostname: box
+    read_only: true
+    cap_drop: [ALL]
+    mem_limit: 32m
+    tmpfs: [/scratch]
+    secrets: [key]
+    volumes: ['./shared:/shared:ro']
+    extra_hosts: ['far:192.0.2.9']
+secrets: {key: {file: ./key}}
+",
+        );
+    machine.run("up -d").ok();
+    for (command, code, text) in [
+        ("cat /run/secrets/key /shared/file", 0, "the keybound"),
+        ("cat /etc/hostname /proc/sys/kernel/hostname", 0, "box\nbox"),
+        ("cat /proc/1/status", 0, "CapBnd:\t0000000000000000"),
+        ("cat /proc/1/status", 0, "Uid:\t7\t"),
+        ("resolve far", 0, "192.0.2.9"),
+        ("write /scratch/file x", 0, ""),
+        ("write /file x", 1, "Read-only"),
+        ("write /shared/new x", 1, "Read-only"),
+        ("alloc 200", 137, ""),
+    ] {
+        machine
+            .run(&format!("exec -T app demo {command}"))
+            .exits(code)
+            .says(text);
+    }
+}
+
+#[test]
+fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line() {
+    on_docker("backend-docker", |machine| {
+        machine.compose("services:\n  app: {image: orc/demo, command: [demo, count], runtime: other, logging: {driver: gelf, options: {gelf-address: 'udp://127.0.0.1:12201', gelf-compression-type: none}}}");
+        let collector = machine.datagrams("127.0.0.1:12201");
+        machine.run("up -d").ok();
+        let mut message = [0; 2048];
+        collector
+            .set_read_timeout(Some(std::time::Duration::from_secs(40)))
+            .expect("a valid time");
+        collector.recv(&mut message).expect("a line of the log");
+        assert!(String::from_utf8_lossy(&message).contains("short_message"));
+        machine
+            .with_tools("docker inspect -f {{.HostConfig.Runtime}} $(docker ps -q)")
+            .says("other");
+        machine
+            .run("engine backend native")
+            .exits(1)
+            .says("has containers");
+        machine.file(
+            "more.yaml",
+            "services:\n  side:\n    image: orc/demo\n    network_mode: service:app\n",
+        );
+        machine
+            .run("-f compose.yaml -f more.yaml up -d")
+            .exits(1)
+            .says("more.yaml:4")
+            .says("Docker back end");
+    });
+}
+
+#[test]
+fn a_stack_returns_after_docker_restarts() {
+    let machine = Machine::new("backend-restart");
+    let docker = Dockerd::start(&machine);
+    machine.run("engine backend docker").ok();
+    machine.compose("services: {web: {image: orc/demo, command: [demo, serve], restart: always, ports: ['8080:80']}}").run("up -d").ok();
+    machine.answers("127.0.0.1:8080");
+    drop(docker);
+    let _docker = Dockerd::start(&machine);
+    machine.answers("127.0.0.1:8080");
+    machine.run("down").ok();
+    assert_eq!(machine.with_tools("docker ps -aq").ok(), "");
+}

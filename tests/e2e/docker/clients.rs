@@ -1,0 +1,101 @@
+//! Docker's `docker` and Compose, with orc as their daemon.
+
+use crate::support::{Machine, eventually};
+
+#[test]
+fn a_container_goes_through_its_whole_life() {
+    let machine = Machine::new("docker-life");
+    machine
+        .docker("echo in | docker run --rm -i orc/demo demo cat")
+        .says("in")
+        .ok();
+    machine
+        .docker("docker run --rm orc/demo demo exit 7")
+        .exits(7);
+    machine
+        .docker("docker run --rm --isolation hyperv orc/demo")
+        .exits(125)
+        .says("Isolation");
+    machine.docker("docker network create back; docker run -d --name web -p 8080:80 -v data:/data orc/demo demo store 80").ok();
+    eventually("the store answers", || {
+        machine.get("127.0.0.1:8080", "/healthz").is_ok()
+    });
+    machine.docker("docker exec web demo put http://localhost/kv/key kept; docker exec web demo write /note text").ok();
+    machine
+        .docker("docker rename web store; docker network connect --alias db back store")
+        .ok();
+    let read = "docker run --rm --network back orc/demo demo get http://db/kv/key";
+    machine.docker(read).says("kept").ok();
+
+    machine.kill_engine();
+    machine
+        .docker("docker restart store; docker cp store:/note - | tar -xO")
+        .says("text")
+        .ok();
+    eventually("the store answers again", || machine.docker(read).code == 0);
+    machine.docker("docker rm store").exits(1).says("running");
+    machine
+        .docker("docker volume rm data")
+        .exits(1)
+        .says("in use");
+    machine
+        .docker("docker commit store snapshot; docker run --rm snapshot demo cat /note")
+        .says("text")
+        .ok();
+    let events = machine.docker("docker rm -f store >/dev/null; docker events --since 1 --until $(date +%s.%N) -f container=store --format {{.Action}}");
+    assert!(
+        events.ok().ends_with("destroy") && events.stdout.contains("die"),
+        "{events}"
+    );
+    assert_eq!(
+        machine.docker("docker ps -aq; docker volume ls -q").ok(),
+        "data"
+    );
+    machine
+        .docker("docker volume rm data; docker network rm back; orc engine stop")
+        .ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+fn pruning_never_takes_what_belongs_to_a_stack() {
+    let machine = Machine::new("docker-prune");
+    machine.compose("{name: s, services: {job: {image: orc/demo, command: [demo, write, /data/file, kept], volumes: ['data:/data']}}, volumes: {data: {}}}");
+    machine.run("up").ok();
+    let prune = "docker system prune -f --volumes; docker volume prune -f --filter all=1";
+    machine.docker(prune).ok();
+    assert_eq!(machine.ps().len(), 1);
+    machine.run("down").ok();
+    machine.docker(prune).ok();
+    machine
+        .run("run --rm job demo cat /data/file")
+        .says("kept")
+        .ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn compose_builds_and_runs_a_project_on_orc() {
+    let machine = Machine::new("docker-compose");
+    machine.file("Dockerfile", "FROM orc/demo\nENV STORE=http://store\n").compose(
+        "
+services:
+  store: {image: orc/demo, command: [demo, store], volumes: ['data:/data'], healthcheck: {test: [CMD, demo, get, 'http://localhost/healthz'], interval: 200ms}}
+  web: {image: web, command: [demo, serve], ports: ['8080:80'], depends_on: {store: {condition: service_healthy}}}
+volumes: {data: {}}
+",
+    );
+    machine.docker("docker build -t web .; docker-compose up -d --wait; docker-compose exec -T web demo put http://store/kv/key value").ok();
+    assert_eq!(
+        machine
+            .get("127.0.0.1:8080", "/kv/key")
+            .expect("it answers")
+            .body
+            .trim_end(),
+        "value"
+    );
+    machine
+        .docker("docker-compose down -v; orc engine stop")
+        .ok();
+    machine.shows_nothing_left();
+}

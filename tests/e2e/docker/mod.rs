@@ -1,0 +1,7 @@
+//! Scenarios with Docker's own programs: as clients of orc, as its back end, and as the place that a project leaves.
+
+mod access;
+mod backends;
+mod clients;
+mod import;
+mod traefik;

@@ -1,0 +1,84 @@
+//! The example with the real Traefik, on three nodes.
+
+use std::collections::BTreeSet;
+
+use crate::support::{Cluster, Load, Machine, eventually, tools};
+
+const EXAMPLE: &str = include_str!("../../../examples/stacks/traefik/compose.yaml");
+const ADDRESS: &str = "127.0.0.1:8080";
+
+/// Waits until this many replicas answer, and none is among the earlier ones. Returns their answers.
+fn replicas(machine: &Machine, count: usize, earlier: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    eventually("Traefik knows the replicas", || {
+        let answers = (0..60).map(|_| {
+            machine
+                .get(ADDRESS, "/")
+                .ok()
+                .filter(|answer| answer.status == 200)
+                .map(|answer| answer.body)
+        });
+        found = answers.collect::<Option<_>>().unwrap_or_default();
+        found.len() == count && found.is_disjoint(earlier)
+    });
+    found
+}
+
+#[test]
+fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
+    let traefik = tools().join("traefik");
+    let cluster = Cluster::new("traefik", 2);
+    let manager = cluster.on(1);
+    cluster.serve_images();
+    // The base is only there for the loader that the program names.
+    manager.file(
+        "image/Dockerfile",
+        "FROM redis:7\nCOPY traefik /\nENTRYPOINT [\"/traefik\"]\n",
+    );
+    manager
+        .shell(&format!("cp -L '{}' image/", traefik.display()))
+        .ok();
+    manager.run("image build -t traefik:v3 image").ok();
+    // Workers are the harder case: they have no copy of the cluster's state.
+    manager.file(
+        "compose.override.yaml",
+        "services: {traefik: {deploy: {placement: {constraints: [node.role == worker]}}}}",
+    );
+    manager
+        .compose(EXAMPLE)
+        .run("up -d --wait")
+        .says("can read Docker's API")
+        .ok();
+    let nodes = BTreeSet::from_iter(
+        manager
+            .ps()
+            .iter()
+            .filter(|task| task["Service"] == "app")
+            .map(|task| task["Node"].to_string()),
+    );
+    assert_eq!(nodes.len(), 3, "{nodes:?}");
+    let old = replicas(cluster.on(2), 3, &BTreeSet::new());
+
+    let loads = [2, 3].map(|number| Load::start(cluster.on(number), ADDRESS));
+    manager.file(".env", "VERSION=2").run("up -d --wait").ok();
+    replicas(cluster.on(2), 3, &old);
+    for number in 1..=3 {
+        cluster.on(number).run("engine restart").ok();
+    }
+    // A worker whose engine starts while no manager answers still serves the routes.
+    manager.kill_engine();
+    cluster.on(2).kill_engine();
+    cluster.on(2).run("engine restart").ok();
+    let socket = format!(
+        "/proc/{}/root/run/docker.sock",
+        cluster.on(2).pids_of("/traefik --entrypoints")[0]
+    );
+    let listed = cluster.on(2).with_tools(&format!(
+        "docker -H unix://{socket} ps -q -f label=traefik.enable"
+    ));
+    assert_eq!(listed.ok().lines().count(), 3, "{listed}");
+    manager.run("scale app=4").ok();
+    replicas(cluster.on(2), 4, &old);
+    assert_eq!(loads.map(|load| load.failures().len()), [0, 0]);
+    cluster.leaves_nothing();
+}
