@@ -19,6 +19,7 @@ clean_up() {
     kill "$daemon" && wait "$daemon"
     # The daemon leaves its directory mounted on itself.
     umount "$work/docker/data" 2>/dev/null || true
+    rmdir /sys/fs/cgroup/{,*/}orc-bench-docker 2>/dev/null || true
     rm -rf "$work"
 }
 
@@ -34,7 +35,7 @@ compare() {
     row "$what: Docker" ms "${theirs[@]}"
 }
 
-tests/docker/dockerd "$work/docker" 2>"$work/dockerd.log" &
+tests/docker/dockerd "$work/docker" --cgroup-parent /orc-bench-docker 2>"$work/dockerd.log" &
 daemon=$!
 trap clean_up EXIT
 until on docker version >/dev/null 2>&1; do kill -0 "$daemon" && sleep 0.1; done

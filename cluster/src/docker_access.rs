@@ -6,7 +6,7 @@ use compose_spec::{Mount, MountKind};
 use serde::{Deserialize, Serialize};
 
 use crate::view::{ServiceView, TaskView};
-use crate::{OneOff, ServiceKey, ServiceSpec, StackName, Standalone, State, Volume};
+use crate::{Health, OneOff, ServiceKey, ServiceSpec, StackName, Standalone, State, Volume};
 
 /// The paths at which a mount means Docker's socket if the node has one, and otherwise that of orc.
 pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
@@ -125,6 +125,9 @@ impl TaskView {
         self.task.spec = self.task.spec.for_readers().into();
         if let Some(container) = &mut self.task.status.container {
             container.image.clear();
+            if let Health::Unhealthy { output, .. } = &mut container.health {
+                output.clear();
+            }
         }
     }
 }
@@ -146,14 +149,17 @@ impl Volume {
 
 impl State {
     /// Returns the level of a service that asks for Docker's API. Only a caller with full access can create a standalone
-    /// container.
+    /// container, so there `:ro` decides.
     pub(crate) fn docker_access(&self, key: &ServiceKey, spec: &ServiceSpec) -> Option<Access> {
         let is_granted = || {
             let stack = self.stacks.get(&StackName::standalone());
             stack.is_some_and(|stack| stack.docker_grants.contains(key))
         };
+        let is_writable = |mount: &Mount| mounts_api_socket(mount) && !mount.read_only;
+        let is_own_choice =
+            spec.standalone().is_some() && spec.compose.volumes.iter().any(is_writable);
         spec.uses_docker_api().then(|| {
-            match spec.compose.use_api_socket || spec.standalone().is_some() || is_granted() {
+            match spec.compose.use_api_socket || is_own_choice || is_granted() {
                 true => Access::Full,
                 false => Access::Read,
             }

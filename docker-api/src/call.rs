@@ -91,10 +91,15 @@ impl Call {
         }
         let request = format!("{} {}", self.head.method, self.head.uri.path());
         let (stack, name) = (&key.stack, &key.service);
-        let message = format!(
-            "service `{name}` can only read Docker's API, and `{request}` needs full access: set `use_api_socket: true`, or run \
+        let message = match stack.is_standalone() {
+            true => format!(
+                "this container can only read Docker's API, and `{request}` needs full access: mount the socket without `:ro`"
+            ),
+            false => format!(
+                "service `{name}` can only read Docker's API, and `{request}` needs full access: set `use_api_socket: true`, or run \
              `orc -p {stack} docker grant {name}`"
-        );
+            ),
+        };
         (self.api.config.on_refusal)(task, request);
         Err(Error::forbidden(message))
     }

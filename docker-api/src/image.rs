@@ -172,11 +172,8 @@ impl Call {
 
 /// Returns whether a name matches a pattern in which `*` and `?` stand for characters other than `/`.
 fn is_match(pattern: &str, name: &str) -> bool {
-    let pattern = regex::escape(pattern)
-        .replace(r"\*", "[^/]*")
-        .replace(r"\?", "[^/]");
-    regex::Regex::new(&format!("^{pattern}$"))
-        .is_ok_and(|pattern| pattern.is_match(name) || pattern.is_match(split(name).0))
+    let pattern = dockerfile::Pattern::new(pattern);
+    pattern.matches(name) || pattern.matches(split(name).0)
 }
 
 /// Returns the images that match, the newest first.

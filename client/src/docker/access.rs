@@ -12,8 +12,12 @@ fn level(service: &ServiceView, view: &TaskView) -> Option<Access> {
         .and(service.docker_access)
 }
 
-/// Describes the level of a service, if one of its containers has the socket of orc.
+/// Describes the level of a service, if one of its containers has a socket.
 pub(crate) fn text(service: &ServiceView) -> Option<&'static str> {
+    let has_other = |view: &TaskView| view.task.is_alive() && view.task.status.docker_api.is_none();
+    if service.docker_access.is_some() && service.tasks.values().any(has_other) {
+        return Some("has full access to the Docker of its host");
+    }
     Some(
         match service
             .tasks

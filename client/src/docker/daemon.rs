@@ -17,11 +17,12 @@ pub struct Daemon {
 impl Daemon {
     /// Returns the daemon at `DOCKER_HOST` or at the usual path, without asking it. The API of orc itself does not count.
     pub(crate) fn find(dirs: &Dirs) -> Option<Self> {
-        let mut sockets = crate::project::docker_socket()
+        let is_other = |path: &String| host_ops::file::is_other_socket(path.as_ref(), &dirs.run);
+        // A `DOCKER_HOST` that names a remote or missing daemon does not mean the local one.
+        let named = crate::project::docker_socket()?;
+        let socket = [named, DOCKER_SOCKETS[0].to_owned()]
             .into_iter()
-            .chain([DOCKER_SOCKETS[0].to_owned()]);
-        let socket =
-            sockets.find(|path| host_ops::file::is_other_socket(path.as_ref(), &dirs.run))?;
+            .find(is_other)?;
         let api = bollard::Docker::connect_with_unix(
             &socket,
             DOCKER_SILENCE.as_secs(),

@@ -132,10 +132,10 @@ impl Paths {
         format!("{} {}", Init::Systemd.quote(&self.program), words.join(" "))
     }
 
-    /// Returns the lines that make a unit start after the network and the mounts, and stop before them.
+    /// Returns the lines that make a unit start after the network, the mounts and Docker, which may be the back end, and stop before them.
     fn dependencies(&self) -> String {
         format!(
-            "After=network.target network-online.target nss-lookup.target local-fs.target remote-fs.target\n\
+            "After=network.target network-online.target nss-lookup.target local-fs.target remote-fs.target docker.service\n\
              RequiresMountsFor={} {}\n",
             Init::Systemd.quote(&self.program),
             Init::Systemd.quote(&self.data)

@@ -224,6 +224,12 @@ services:
         .ok();
     machine.run("docker revoke ui").ok();
     through(&ui, "exec s-ci-1 demo echo granted").exits(1);
+    let run = "docker run -d --name reader -v /var/run/docker.sock:/var/run/docker.sock:ro orc/demo demo sleep";
+    machine.docker(run).ok();
+    through(&socket_of(&machine, "reader"), "volume create v")
+        .exits(1)
+        .says("without `:ro`");
+    machine.docker("docker rm -f reader").ok();
     through(&ui, "ps").says("s-ci-1").ok();
     machine.leaves_nothing();
 }

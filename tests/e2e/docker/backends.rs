@@ -226,6 +226,24 @@ fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line
 }
 
 #[test]
+fn a_mount_means_the_real_docker_unless_it_names_orc() {
+    let machine = Machine::new("beside-docker");
+    let _docker = Dockerd::start(&machine);
+    let file = |source: &str| {
+        format!(
+            "services: {{ui: {{image: orc/demo, command: [demo, sleep], volumes: ['{source}:/api.sock']}}}}"
+        )
+    };
+    let up = machine.compose(&file("/var/run/docker.sock")).run("up -d");
+    up.says("mount `/run/orc/docker.sock`")
+        .says("full access to the Docker of its host")
+        .ok();
+    let up = machine.compose(&file("/run/orc/docker.sock")).run("up -d");
+    up.says("can read Docker's API").never_says("warning").ok();
+    machine.run("down").ok();
+}
+
+#[test]
 fn a_stack_returns_after_docker_restarts() {
     let machine = Machine::new("backend-restart");
     let docker = Dockerd::start(&machine);

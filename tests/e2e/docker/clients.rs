@@ -1,6 +1,6 @@
 //! Docker's `docker` and Compose, with orc as their daemon.
 
-use crate::support::{Machine, eventually};
+use crate::support::{Cluster, Machine, eventually};
 
 #[test]
 fn a_container_goes_through_its_whole_life() {
@@ -98,4 +98,68 @@ volumes: {data: {}}
         .docker("docker-compose down -v; orc engine stop")
         .ok();
     machine.shows_nothing_left();
+}
+
+#[test]
+fn containers_keep_their_files_through_a_reboot_and_in_a_new_cluster() {
+    let mut cluster = Cluster::machines("docker-reboot", 2);
+    let start = "docker run -d --name store --restart always -v /data orc/demo demo store; docker run -d --name once orc/demo demo sleep";
+    cluster.on(1).docker(start).ok();
+    cluster
+        .on(1)
+        .docker(
+            "docker exec store demo write /data/file kept; docker exec store demo write /layer too",
+        )
+        .ok();
+    cluster.power_off(1);
+    cluster.plug_in(1);
+    let machine = cluster.on(1);
+    let read = || {
+        machine
+            .docker("docker exec store demo cat /data/file /layer")
+            .stdout
+            == "kepttoo"
+    };
+    eventually("the store is back", read);
+    cluster.create(&[]);
+    cluster.join(2, &[]).ok();
+    eventually("the store is still there", read);
+    assert_eq!(
+        machine.docker("docker ps --format {{.Names}}").ok(),
+        "store"
+    );
+    machine
+        .docker("docker run --rm orc/demo demo echo new")
+        .says("new")
+        .ok();
+    cluster
+        .on(2)
+        .docker("docker run orc/demo")
+        .exits(125)
+        .says("this node is a worker");
+    machine.docker("docker rm -fv store once").ok();
+    cluster.dissolves();
+}
+
+#[test]
+fn a_client_that_does_not_read_holds_up_no_other() {
+    let machine = Machine::new("docker-slow");
+    // Each run writes far more than the buffers on the way can hold.
+    machine.file("big", &"a line of the log\n".repeat(300_000));
+    machine.docker("docker create --name loud -v $PWD/big:/big orc/demo demo cat /big; docker start -a loud >/dev/null").ok();
+    let stuck = machine
+        .docker("(docker logs -f loud | { head -1; touch reading; sleep 600; }) >/dev/null 2>&1 &");
+    eventually("the reader has stopped", || {
+        stuck.code == 0 && machine.work().join("reading").exists()
+    });
+    assert_eq!(
+        machine.docker("docker start -a loud | wc -l").ok(),
+        "300000"
+    );
+    assert_eq!(
+        machine
+            .docker("docker rm loud >/dev/null; docker ps -aq")
+            .ok(),
+        ""
+    );
 }

@@ -7,6 +7,7 @@ const PROJECT: &str = "
 name: shop
 x-postgres: &postgres
   image: postgres:17
+  restart: always
   environment: {POSTGRES_PASSWORD: secret}
   healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 300ms, retries: 200}
 services:
@@ -27,7 +28,7 @@ fn sql(machine: &Machine, program: &str, statement: &str) -> String {
 fn a_project_moves_with_all_rows_and_can_return() {
     const ROWS: &str = "select count(*), md5(string_agg(v, '' order by n)) from t";
     let machine = Machine::with_images("docker-import");
-    let _docker = Dockerd::start(&machine);
+    let docker = Dockerd::start(&machine);
     machine.compose(PROJECT).with_tools("export ORC_DATA_DIR=$PWD/../other; orc pull; orc image save postgres:17 | docker load; orc engine stop
  docker-compose up -d --wait")
         .ok();
@@ -64,10 +65,26 @@ fn a_project_moves_with_all_rows_and_can_return() {
         .exits(1)
         .says("exists in orc already");
     machine.run("down -v").ok();
+    let policies = "docker inspect -f {{.HostConfig.RestartPolicy.Name}} $(docker ps -aq)";
+    assert_eq!(machine.with_tools(policies).ok(), "always\nalways");
+
+    machine.file("newer/Dockerfile", "FROM postgres:17\nCOPY Dockerfile /");
+    machine.run("image build -t postgres:17 newer").ok();
+    machine
+        .run("import docker")
+        .exits(1)
+        .says("runs another image");
+    machine.run("image rm postgres:17").ok();
 
     machine.run("import docker").ok();
     assert_eq!(sql(&machine, "orc", ROWS), rows);
-    assert_eq!(machine.with_tools("docker ps -q").ok(), "");
+    drop(docker);
+    let _docker = Dockerd::start(&machine);
+    assert_eq!(
+        machine.with_tools("docker ps -q").ok(),
+        "",
+        "a restart of Docker starts nothing"
+    );
     assert_eq!(in_docker(), before);
     machine
         .run("up -d --force-recreate --wait")

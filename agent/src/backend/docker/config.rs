@@ -47,6 +47,8 @@ pub(super) fn for_store(mut config: ContainerConfig) -> Result<ContainerConfig> 
     if let Some((_, what)) = refusals.iter().find(|(applies, _)| *applies) {
         return Err(unsupported(&config.id, what));
     }
+    // A restricted source may set annotations, but no runtime.
+    config.annotations.remove(RUNTIME);
     config
         .annotations
         .extend(config.runtime.take().map(|name| (RUNTIME.to_owned(), name)));

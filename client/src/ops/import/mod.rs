@@ -1,11 +1,12 @@
 //! `orc import docker`: takes a Compose project over from Docker, with its images and its volumes.
 
+mod plan;
 mod source;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use cluster::{ApplyStack, ServiceKey, StopOptions, VolumeName, anonymous_name};
-use compose_spec::{LoadRequest, Loaded, MountKind};
+use cluster::{StopOptions, VolumeName};
+use compose_spec::{LoadRequest, Loaded};
 
 use super::images::{NeededImages, copy_from_docker};
 use super::up::{self, MovedTags, Up};
@@ -30,6 +31,10 @@ struct Import<'a> {
     output: &'a dyn Report,
     /// Whether a service may have written to the copies.
     has_started: bool,
+    /// The number of running containers whose stop has begun.
+    stopped: usize,
+    /// The restart policies that were replaced, by the position of their container.
+    policies: Vec<(usize, bollard::models::RestartPolicy)>,
 }
 
 /// Moves the project. After a failure, or when `interrupted` ends, its old containers run again.
@@ -50,9 +55,12 @@ pub async fn from_docker(
         copies: BTreeMap::new(),
         output,
         has_started: false,
+        stopped: 0,
+        policies: Vec::new(),
     };
     import.plan().await?;
     import.get_images(&loaded).await?;
+    import.compare_images().await?;
     let result = tokio::select! {
         biased;
         () = interrupted => Err(Failure::new("the import was interrupted")),
@@ -64,122 +72,11 @@ pub async fn from_docker(
             output.note("Docker still has the stopped containers and their volumes; `orc down` and `docker compose start` bring them back");
             Ok(())
         }
-        Err(failure) => Err(import.undo(failure, &loaded).await),
+        Err(failure) => Err(import.undo(failure).await),
     }
-}
-
-/// Returns whether the file mounts something with a name of its own at a path of a service.
-fn has_source(put: &ApplyStack, service: &str, target: &str) -> bool {
-    let mut mounts = put
-        .spec
-        .services
-        .get(service)
-        .into_iter()
-        .flat_map(|spec| &spec.compose.volumes);
-    mounts.any(|mount| {
-        mount.target.trim_end_matches('/') == target
-            && (mount.source.is_some() || mount.kind != MountKind::Volume)
-    })
-}
-
-/// Adds the anonymous volumes of a container to `copies`, and makes room for it among the replicas.
-fn plan_container(
-    container: &source::Container,
-    put: &mut ApplyStack,
-    copies: &mut BTreeMap<VolumeName, String>,
-) -> Outcome {
-    let Some(spec) = put.spec.services.get(&container.service) else {
-        let message = format!(
-            "Docker has container `{}`, but the file has no active service `{}`",
-            container.name, container.service
-        );
-        return Err(Failure::new(message).hint("enable its profile with `--profile`, name the same files with `-f`, or remove the container"));
-    };
-    for (target, name) in &container.volumes {
-        if !has_source(put, &container.service, target) {
-            let own = anonymous_name(
-                &ServiceKey::new(&put.spec.name, &container.service),
-                container.number,
-                0,
-                target,
-            );
-            copies.insert(VolumeName(own), name.clone());
-        } else if spec.volumes.values().all(|own| own.0 != *name) {
-            let message = format!(
-                "`{}` has volume `{name}` at `{target}`, but the file mounts something else there",
-                container.name
-            );
-            return Err(Failure::new(message)
-                .hint("run `docker compose up -d` first, so that the containers match the file"));
-        }
-    }
-    // `docker compose up --scale` may have added replicas, which have their own volumes.
-    if !spec.is_global()
-        && container.number
-            > put
-                .scale
-                .get(&container.service)
-                .copied()
-                .unwrap_or(spec.replicas())
-    {
-        put.scale
-            .insert(container.service.clone(), container.number);
-    }
-    Ok(())
 }
 
 impl Import<'_> {
-    /// Finds the volumes to copy. Refuses if any data would be overwritten or left behind.
-    async fn plan(&mut self) -> Outcome {
-        let (put, source) = (&mut self.request.put, &self.source);
-        let stack = put.spec.name.clone();
-        if self.client.stack(&stack.0).await?.is_some() {
-            return Err(Failure::new(format!("stack `{stack}` exists in orc already")).hint("choose the data to keep: after `orc down`, the import says which volumes are in its way"));
-        }
-        let existing = BTreeSet::from_iter(
-            self.client
-                .resources()
-                .await?
-                .volumes
-                .into_iter()
-                .map(|view| view.volume.spec.name),
-        );
-        // The data of a volume with `driver_opts` is elsewhere. An external one may have come with another project.
-        let named = put.spec.volumes.values().filter(|spec| {
-            spec.compose.driver_opts.is_empty()
-                && !(spec.compose.external && existing.contains(&spec.name))
-        });
-        for name in named.map(|spec| &spec.name) {
-            self.copies.extend(
-                source
-                    .has_volume(&name.0)
-                    .await?
-                    .then(|| (name.clone(), name.0.clone())),
-            );
-        }
-        for container in source
-            .containers
-            .iter()
-            .filter(|container| !container.service.is_empty())
-        {
-            plan_container(container, put, &mut self.copies)?;
-        }
-        if source.containers.is_empty() && self.copies.is_empty() {
-            return Err(Failure::new(format!(
-                "Docker has no containers and no volumes of project `{stack}`"
-            ))
-            .hint("`docker compose ls -a` lists its projects; name one with `-p`"));
-        }
-        if let Some(name) = self.copies.keys().find(|name| existing.contains(name)) {
-            return Err(Failure::new(format!("volume `{name}` exists in orc already, and the import would replace its data"))
-                .hint(format!("`orc volume export {name}` saves that data; the import works once orc has no volume of this name")));
-        }
-        for name in self.copies.values() {
-            source.refuse_other_users(name).await?;
-        }
-        Ok(())
-    }
-
     /// Does the slow work while the old containers still run.
     async fn get_images(&mut self, loaded: &Loaded) -> Outcome {
         let services = &self.request.put.spec.services;
@@ -199,6 +96,12 @@ impl Import<'_> {
 
     async fn take_over(&mut self) -> Outcome {
         let (source, output) = (&self.source, self.output);
+        for (position, container) in source.containers.iter().enumerate() {
+            if let Some(policy) = source.reviving_policy(container).await? {
+                self.policies.push((position, policy.clone()));
+                source.keep_stopped(container, &policy).await?;
+            }
+        }
         let running = || {
             source
                 .containers
@@ -218,6 +121,7 @@ impl Import<'_> {
                         String::new(),
                         Status::Working,
                     );
+                    self.stopped += 1;
                     source.stop(container).await?;
                     board.show(
                         &container.name,
@@ -254,18 +158,44 @@ impl Import<'_> {
             .await
     }
 
+    /// Gives the old containers their restart policies back, and starts them. Returns what failed.
+    async fn restore(&self) -> Vec<String> {
+        let (source, mut results) = (&self.source, Vec::new());
+        for (position, policy) in &self.policies {
+            results.push(
+                source
+                    .set_policy(&source.containers[*position], policy.clone())
+                    .await,
+            );
+        }
+        let running = source
+            .containers
+            .iter()
+            .filter(|container| container.is_running);
+        for container in Vec::from_iter(running.take(self.stopped)).into_iter().rev() {
+            // Docker finishes an interrupted stop, and ignores a start until then.
+            results.push(source.stop(container).await);
+            results.push(source.start(container).await);
+        }
+        results
+            .into_iter()
+            .filter_map(Result::err)
+            .map(Failure::in_one_line)
+            .collect()
+    }
+
     /// Removes the stack, and starts the old containers. Returns the failure with the outcome of that.
-    async fn undo(mut self, failure: Failure, loaded: &Loaded) -> Failure {
-        let (stack, mut problems) = (self.request.put.spec.name.0.clone(), Vec::new());
+    async fn undo(mut self, failure: Failure) -> Failure {
+        let stack = self.request.put.spec.name.0.clone();
         self.has_started &= self
             .client
             .stack(&stack)
             .await
             .map_or(true, |view| view.is_some());
         if self.has_started {
+            // Without the providers, whose resources the old containers need.
             let found = crate::project::Stack {
                 name: stack,
-                providers: crate::provider::Providers::of(loaded),
                 ..Default::default()
             };
             let options = down::Options {
@@ -290,21 +220,7 @@ impl Import<'_> {
                     .await;
             }
         }
-        for container in self
-            .source
-            .containers
-            .iter()
-            .rev()
-            .filter(|container| container.is_running)
-        {
-            problems.extend(
-                self.source
-                    .start(container)
-                    .await
-                    .err()
-                    .map(Failure::in_one_line),
-            );
-        }
+        let problems = self.restore().await;
         let old = if problems.is_empty() {
             "the old containers run again in Docker"
         } else {

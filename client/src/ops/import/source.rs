@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bollard::models::{
-    ContainerCreateBody, ContainerSummary, HostConfig, Mount, MountType, MountVolumeOptions,
+    ContainerCreateBody, ContainerSummary, ContainerUpdateBody, HostConfig, Mount, MountType,
+    MountVolumeOptions, RestartPolicy, RestartPolicyNameEnum as Policy,
 };
 use bollard::query_parameters::{
     CreateContainerOptions, CreateImageOptions, DownloadFromContainerOptions,
@@ -23,6 +24,7 @@ pub(super) struct Container {
     pub(super) service: String,
     pub(super) number: u32,
     pub(super) is_running: bool,
+    image: String,
     /// The names of its volumes, by their path in the container.
     pub(super) volumes: BTreeMap<String, String>,
 }
@@ -58,6 +60,7 @@ impl Container {
                 .state
                 .is_some_and(|state| ["running", "paused", "restarting"].contains(&state.as_ref())),
             volumes: volumes.collect(),
+            image: found.image_id.unwrap_or_default(),
             id: found.id.unwrap_or_default(),
         }
     }
@@ -119,6 +122,63 @@ impl Source {
             Some(other) => Err(Failure::new(format!("volume `{volume}` is also used by container `{}`, which is not part of the project", other.name))
                 .hint(format!("stop it first: `docker stop {}`", other.name))),
         }
+    }
+
+    /// Returns the digests of the layers that a container runs on. Unlike ids, they are the same in all stores.
+    pub(super) async fn layers(&self, container: &Container) -> Option<Vec<String>> {
+        self.daemon
+            .api
+            .inspect_image(&container.image)
+            .await
+            .ok()?
+            .root_fs?
+            .layers
+    }
+
+    /// Returns the restart policy of a container, if Docker would start it at the next boot although it was stopped.
+    pub(super) async fn reviving_policy(
+        &self,
+        container: &Container,
+    ) -> Outcome<Option<RestartPolicy>> {
+        let found = self.daemon.api.inspect_container(&container.id, None).await;
+        let found = found
+            .map_err(|error| failure(&format!("cannot inspect `{}`", container.name), &error))?;
+        let policy = found.host_config.and_then(|config| config.restart_policy);
+        Ok(
+            policy
+                .filter(|policy| matches!(policy.name, Some(Policy::ALWAYS | Policy::ON_FAILURE))),
+        )
+    }
+
+    /// Replaces such a policy with the nearest one that leaves a stopped container alone.
+    pub(super) async fn keep_stopped(&self, container: &Container, old: &RestartPolicy) -> Outcome {
+        let name = if old.name == Some(Policy::ALWAYS) {
+            Policy::UNLESS_STOPPED
+        } else {
+            Policy::NO
+        };
+        self.set_policy(
+            container,
+            RestartPolicy {
+                name: Some(name),
+                maximum_retry_count: None,
+            },
+        )
+        .await
+    }
+
+    pub(super) async fn set_policy(&self, container: &Container, policy: RestartPolicy) -> Outcome {
+        let body = ContainerUpdateBody {
+            restart_policy: Some(policy),
+            ..Default::default()
+        };
+        let updated = self.daemon.api.update_container(&container.id, body).await;
+        updated.map_err(|error| {
+            failure(
+                &format!("cannot change the restart policy of `{}`", container.name),
+                &error,
+            )
+        })
     }
 
     pub(super) async fn stop(&self, container: &Container) -> Outcome {

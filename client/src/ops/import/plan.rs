@@ -1,0 +1,163 @@
+//! Finds what an import must copy, and the reasons to refuse it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster::{ApplyStack, ServiceKey, VolumeName, anonymous_name};
+use compose_spec::MountKind;
+use serde_json::{Value, json};
+
+use super::{Import, source};
+use crate::failure::{Failure, Outcome};
+
+/// Returns whether the file mounts something with a name of its own at a path of a service.
+fn has_source(put: &ApplyStack, service: &str, target: &str) -> bool {
+    let mut mounts = put
+        .spec
+        .services
+        .get(service)
+        .into_iter()
+        .flat_map(|spec| &spec.compose.volumes);
+    mounts.any(|mount| {
+        mount.target.trim_end_matches('/') == target
+            && (mount.source.is_some() || mount.kind != MountKind::Volume)
+    })
+}
+
+/// Adds the anonymous volumes of a container to `copies`, and makes room for it among the replicas.
+fn plan_container(
+    container: &source::Container,
+    put: &mut ApplyStack,
+    copies: &mut BTreeMap<VolumeName, String>,
+) -> Outcome {
+    let Some(spec) = put.spec.services.get(&container.service) else {
+        let message = format!(
+            "Docker has container `{}`, but the file has no active service `{}`",
+            container.name, container.service
+        );
+        return Err(Failure::new(message).hint("enable its profile with `--profile`, name the same files with `-f`, or remove the container"));
+    };
+    for (target, name) in &container.volumes {
+        if !has_source(put, &container.service, target) {
+            let own = anonymous_name(
+                &ServiceKey::new(&put.spec.name, &container.service),
+                container.number,
+                0,
+                target,
+            );
+            copies.insert(VolumeName(own), name.clone());
+        } else if spec.volumes.values().all(|own| own.0 != *name) {
+            let message = format!(
+                "`{}` has volume `{name}` at `{target}`, but the file mounts something else there",
+                container.name
+            );
+            return Err(Failure::new(message)
+                .hint("run `docker compose up -d` first, so that the containers match the file"));
+        }
+    }
+    // `docker compose up --scale` may have added replicas, which have their own volumes.
+    if !spec.is_global()
+        && container.number
+            > put
+                .scale
+                .get(&container.service)
+                .copied()
+                .unwrap_or(spec.replicas())
+    {
+        put.scale
+            .insert(container.service.clone(), container.number);
+    }
+    Ok(())
+}
+
+impl Import<'_> {
+    /// Finds the volumes to copy. Refuses if any data would be overwritten or left behind.
+    pub(super) async fn plan(&mut self) -> Outcome {
+        let (put, source) = (&mut self.request.put, &self.source);
+        let stack = put.spec.name.clone();
+        if self.client.stack(&stack.0).await?.is_some() {
+            return Err(Failure::new(format!("stack `{stack}` exists in orc already")).hint("choose the data to keep: after `orc down`, the import says which volumes are in its way"));
+        }
+        let existing = BTreeSet::from_iter(
+            self.client
+                .resources()
+                .await?
+                .volumes
+                .into_iter()
+                .map(|view| view.volume.spec.name),
+        );
+        // The data of a volume with `driver_opts` is elsewhere.
+        for spec in put
+            .spec
+            .volumes
+            .values()
+            .filter(|spec| spec.compose.driver_opts.is_empty())
+        {
+            let name = &spec.name;
+            match source.has_volume(&name.0).await? {
+                // It may have come with another project.
+                true if spec.compose.external && existing.contains(name) => self.output.warning(&format!(
+                    "orc has the external volume `{name}` already, so its data in Docker is not copied"
+                )),
+                true => _ = self.copies.insert(name.clone(), name.0.clone()),
+                false => {}
+            }
+        }
+        for container in &source.containers {
+            if !container.service.is_empty() {
+                plan_container(container, put, &mut self.copies)?;
+            } else if container.is_running {
+                // A stop could delete it, and a start would repeat its work.
+                let message = format!("the one-off container `{}` is running", container.name);
+                return Err(Failure::new(message).hint("wait until it has finished"));
+            }
+        }
+        if source.containers.is_empty() && self.copies.is_empty() {
+            return Err(Failure::new(format!(
+                "Docker has no containers and no volumes of project `{stack}`"
+            ))
+            .hint("`docker compose ls -a` lists its projects; name one with `-p`"));
+        }
+        if let Some(name) = self.copies.keys().find(|name| existing.contains(name)) {
+            return Err(Failure::new(format!("volume `{name}` exists in orc already, and the import would replace its data"))
+                .hint(format!("`orc volume export {name}` saves that data; the import works once orc has no volume of this name")));
+        }
+        for name in self.copies.values() {
+            source.refuse_other_users(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Refuses to run another image than Docker does. A newer one could change mounted data so that the old one cannot read it.
+    pub(super) async fn compare_images(&mut self) -> Outcome {
+        for container in &self.source.containers {
+            let spec = self.request.put.spec.services.get(&container.service);
+            // Each program has its own built-in image.
+            let name = spec
+                .and_then(|spec| spec.compose.image.clone())
+                .filter(|name| name != "orc/demo");
+            let Some((name, layers)) = name.zip(self.source.layers(container).await) else {
+                continue;
+            };
+            let request = api::node::ImageListRequest {
+                reference: Some(name.clone()),
+                with_config: true,
+            };
+            let own = self
+                .client
+                .node
+                .image_list(self.client.request(request))
+                .await;
+            let own = own.ok().and_then(|reply| reply.into_inner().images.pop());
+            let config =
+                own.and_then(|image| serde_json::from_slice::<Value>(&image.config_json).ok());
+            if config.is_some_and(|config| config["rootfs"]["diff_ids"] != json!(layers)) {
+                let message = format!(
+                    "`{}` runs another image than orc has under the name `{name}`",
+                    container.name
+                );
+                return Err(Failure::new(message).hint(format!("run `docker compose up -d` if Docker has a newer one, and `orc image rm {name}`")));
+            }
+        }
+        Ok(())
+    }
+}
