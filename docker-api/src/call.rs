@@ -21,6 +21,7 @@ use crate::connection::{Connection, Minor};
 use crate::error::{Answer, Error, Result};
 use crate::fields::Fields;
 use crate::filters::Filters;
+use crate::limits::DETAIL_WAIT;
 use crate::limits::{CHANGE_WAIT, JSON_BYTES, STREAM_PARTS};
 use crate::view::View;
 use crate::{Api, locked};
@@ -67,7 +68,11 @@ impl Call {
         };
         if let Some(needs) = needs {
             call.api.wait_for_state(call.connection.task).await?;
-            call.identify(needs)?;
+            if let Err(refusal) = call.identify(needs) {
+                // A client that is still sending would get a broken pipe in place of the answer.
+                let _ = tokio::time::timeout(DETAIL_WAIT, call.fields()).await;
+                return Err(refusal);
+            }
         }
         Ok(call)
     }

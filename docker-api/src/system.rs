@@ -96,7 +96,7 @@ pub(crate) async fn disk_usage(call: Call) -> Answer {
         .filter_map(|image| image["Size"].as_u64())
         .sum();
     ok(
-        json!({"LayersSize": bytes, "Images": images, "Containers": containers, "Volumes": volume::usage(&call), "BuildCache": []}),
+        json!({"LayersSize": bytes, "Images": images, "Containers": containers, "Volumes": volume::usage(&call).await, "BuildCache": []}),
     )
 }
 

@@ -98,16 +98,28 @@ impl Call {
     }
 }
 
-/// Returns the volumes with the number of their users. Their size is not known.
-pub(crate) fn usage(call: &Call) -> Vec<Value> {
-    let view = call.view();
-    let with_usage = |volume: &Volume| {
-        let mut described = call.describe_volume(volume);
+/// Returns the space that a volume takes on this node.
+async fn size(call: &Call, name: &VolumeName) -> u64 {
+    let directory = call.mount_point(name);
+    tokio::task::spawn_blocking(move || host_ops::file::disk_usage(&directory))
+        .await
+        .unwrap_or(0)
+}
+
+/// Returns the volumes with their size and the number of their users.
+pub(crate) async fn usage(call: &Call) -> Vec<Value> {
+    let volumes = Vec::from_iter(call.volumes(&call.view()).cloned());
+    let mut all = Vec::new();
+    for volume in volumes {
+        let (mut described, size) = (
+            call.describe_volume(&volume),
+            size(call, &volume.spec.name).await,
+        );
         described["UsageData"] =
-            json!({"Size": -1, "RefCount": users(&view, &volume.spec.name).len()});
-        described
-    };
-    call.volumes(&view).map(with_usage).collect()
+            json!({"Size": size, "RefCount": users(&call.view(), &volume.spec.name).len()});
+        all.push(described);
+    }
+    all
 }
 
 pub(crate) async fn list(call: Call) -> Answer {
@@ -129,10 +141,11 @@ pub(crate) async fn list(call: Call) -> Answer {
     )
 }
 
-/// Returns whether a volume is unused, and belongs to no stack and no source.
+/// Returns whether a volume is unused, and has never been part of a stack or a source.
 fn is_dangling(view: &View, volume: &Volume) -> bool {
     let is_own = volume.stack.is_standalone()
         && !volume.tracking.is_undeclared
+        && !volume.tracking.serves_stacks
         && !volume.spec.is_working_directory();
     is_own && users(view, &volume.spec.name).is_empty()
 }
@@ -193,9 +206,13 @@ pub(crate) async fn prune(call: Call) -> Answer {
                 .map(|volume| volume.spec.name.clone()),
         )
     };
-    let mut deleted = Vec::new();
+    let (mut deleted, mut bytes) = (Vec::new(), 0);
     for name in unused {
-        deleted.extend(call.remove_volume(&name).await.is_ok().then_some(name));
+        let size = size(&call, &name).await;
+        if call.remove_volume(&name).await.is_ok() {
+            deleted.push(name);
+            bytes += size;
+        }
     }
-    ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": 0}))
+    ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": bytes}))
 }

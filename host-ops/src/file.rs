@@ -84,6 +84,25 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     }
 }
 
+/// Returns the space that the files below a directory take, without those that cannot be read. Blocking.
+#[must_use]
+pub fn disk_usage(directory: &Path) -> u64 {
+    use std::os::unix::fs::MetadataExt;
+    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            bytes += found.blocks() * 512;
+            if found.is_dir() {
+                directories.push(entry.path());
+            }
+        }
+    }
+    bytes
+}
+
 /// Returns whether a path leads to a socket outside of the directory `own`.
 #[must_use]
 pub fn is_other_socket(path: &Path, own: &Path) -> bool {

@@ -1,7 +1,7 @@
 //! `RUN --mount=type=cache`: directories that outlive the build.
 
 use std::fs::Permissions;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -78,27 +78,11 @@ fn last_use_and_size(directory: &Path) -> (SystemTime, u64) {
         ))
     };
     stored().unwrap_or_else(|| {
-        let bytes = disk_usage(directory);
+        let bytes = host_ops::file::disk_usage(directory);
         // Without the file, the cache is measured again.
         let _ = std::fs::write(&file, bytes.to_string());
         (SystemTime::now(), bytes)
     })
-}
-
-fn disk_usage(directory: &Path) -> u64 {
-    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-            let Ok(found) = entry.metadata() else {
-                continue;
-            };
-            bytes += found.blocks() * 512;
-            if found.is_dir() {
-                directories.push(entry.path());
-            }
-        }
-    }
-    bytes
 }
 
 impl Build {

@@ -12,10 +12,16 @@ fn level(service: &ServiceView, view: &TaskView) -> Option<Access> {
         .and(service.docker_access)
 }
 
+/// Returns whether a container of the service has the socket of a real Docker, to which no level applies.
+#[must_use]
+pub fn has_real_socket(service: &ServiceView) -> bool {
+    let has_other = |view: &TaskView| view.task.is_alive() && view.task.status.docker_api.is_none();
+    service.docker_access.is_some() && service.tasks.values().any(has_other)
+}
+
 /// Describes the level of a service, if one of its containers has a socket.
 pub(crate) fn text(service: &ServiceView) -> Option<&'static str> {
-    let has_other = |view: &TaskView| view.task.is_alive() && view.task.status.docker_api.is_none();
-    if service.docker_access.is_some() && service.tasks.values().any(has_other) {
+    if has_real_socket(service) {
         return Some("has full access to the Docker of its host");
     }
     Some(

@@ -1,6 +1,6 @@
 //! Containers, networks and events in the forms that Docker prints, with the labels of Docker Compose.
 
-pub(crate) mod access;
+pub mod access;
 pub mod container;
 pub mod daemon;
 pub mod event;

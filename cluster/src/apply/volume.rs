@@ -9,6 +9,23 @@ use crate::{
 };
 
 impl Step<'_> {
+    fn mark_as_used_by_stack(&mut self, name: &VolumeName) {
+        let is_unmarked = |volume: &&Volume| {
+            volume.stack.is_standalone()
+                && !volume.spec.is_working_directory()
+                && !volume.tracking.is_undeclared
+                && !volume.tracking.serves_stacks
+        };
+        let found = self.state.volumes.get(name).filter(is_unmarked).cloned();
+        if let Some(mut volume) =
+            found.filter(|_| self.state.cluster_version >= crate::ClusterVersion::DOCKER_API)
+        {
+            (volume.tracking.serves_stacks, volume.version) = (true, self.version);
+            self.state.volumes.insert(name.clone(), volume);
+            self.touch_volume(name);
+        }
+    }
+
     pub(super) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
         let Some(stack) = self.state.stacks.get_mut(name) else {
@@ -27,6 +44,9 @@ impl Step<'_> {
         }
         let mut changed = stack.volumes != volumes;
         stack.volumes.clone_from(&volumes);
+        volumes
+            .values()
+            .for_each(|spec| self.mark_as_used_by_stack(&spec.name));
         // Each task creates the volume that a template names.
         let expands = self.state.tracks_data();
         let is_template = |spec: &VolumeSpec| expands && crate::has_template(&spec.name.0);

@@ -45,6 +45,9 @@ pub struct Tracking {
     pub owner: Option<SlotOwner>,
     /// Whether its data is older than any declaration. The first stack that declares the volume gets it.
     pub is_undeclared: bool,
+    /// Whether a stack has declared this standalone volume. Docker's clients do not prune it then.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub serves_stacks: bool,
     /// Whether this record comes from a backup or a recovery. The data may have moved since, so its node must not create
     /// an empty volume.
     pub is_restored: bool,

@@ -225,7 +225,7 @@ fn links_in_an_archive_cannot_point_outside() {
 }
 
 #[test]
-fn the_built_in_image_cannot_be_saved() {
+fn an_archive_of_the_built_in_image_loads_elsewhere() {
     let test = TestStore::new();
     let program = test.dir.path().join("program");
     std::fs::File::create(&program)
@@ -234,13 +234,15 @@ fn the_built_in_image_cannot_be_saved() {
         .unwrap();
     let store = test.store.clone().with_demo(&program);
     test.pull("orc/demo").unwrap();
-    let error = store
-        .save(&["orc/demo".into()], Vec::new())
-        .unwrap_err()
-        .to_string();
+    let mut archive = Vec::new();
+    store.save(&["orc/demo".into()], &mut archive).unwrap();
     assert_eq!(
-        error,
-        "the files of `orc/demo:latest` come from the built-in image `orc/demo`, which cannot leave this host"
+        TestStore::new()
+            .store
+            .load(archive.as_slice())
+            .unwrap()
+            .len(),
+        1
     );
 }
 

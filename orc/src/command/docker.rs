@@ -82,11 +82,12 @@ async fn grant(service: &str, is_full: bool, global: &Global, output: &Output) -
         )
         .await?;
     let stack = client.stack(&key.stack.0).await?;
-    let has_attribute = stack
-        .as_ref()
-        .and_then(|stack| stack.services.get(service))
-        .is_some_and(|view| view.spec.compose.use_api_socket);
+    let view = stack.as_ref().and_then(|stack| stack.services.get(service));
+    let has_attribute = view.is_some_and(|view| view.spec.compose.use_api_socket);
     match is_full {
+        _ if view.is_some_and(client::docker::access::has_real_socket) => output.warning(&format!(
+            "`{service}` has the socket of a real Docker, with full access; levels apply only to a mount of `{}`", client::cluster::OWN_SOCKET
+        )),
         true => output.note(&format!(
             "`{service}` has full access to Docker's API, until `orc docker revoke {service}`"
         )),

@@ -14,10 +14,18 @@ pub(crate) enum Command {
     ///
     /// Copies the images, stops the containers, copies the volumes, starts the stack, and waits until it is healthy. Nothing in
     /// Docker is deleted. If a step fails, the old containers are started again.
-    Docker,
+    Docker {
+        /// Overwrite volumes that orc has already, such as those of an earlier attempt
+        #[arg(long)]
+        replace: bool,
+    },
 }
 
-pub(crate) async fn run(Command::Docker: &Command, global: &Global, output: &Output) -> Outcome {
+pub(crate) async fn run(
+    Command::Docker { replace }: &Command,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     // A closed terminal must not leave both copies of the project stopped.
     let interrupted = async {
         let kinds = [
@@ -35,5 +43,5 @@ pub(crate) async fn run(Command::Docker: &Command, global: &Global, output: &Out
         }
     };
     let request = project::runnable_request(global, &[])?;
-    client::ops::import::from_docker(&global.dirs()?, &request, interrupted, output).await
+    client::ops::import::from_docker(&global.dirs()?, &request, *replace, interrupted, output).await
 }

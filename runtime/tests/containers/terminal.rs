@@ -138,12 +138,13 @@ async fn clients_attached_before_the_start_miss_no_output() {
             "round {round}: {text}"
         );
         assert_eq!(end.await.unwrap().code, 0);
-        assert!(
-            runtime
-                .attach_before_start("c", runtime::AttachInput::None, None)
-                .is_err(),
-            "the container has already run"
-        );
+        let mut attached = runtime
+            .attach_before_start("c", runtime::AttachInput::None, None)
+            .unwrap();
+        runtime.start("c").await.unwrap();
+        let mut again = String::new();
+        attached.stdout.read_to_string(&mut again).await.unwrap();
+        assert_eq!(again, text, "the output of its next start");
         runtime.remove("c").await.unwrap();
     }
     let mut container = config(&runtime, "c", &["no-such-program"]).await;

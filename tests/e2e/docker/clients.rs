@@ -61,6 +61,7 @@ fn a_container_goes_through_its_whole_life() {
 fn pruning_never_takes_what_belongs_to_a_stack() {
     let machine = Machine::new("docker-prune");
     machine.compose("{name: s, services: {job: {image: orc/demo, command: [demo, write, /data/file, kept], volumes: ['data:/data']}}, volumes: {data: {}}}");
+    machine.docker("docker volume create s_data").ok();
     machine.run("up").ok();
     let prune = "docker system prune -f --volumes; docker volume prune -f --filter all=1";
     machine.docker(prune).ok();
@@ -71,6 +72,8 @@ fn pruning_never_takes_what_belongs_to_a_stack() {
         .run("run --rm job demo cat /data/file")
         .says("kept")
         .ok();
+    machine.run("down").ok();
+    machine.docker("docker volume rm s_data").ok();
     machine.leaves_nothing();
 }
 

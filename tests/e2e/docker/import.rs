@@ -64,19 +64,18 @@ fn a_project_moves_with_all_rows_and_can_return() {
         .run("import docker")
         .exits(1)
         .says("exists in orc already");
-    machine.run("down -v").ok();
     let policies = "docker inspect -f {{.HostConfig.RestartPolicy.Name}} $(docker ps -aq)";
     assert_eq!(machine.with_tools(policies).ok(), "always\nalways");
 
     machine.file("newer/Dockerfile", "FROM postgres:17\nCOPY Dockerfile /");
     machine.run("image build -t postgres:17 newer").ok();
     machine
-        .run("import docker")
+        .run("import docker --replace")
         .exits(1)
         .says("runs another image");
     machine.run("image rm postgres:17").ok();
 
-    machine.run("import docker").ok();
+    machine.run("import docker --replace").ok();
     assert_eq!(sql(&machine, "orc", ROWS), rows);
     drop(docker);
     let _docker = Dockerd::start(&machine);
@@ -100,4 +99,24 @@ fn a_project_moves_with_all_rows_and_can_return() {
         .run("create")
         .says("volume `shop_data` starts empty, but Docker has data")
         .ok();
+}
+
+#[test]
+fn up_does_not_write_to_the_files_of_a_project_that_docker_runs() {
+    let machine = Machine::new("docker-same-files");
+    let _docker = Dockerd::start(&machine);
+    machine.file("data/file", "").compose(
+        "services: {db: {image: orc/demo, command: [demo, sleep], volumes: ['./data:/data']}}",
+    );
+    machine
+        .with_tools("orc pull; orc image save orc/demo | docker load; docker-compose up -d")
+        .ok();
+    machine
+        .run("up -d")
+        .exits(1)
+        .says("both copies would write to")
+        .says("orc import docker");
+    machine.run("import docker").ok();
+    machine.run("up -d").never_says("Docker").ok();
+    machine.run("down").ok();
 }

@@ -413,14 +413,20 @@ fn invalid_values_are_refused() {
             json!({"tmpfs": ["/t:huge=always"]}),
             "`tmpfs: /t:huge=always`: `huge=always` is not an option of a tmpfs",
         ),
-        (
-            json!({"logging": {"options": {"max-size": "0"}}}),
-            "`logging.options.max-size` cannot be `0`: expected a size such as `10m`, or `-1` for no limit",
-        ),
     ] {
         let image = image_config(&json!({"cmd": ["serve"]}));
         assert_eq!(translate(&task(compose), &image).unwrap_err(), reason);
     }
+    // Only the back end knows whether Docker reads these options.
+    let log = container(
+        json!({"logging": {"options": {"max-size": "0"}}}),
+        json!({}),
+    )
+    .log;
+    assert_eq!(
+        log.driver.unwrap().refusal.unwrap(),
+        "`logging.options.max-size` cannot be `0`: expected a size such as `10m`, or `-1` for no limit"
+    );
 }
 
 #[test]

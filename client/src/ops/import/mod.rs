@@ -3,7 +3,7 @@
 mod plan;
 mod source;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{StopOptions, VolumeName};
 use compose_spec::{LoadRequest, Loaded};
@@ -28,6 +28,10 @@ struct Import<'a> {
     request: StackRequest,
     /// The volumes to create, each with its source in Docker.
     copies: BTreeMap<VolumeName, String>,
+    /// Whether it may overwrite volumes of orc.
+    replaces: bool,
+    /// The volumes that orc had before.
+    existing: BTreeSet<VolumeName>,
     output: &'a dyn Report,
     /// Whether a service may have written to the copies.
     has_started: bool,
@@ -41,6 +45,7 @@ struct Import<'a> {
 pub async fn from_docker(
     dirs: &Dirs,
     to_load: &LoadRequest,
+    replaces: bool,
     interrupted: impl Future<Output = ()>,
     output: &dyn Report,
 ) -> Outcome {
@@ -48,7 +53,13 @@ pub async fn from_docker(
     let source = Source::find(Daemon::connect(dirs).await?, &request.put.spec.name.0).await?;
     let mut client = Client::connect(dirs).await?;
     client.restart_if_outdated(output).await?;
+    let volumes = client.resources().await?.volumes;
     let mut import = Import {
+        replaces,
+        existing: volumes
+            .into_iter()
+            .map(|view| view.volume.spec.name)
+            .collect(),
         client,
         source,
         request,
@@ -69,7 +80,7 @@ pub async fn from_docker(
     import.source.remove_helper().await;
     match result {
         Ok(()) => {
-            output.note("Docker still has the stopped containers and their volumes; `orc down` and `docker compose start` bring them back");
+            output.note("nothing in Docker was deleted; `orc down` and `docker compose up -d` bring the old project back");
             Ok(())
         }
         Err(failure) => Err(import.undo(failure).await),
@@ -138,7 +149,7 @@ impl Import<'_> {
                 &mut self.client,
                 &name.0,
                 None,
-                false,
+                self.replaces,
                 source.read(in_docker).await?,
                 output,
             )
@@ -212,7 +223,11 @@ impl Import<'_> {
                     .hint("run `orc down`, and then `docker compose start`");
             }
         } else {
-            for name in self.copies.keys() {
+            for name in self
+                .copies
+                .keys()
+                .filter(|name| !self.existing.contains(name))
+            {
                 // The copy may not exist yet.
                 let _ = self
                     .client

@@ -1,6 +1,6 @@
 //! Finds what an import must copy, and the reasons to refuse it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cluster::{ApplyStack, ServiceKey, VolumeName, anonymous_name};
 use compose_spec::MountKind;
@@ -75,16 +75,12 @@ impl Import<'_> {
         let (put, source) = (&mut self.request.put, &self.source);
         let stack = put.spec.name.clone();
         if self.client.stack(&stack.0).await?.is_some() {
-            return Err(Failure::new(format!("stack `{stack}` exists in orc already")).hint("choose the data to keep: after `orc down`, the import says which volumes are in its way"));
+            return Err(
+                Failure::new(format!("stack `{stack}` exists in orc already"))
+                    .hint("run `orc down` first, which keeps its volumes"),
+            );
         }
-        let existing = BTreeSet::from_iter(
-            self.client
-                .resources()
-                .await?
-                .volumes
-                .into_iter()
-                .map(|view| view.volume.spec.name),
-        );
+        let existing = &self.existing;
         // The data of a volume with `driver_opts` is elsewhere.
         for spec in put
             .spec
@@ -117,9 +113,26 @@ impl Import<'_> {
             ))
             .hint("`docker compose ls -a` lists its projects; name one with `-p`"));
         }
-        if let Some(name) = self.copies.keys().find(|name| existing.contains(name)) {
-            return Err(Failure::new(format!("volume `{name}` exists in orc already, and the import would replace its data"))
-                .hint(format!("`orc volume export {name}` saves that data; the import works once orc has no volume of this name")));
+        let taken = Vec::from_iter(
+            self.copies
+                .keys()
+                .filter(|name| existing.contains(name))
+                .map(|name| format!("volume `{name}` exists in orc already")),
+        );
+        if !taken.is_empty() && !self.replaces {
+            return Err(Failure::new("the import would overwrite data").causes(taken)
+                .hint("`orc volume export NAME -o FILE` saves a volume; with `--replace`, the data in Docker takes its place"));
+        }
+        let is_missing = |name: &&String| {
+            source
+                .containers
+                .iter()
+                .all(|container| container.service != **name)
+        };
+        for name in put.spec.services.keys().filter(is_missing) {
+            self.output.warning(&format!(
+                "Docker has no container of `{name}`, so only its named volumes are copied; anonymous ones of a removed container stay in `docker volume ls`"
+            ));
         }
         for name in self.copies.values() {
             source.refuse_other_users(name).await?;

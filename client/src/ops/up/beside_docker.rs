@@ -1,11 +1,14 @@
 //! Messages for a host that also has Docker.
 
+use bollard::query_parameters::ListContainersOptions;
 use cluster::{ApplyStack, DOCKER_SOCKETS, OWN_SOCKET};
+use compose_spec::MountKind;
 
 use crate::Client;
+use crate::docker::PROJECT_LABEL;
 use crate::docker::daemon::Daemon;
 use crate::engine::dirs::Dirs;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::limits::DOCKER_ANSWER;
 use crate::report::Report;
 
@@ -32,6 +35,61 @@ pub(super) fn mention_sockets(dirs: &Dirs, put: &ApplyStack, output: &dyn Report
             ));
         }
     }
+}
+
+/// Warns if Docker runs the same project. Refuses if both would write to the same files, which destroys a database.
+pub(super) async fn check_running_project(
+    dirs: &Dirs,
+    put: &ApplyStack,
+    output: &dyn Report,
+) -> Outcome {
+    const ADVICE: &str = "`orc import docker` moves it to orc, with its data";
+    let Some(daemon) = Daemon::find(dirs) else {
+        return Ok(());
+    };
+    let stack = &put.spec.name;
+    let filters = Some([("label".to_owned(), vec![format!("{PROJECT_LABEL}={stack}")])].into());
+    let api = daemon.api.with_timeout(DOCKER_ANSWER);
+    let running = api
+        .list_containers(Some(ListContainersOptions {
+            filters,
+            ..Default::default()
+        }))
+        .await
+        .unwrap_or_default();
+    let selected = put
+        .spec
+        .services
+        .iter()
+        .filter(|(name, _)| put.selects(name));
+    let own = selected
+        .flat_map(|(_, spec)| &spec.compose.volumes)
+        .filter(|mount| mount.kind == MountKind::Bind && !mount.read_only);
+    // Sockets and devices are meant to be shared.
+    let is_data =
+        |path: &&str| std::fs::metadata(path).is_ok_and(|found| found.is_dir() || found.is_file());
+    let own = Vec::from_iter(
+        own.filter_map(|mount| mount.source.as_deref())
+            .filter(is_data),
+    );
+    let theirs = running
+        .iter()
+        .flat_map(|container| container.mounts.iter().flatten())
+        .filter(|mount| mount.rw == Some(true));
+    if let Some(path) = theirs
+        .filter_map(|mount| mount.source.as_deref())
+        .find(|path| own.contains(path))
+    {
+        let message =
+            format!("Docker runs project `{stack}`, and both copies would write to `{path}`");
+        return Err(
+            Failure::new(message).hint(format!("{ADVICE}; or run `docker compose stop` first"))
+        );
+    }
+    if !running.is_empty() {
+        output.warning(&format!("Docker runs project `{stack}`, too; {ADVICE}"));
+    }
+    Ok(())
 }
 
 /// Warns of new volumes whose names have data in Docker: a database would start empty, and look as if it had lost all.
@@ -65,7 +123,7 @@ pub(super) async fn warn_of_volumes(
         // The files of a daemon in a virtual machine cannot be seen from here.
         if !std::fs::read_dir(&volume.mountpoint).is_ok_and(|mut files| files.next().is_none()) {
             output.warning(&format!(
-                "volume `{name}` starts empty, but Docker has data under this name; to keep that data, move the project with \
+                "volume `{name}` starts empty, but Docker has data under this name; to keep that data, run `orc down`, and move the project with \
                  `orc import docker`"
             ));
         }

@@ -65,6 +65,7 @@ impl Up {
     ) -> Outcome<Self> {
         let mut client = Client::connect(dirs).await?;
         client.restart_if_outdated(output).await?;
+        beside_docker::check_running_project(dirs, &request.put, output).await?;
         let mut up = Self::check(client, request, output).await?;
         up.check_variables(request).await?;
         beside_docker::warn_of_volumes(&mut up.client, &request.put, output).await?;

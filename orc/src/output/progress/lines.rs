@@ -41,11 +41,17 @@ impl Plain {
     }
 }
 
-/// Compares two steps. A download gets a line for each quarter only.
+/// Compares two steps. A transfer gets a line for each quarter only, or without a known size, each time it has doubled.
 fn is_same_line(known: &Step, step: &Step) -> bool {
     let quarter = |step: &Step| {
-        step.transfer
-            .map_or(0, |bytes| bytes.done_bytes * 4 / bytes.total_bytes.max(1))
+        step.transfer.map_or(0, |bytes| {
+            let doublings = (bytes.done_bytes >> 24)
+                .checked_ilog2()
+                .map_or(0, |power| power + 1);
+            (bytes.done_bytes * 4)
+                .checked_div(bytes.total_bytes)
+                .unwrap_or(doublings.into())
+        })
     };
     let text = |step: &Step| (step.status, step.text.clone(), step.note.clone());
     text(known) == text(step) && quarter(known) == quarter(step)
