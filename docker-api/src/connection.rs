@@ -43,6 +43,7 @@ pub(crate) async fn accept(api: Arc<Api>, listener: UnixListener, task: Option<T
         let Ok((socket, stream)) =
             accepted.and_then(|(stream, _)| Ok((stream.as_fd().try_clone_to_owned()?, stream)))
         else {
+            // Without free descriptors, `accept` fails at once, and no event announces a free one.
             tokio::time::sleep(RETRY).await;
             continue;
         };

@@ -44,6 +44,7 @@ async fn follow(api: &Api) -> Status {
             Err(status) if Kind::of(&status) == Kind::Denied => return status,
             ended => tracing::debug!("the watch for Docker's API has ended: {ended:?}"),
         }
+        // A watch fails at once while the managers are unreachable.
         tokio::time::sleep(RETRY).await;
     }
 }
@@ -100,6 +101,7 @@ async fn keep_saved(api: &Api) {
         if let Err(error) = saved {
             tracing::warn!("cannot write `{}`: {error}", file(api).display());
         }
+        // Collects the many changes of an update into one write.
         tokio::time::sleep(SAVE_PAUSE).await;
     }
 }

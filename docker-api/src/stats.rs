@@ -42,6 +42,7 @@ pub(crate) async fn stats(call: Call) -> Answer {
                         }
                     }
                     before = Some(now);
+                    // Clients compute rates from two samples.
                     tokio::time::sleep(SAMPLE_PAUSE).await;
                 }
                 Ok(())

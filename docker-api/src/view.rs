@@ -27,7 +27,7 @@ pub(crate) struct View {
     pub(crate) networks: BTreeMap<NetworkName, Network>,
     pub(crate) volumes: BTreeMap<VolumeName, Volume>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// Why there is no copy, if that is final.
+    /// The final error that prevents a copy.
     #[serde(skip)]
     pub(crate) refusal: Option<Error>,
     /// The last states of removed tasks, the newest last.
