@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use api::node::copy_part::Kind;
-use api::node::{ChangedFile, CopyPart, CopyRequest, CopyTarget, ImageBytes, TaskRequest};
+use api::node::{
+    ChangedFile, CopyPart, CopyReplace, CopyRequest, CopyTarget, ImageBytes, TaskRequest,
+};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::Client;
 use cluster::Timestamp;
@@ -133,12 +135,19 @@ pub(crate) async fn put(call: Call) -> Answer {
         path,
         content: true,
         keep_owner: true,
+        to_user: call.flag("copyUIDGID"),
+        replace: match call.flag("noOverwriteDirNonDir") {
+            true => CopyReplace::SameKind.into(),
+            false => CopyReplace::Anything.into(),
+        },
+        removed: Vec::new(),
     });
     let data = call.body_as(|data| CopyPart {
         kind: Some(Kind::Data(data)),
     });
     let parts = stream::iter([CopyPart { kind: Some(target) }]).chain(data);
     client.node.copy_in(client.request(parts)).await?;
+    call.check_body()?;
     call.record(view.task.id, "extract-to-dir", &[]);
     status(StatusCode::OK)
 }

@@ -1,6 +1,7 @@
 //! One request: its caller, its parameters and its body. Also the forms of answers.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::body::Body;
@@ -39,6 +40,7 @@ pub(crate) struct Call {
     pub(crate) name: String,
     query: Vec<(String, String)>,
     body: Mutex<Body>,
+    is_broken: Arc<AtomicBool>,
 }
 
 impl Call {
@@ -63,6 +65,7 @@ impl Call {
                 .into_owned()
                 .collect(),
             body: Mutex::new(body),
+            is_broken: Arc::default(),
             connection,
             head,
         };
@@ -168,14 +171,24 @@ impl Call {
         Filters::parse(self.text("filters").unwrap_or("{}"), known)
     }
 
-    /// Returns the body as messages. One that breaks off is an incomplete archive, which its reader refuses.
+    /// Returns the body as messages. It ends early if the body breaks off, see [`Call::check_body`].
     pub(crate) fn body_as<T: 'static>(
         &self,
         message: fn(Vec<u8>) -> T,
     ) -> impl Stream<Item = T> + Send + 'static + use<T> {
-        self.take_body()
-            .into_data_stream()
-            .map(move |part| message(part.unwrap_or_default().into()))
+        let is_broken = self.is_broken.clone();
+        self.take_body().into_data_stream().map(move |part| {
+            is_broken.fetch_or(part.is_err(), Ordering::Relaxed);
+            message(part.unwrap_or_default().into())
+        })
+    }
+
+    /// Fails if the body broke off. An archive that ends between two files looks whole to its reader.
+    pub(crate) fn check_body(&self) -> Result {
+        match self.is_broken.load(Ordering::Relaxed) {
+            true => Err(Error::invalid("the body is incomplete")),
+            false => Ok(()),
+        }
     }
 
     pub(crate) fn take_body(&self) -> Body {

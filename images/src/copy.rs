@@ -14,7 +14,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, unlinkat};
 use rustix::io::Errno;
 use tar::Builder;
 
@@ -40,6 +40,27 @@ pub struct PackOptions {
     pub one_mount: bool,
     /// The tree is the writable layer of an overlay. Deleted files become markers, as in the layer of an image.
     pub layer: bool,
+}
+
+/// Options of [`Tree::unpack`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UnpackOptions {
+    /// The archive contains the content of a directory, but not the directory itself.
+    pub only_content: bool,
+    /// Replaces the owner of all files.
+    pub owner: Option<(u32, u32)>,
+    pub replace: Replace,
+}
+
+/// What happens to files that exist. Unless it is `Anything`, an old file stays until the new one is whole.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Replace {
+    #[default]
+    Anything,
+    /// Refuses to put a file in the place of a directory, and the reverse.
+    SameKind,
+    /// Leaves directories and links to them as they are. Missing ones get the new owner, and files get the current time.
+    Files,
 }
 
 impl Tree {
@@ -109,19 +130,12 @@ impl Tree {
         Ok(packer.bytes)
     }
 
-    /// Unpacks an archive into `path` if that is a directory, otherwise as `path`. `only_content` says that the
-    /// archive contains the content of a directory, but not the directory itself. `owner` replaces the owner of all
-    /// files.
+    /// Unpacks an archive into `path` if that is a directory, otherwise as `path`.
     ///
     /// # Errors
     /// The parent directory does not exist, the archive is invalid, or a file cannot be created.
-    pub fn unpack(
-        &self,
-        path: &Path,
-        only_content: bool,
-        owner: Option<(u32, u32)>,
-        archive: impl Read,
-    ) -> Result<()> {
+    pub fn unpack(&self, path: &Path, options: UnpackOptions, archive: impl Read) -> Result<()> {
+        let only_content = options.only_content;
         let failed = |error: Errno| Error::file("cannot write", path)(error);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let (into, name) = match inside::open(&self.root, path, flags) {
@@ -144,11 +158,30 @@ impl Tree {
         };
         let archive = crate::unpack::decoder(io::BufReader::new(archive))
             .map_err(Error::file("cannot write", path))?;
-        unpack_over(archive, into, path, name, owner, false).map_err(|error| Error::File {
+        unpack_over(archive, into, path, name, options, false).map_err(|error| Error::File {
             doing: "cannot write",
             path: path.to_owned(),
             source: io::Error::other(crate::error::chain(&error)),
         })
+    }
+
+    /// Removes a file or an empty directory. One that is missing or has content is not an error.
+    ///
+    /// # Errors
+    /// The file cannot be removed.
+    pub fn remove(&self, path: &Path) -> Result<()> {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Ok(());
+        };
+        let parent = inside::open(&self.root, parent, OFlags::PATH | OFlags::DIRECTORY);
+        let removed = parent.and_then(|parent| match unlinkat(&parent, name, AtFlags::empty()) {
+            Err(Errno::ISDIR) => unlinkat(&parent, name, AtFlags::REMOVEDIR),
+            removed => removed,
+        });
+        match removed {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::NOTEMPTY | Errno::BUSY) => Ok(()),
+            removed => removed.map_err(Error::file("cannot remove", path)),
+        }
     }
 
     fn create_dir(&self, path: &Path) -> rustix::io::Result<OwnedFd> {

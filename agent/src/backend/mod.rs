@@ -131,6 +131,9 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns the container's files, whether it runs or not.
     async fn files(&self, id: &str) -> Result<Box<dyn Files>>;
 
+    /// Returns the owner that files need to belong to the container's user. `root` is the top of [`Backend::files`].
+    async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)>;
+
     /// Creates an image from the container and returns its id.
     async fn commit(&self, _id: &str, _changes: CommitOptions, _pause: bool) -> Result<String> {
         Err(lacks("commit containers"))

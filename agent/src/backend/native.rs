@@ -133,6 +133,10 @@ impl Backend for Runtime {
         Ok(Box::new(Runtime::files(self, id).await?))
     }
 
+    async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)> {
+        Runtime::owner_of_files(self, id, root).await
+    }
+
     async fn changes(&self, id: &str) -> Result<Vec<runtime::Change>> {
         Runtime::changes(self, id).await
     }

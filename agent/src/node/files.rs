@@ -1,17 +1,19 @@
 //! Copies files to and from containers, as tar archives.
 
+use std::ffi::OsStr;
 use std::io::{ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use api::chunks::{ChunkReader, ChunkWriter};
 use api::convert::from_json;
 use api::node::copy_part::Kind;
 use api::node::{
-    ChangedFile, ChangesReply, CommitReply, CommitRequest, CopyPart, CopyRequest, CopyTarget, Done,
-    ImageBytes, TaskRequest,
+    ChangedFile, ChangesReply, CommitReply, CommitRequest, CopyPart, CopyReplace, CopyRequest,
+    Done, ImageBytes, TaskRequest,
 };
 use images::CommitOptions;
-use images::copy::PackOptions;
+use images::copy::{PackOptions, Replace, UnpackOptions};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -104,25 +106,32 @@ pub(super) async fn copy_in(
             "the first message must contain the target",
         ));
     };
-    let CopyTarget {
-        task,
-        path,
-        content,
-        keep_owner,
-    } = target;
-    let files = runtime
-        .files(&task_id(&task)?)
-        .await
-        .map_err(|error| status(&error))?;
+    let id = task_id(&target.task)?;
+    let files = runtime.files(&id).await.map_err(|error| status(&error))?;
+    let owner = match target.to_user {
+        true => {
+            let root = files.tree().root().try_clone_to_owned()?;
+            let owner = runtime.owner_of_files(&id, root).await;
+            Some(owner.map_err(|error| status(&error))?)
+        }
+        false => (!target.keep_owner).then_some((0, 0)),
+    };
+    let options = UnpackOptions {
+        only_content: target.content,
+        owner,
+        replace: match target.replace() {
+            CopyReplace::Anything => Replace::Anything,
+            CopyReplace::SameKind => Replace::SameKind,
+            CopyReplace::Files => Replace::Files,
+        },
+    };
     let (bytes, receiver) = mpsc::channel(STREAM_PARTS);
     let unpacking = tokio::task::spawn_blocking(move || {
-        let owner = (!keep_owner).then_some((0, 0));
-        files.tree().unpack(
-            &PathBuf::from(path),
-            content,
-            owner,
-            &mut ChunkReader::new(receiver),
-        )
+        let tree = files.tree();
+        for path in &target.removed {
+            tree.remove(OsStr::from_bytes(path).as_ref())?;
+        }
+        tree.unpack(target.path.as_ref(), options, ChunkReader::new(receiver))
     });
     while let Some(CopyPart { kind }) = parts.message().await? {
         // If the receiver stopped reading, its result below says why.

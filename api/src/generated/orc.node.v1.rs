@@ -272,6 +272,14 @@ pub struct CopyTarget {
     /// otherwise all files belong to root
     #[prost(bool, tag = "4")]
     pub keep_owner: bool,
+    /// all files belong to the container's user, whatever `keep_owner` says
+    #[prost(bool, tag = "5")]
+    pub to_user: bool,
+    #[prost(enumeration = "CopyReplace", tag = "6")]
+    pub replace: i32,
+    /// files and empty directories to remove before the archive is unpacked
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyPart {
@@ -792,6 +800,36 @@ pub struct HostFileRequest {
 pub struct HostFileReply {
     #[prost(bytes = "vec", optional, tag = "1")]
     pub content: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// See `images::copy::Replace`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CopyReplace {
+    Anything = 0,
+    SameKind = 1,
+    Files = 2,
+}
+impl CopyReplace {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Anything => "COPY_REPLACE_ANYTHING",
+            Self::SameKind => "COPY_REPLACE_SAME_KIND",
+            Self::Files => "COPY_REPLACE_FILES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "COPY_REPLACE_ANYTHING" => Some(Self::Anything),
+            "COPY_REPLACE_SAME_KIND" => Some(Self::SameKind),
+            "COPY_REPLACE_FILES" => Some(Self::Files),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod node_client {

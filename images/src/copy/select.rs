@@ -84,7 +84,7 @@ impl Tree {
             into.map_err(Error::file("cannot write", directory))?,
             directory,
             None,
-            None,
+            Default::default(),
             true,
         )
     }

@@ -1,7 +1,7 @@
 //! Copies between temporary directories.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use rustix::fs::FileType;
 
@@ -36,7 +36,14 @@ fn copies_arrive_under_the_expected_name() {
         let archive = packed(from.path(), source, follow);
         let only_content = is_content_path(Path::new(source));
         tree(to.path())
-            .unpack(Path::new(target), only_content, None, archive.as_slice())
+            .unpack(
+                Path::new(target),
+                UnpackOptions {
+                    only_content,
+                    ..Default::default()
+                },
+                archive.as_slice(),
+            )
             .unwrap();
         let arrived = to.path().join(arrives);
         assert_eq!(
@@ -64,8 +71,7 @@ fn copies_arrive_under_the_expected_name() {
     );
     let nowhere = tree(to.path()).unpack(
         Path::new("a/b"),
-        false,
-        None,
+        Default::default(),
         packed(from.path(), "d/e/f", false).as_slice(),
     );
     assert!(nowhere.is_err());
@@ -94,8 +100,7 @@ fn capabilities_and_user_attributes_are_copied() {
     tree(to.path())
         .unpack(
             Path::new("."),
-            false,
-            None,
+            Default::default(),
             packed(from.path(), "d", false).as_slice(),
         )
         .unwrap();
@@ -173,7 +178,8 @@ fn links_cannot_lead_out_of_the_tree() {
     );
     let archive = packed(from.path(), "f", false);
     for target in ["out", "out/f", "../../out/secret"] {
-        let unpacked = tree(to.path()).unpack(Path::new(target), false, None, archive.as_slice());
+        let unpacked =
+            tree(to.path()).unpack(Path::new(target), Default::default(), archive.as_slice());
         assert!(
             unpacked.is_err() || !outside.path().join("f").exists(),
             "{target}"
@@ -184,4 +190,48 @@ fn links_cannot_lead_out_of_the_tree() {
         "secret"
     );
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn existing_files_are_replaced_as_the_options_say() {
+    let from = tempfile::tempdir().unwrap();
+    fs::create_dir(from.path().join("d")).unwrap();
+    fs::write(from.path().join("f"), "new".repeat(1000)).unwrap();
+    let whole = |name| packed(from.path(), name, false);
+    // Each case has the archive, the old name of a file, and whether that file is left.
+    for (replace, archive, old, stays) in [
+        (Replace::Anything, whole("f"), "f/kept", false),
+        (Replace::SameKind, whole("f"), "f/kept", true),
+        (Replace::SameKind, whole("d"), "d", true),
+        (Replace::SameKind, whole("f"), "f", false),
+        (Replace::SameKind, whole("f")[..2000].to_vec(), "f", true),
+        (Replace::Files, whole("f")[..2000].to_vec(), "f", true),
+        (Replace::Files, whole("f"), "f/kept", false),
+        (Replace::Files, whole("d"), "d", false),
+    ] {
+        let to = tempfile::tempdir().unwrap();
+        let path = to.path().join(old);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, "old").unwrap();
+        let owner = fs::metadata(&path)
+            .map(|file| (file.uid(), file.gid()))
+            .ok();
+        let options = UnpackOptions {
+            only_content: true,
+            owner,
+            replace,
+        };
+        let result = tree(to.path()).unpack(Path::new("."), options, archive.as_slice());
+        let is_left = fs::read(&path).is_ok_and(|text| text == b"old");
+        assert_eq!(
+            (is_left, result.is_err()),
+            (stays, stays),
+            "{replace:?} {old}"
+        );
+        assert_eq!(
+            fs::read_dir(to.path()).unwrap().count(),
+            1,
+            "{replace:?} {old}"
+        );
+    }
 }

@@ -16,8 +16,7 @@ fn build(test: &TestStore, server: &Server, content: &[u8]) -> String {
         .tree
         .unpack(
             Path::new("/"),
-            true,
-            None,
+            Default::default(),
             layer(&[("file", content)]).as_slice(),
         )
         .unwrap();

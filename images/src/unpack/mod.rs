@@ -12,6 +12,7 @@
 mod decode;
 mod exact;
 mod extended;
+mod file;
 mod holes;
 mod item;
 mod metadata;
@@ -30,6 +31,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Digest, Error, RejectedEntry, Result, digest::HashingReader, limits};
 
+use crate::copy::UnpackOptions;
 use decode::Meter;
 pub(super) use decode::decoder;
 pub(crate) use exact::ExactTree;
@@ -107,7 +109,7 @@ pub(super) fn unpack(
 }
 
 /// Unpacks a user's archive into an existing directory, and replaces existing files. `name` replaces the first
-/// component of all paths. `owner` replaces the owner of all files. `display_path` is the path in errors.
+/// component of all paths. `display_path` is the path in errors.
 ///
 /// # Errors
 /// [`Error::Malformed`] with the path of an invalid entry, [`Error::Limit`], or an I/O error.
@@ -116,13 +118,14 @@ pub(crate) fn unpack_over(
     into: OwnedFd,
     display_path: &Path,
     name: Option<&OsStr>,
-    owner: Option<(u32, u32)>,
+    options: UnpackOptions,
     devices: bool,
 ) -> Result<()> {
     let mut reader = Reader::new(archive);
     let mut tree = Tree::over(into, display_path);
+    tree.options = options;
     while let Some(mut entry) = reader.next()? {
-        if let Some((uid, gid)) = owner {
+        if let Some((uid, gid)) = options.owner {
             (entry.uid, entry.gid) = (uid, gid);
         }
         if let Some(name) = name {

@@ -1,7 +1,6 @@
 //! Creates the files of an archive below one directory.
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
@@ -12,12 +11,12 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::EntryError;
-use super::holes::copy_with_holes;
 use super::item::Item;
 use super::metadata::times;
 use super::path::LayerPath;
 use super::tarball::Entry;
-use crate::{Error, Result, inside, limits, lower};
+use crate::copy::{Replace, UnpackOptions};
+use crate::{Error, Result, inside, lower};
 
 /// The directory that an archive is unpacked into.
 pub(super) struct Tree {
@@ -29,7 +28,8 @@ pub(super) struct Tree {
     /// Modification times of directories. They are set at the end, because creating a file changes the time of its
     /// directory.
     dir_times: Vec<(LayerPath, (i64, u32))>,
-    bytes: u64,
+    pub(super) bytes: u64,
+    pub(super) options: UnpackOptions,
     /// Hard links set owner and mode of their file, as in Docker. Layers are trusted to repeat those of the file.
     pub(super) links_have_metadata: bool,
     /// Whether this is a volume, see [`super::ExactTree`].
@@ -63,6 +63,7 @@ impl Tree {
             last_parent: None,
             dir_times: Vec::new(),
             bytes: 0,
+            options: UnpackOptions::default(),
             links_have_metadata: true,
             is_exact: false,
         }
@@ -75,7 +76,18 @@ impl Tree {
 
     /// Creates the file system entry for an item. `data` is only read for regular files.
     pub(super) fn create(&mut self, item: &Item, entry: &Entry, data: &mut dyn Read) -> Outcome {
+        if let Item::Directory(path)
+        | Item::File(path)
+        | Item::Symlink(path, _)
+        | Item::Hardlink { new: path, .. }
+        | Item::Special(path) = item
+        {
+            self.check_kind(path, matches!(item, Item::Directory(_)))?;
+        }
         match item {
+            Item::Directory(path) if self.options.replace == Replace::Files => {
+                self.parent(path).map(drop)
+            }
             Item::Directory(path) => self.dir(path, entry),
             Item::File(path) => self.file(path, entry, data),
             Item::Symlink(path, target) => self.symlink(path, target, entry),
@@ -136,36 +148,6 @@ impl Tree {
             self.set_opaque(&dir, path)?;
         }
         Ok(Arc::new(dir))
-    }
-
-    fn file(&mut self, path: &LayerPath, entry: &Entry, data: &mut dyn Read) -> Outcome {
-        self.bytes = self.bytes.saturating_add(entry.size);
-        if self.bytes > limits::LAYER_BYTES && !self.is_exact {
-            let what = "size of the layer's files".to_owned();
-            return Err(EntryError::Failed(Error::Limit {
-                what,
-                limit: limits::LAYER_BYTES,
-            }));
-        }
-        let Some((parent, name)) = path.split() else {
-            return Ok(());
-        };
-        let parent = self.parent(&parent)?;
-        self.remove(&parent, name, path)?;
-        let flags =
-            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = rustix::fs::openat(&parent, name, flags, Mode::RUSR | Mode::WUSR)
-            .map_err(|e| self.entry_error(path, e))?;
-        let file = File::from(file);
-        let all_data = [(0, entry.size)];
-        let parts = entry.sparse.as_deref().unwrap_or(&all_data);
-        parts
-            .iter()
-            .try_for_each(|(offset, length)| copy_with_holes(data, &file, *offset, *length))
-            .and_then(|()| file.set_len(entry.size))
-            .map_err(|source| self.io_error(path, source))?;
-        self.set_metadata(file.as_fd(), entry, path)?;
-        rustix::fs::futimens(&file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
     }
 
     fn symlink(&mut self, path: &LayerPath, target: &[u8], entry: &Entry) -> Outcome {
@@ -294,7 +276,7 @@ impl Tree {
     }
 
     /// Opens the parent directory of an entry. Creates it if the archive does not list it.
-    fn parent(&mut self, path: &LayerPath) -> Outcome<Arc<OwnedFd>> {
+    pub(super) fn parent(&mut self, path: &LayerPath) -> Outcome<Arc<OwnedFd>> {
         if path.is_root() {
             return Ok(self.root.clone());
         }
@@ -319,6 +301,7 @@ impl Tree {
         };
         let parent = self.parent(&parent)?;
         match rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(_) if self.options.replace == Replace::Files => {}
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) != FileType::CharacterDevice => {
                 return Err(EntryError::Rejected(format!(
                     "`{}` is not a directory of the layer",
@@ -329,9 +312,10 @@ impl Tree {
         }
         let dir = self.open_or_create_dir(&parent, name, path)?;
         let metadata = lower::find(&self.lower, path.as_path()).filter(std::fs::Metadata::is_dir);
+        let (uid, gid) = self.options.owner.unwrap_or_default();
         let (uid, gid, mode) = metadata
             .as_ref()
-            .map_or((0, 0, 0o755), |m| (m.uid(), m.gid(), m.mode() & 0o7777));
+            .map_or((uid, gid, 0o755), |m| (m.uid(), m.gid(), m.mode() & 0o7777));
         let implied = Entry {
             uid,
             gid,

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use client::api::chunks::{ChunkReader, ChunkWriter};
 use client::api::node::copy_part::Kind;
-use client::api::node::{CopyPart, CopyRequest, CopyTarget, ImageBytes};
+use client::api::node::{CopyPart, CopyReplace, CopyRequest, CopyTarget, ImageBytes};
 use client::cluster::view::{StackView, TaskView};
-use runtime::copy::{PackOptions, Tree, is_content_path};
+use runtime::copy::{PackOptions, Replace, Tree, UnpackOptions, is_content_path};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -143,8 +143,13 @@ async fn copy_out(client: &mut Client, task: &TaskView, path: &str, args: &Args)
             rustix::process::getegid().as_raw(),
         )
     });
+    let options = UnpackOptions {
+        only_content: content,
+        owner,
+        replace: Replace::SameKind,
+    };
     let unpacking = tokio::task::spawn_blocking(move || {
-        Tree::open(Path::new("/"))?.unpack(&to, content, owner, ChunkReader::new(receiver))
+        Tree::open(Path::new("/"))?.unpack(&to, options, ChunkReader::new(receiver))
     });
     let mut sent = Ok(());
     loop {
@@ -181,6 +186,8 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
         path: path.to_owned(),
         content: from_pipe || is_content_path(Path::new(&args.source)),
         keep_owner: args.archive,
+        replace: CopyReplace::SameKind.into(),
+        ..CopyTarget::default()
     };
     let (parts, receiver) = mpsc::channel(QUEUE);
     // The channel is new and has room.

@@ -47,6 +47,23 @@ impl Runtime {
         })
     }
 
+    /// Returns the owner that files need to belong to the container's user. `root` is the top of its files.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or the image does not have the user.
+    pub async fn owner_of_files(&self, id: &str, root: OwnedFd) -> Result<(u32, u32)> {
+        let (inner, id) = (self.inner.clone(), id.to_owned());
+        blocking(move || {
+            let stored = create::stored(&inner.directories(&id))?.ok_or(Error::NotFound { id })?;
+            let user = crate::shim::check_process(&stored.config, &root);
+            let user = user.map_err(|failure| Error::Host {
+                reason: failure.reason,
+            })?;
+            Ok((user.uid, user.gid))
+        })
+        .await
+    }
+
     /// Creates an image from a container: its image plus everything written since. Command, environment, user and
     /// working directory are those of the container. With `pause`, it is paused meanwhile.
     ///

@@ -1,6 +1,6 @@
 //! Docker's `docker` and Compose, with orc as their daemon.
 
-use crate::support::{Cluster, Machine, eventually};
+use crate::support::{Cluster, Machine, Registry, Uploads, eventually};
 
 #[test]
 fn a_container_goes_through_its_whole_life() {
@@ -55,6 +55,59 @@ fn a_container_goes_through_its_whole_life() {
         .docker("docker volume rm data; docker network rm back; orc engine stop")
         .ok();
     machine.shows_nothing_left();
+}
+
+#[test]
+fn copies_respect_directories_owners_and_the_end_of_their_upload() {
+    let machine = Machine::new("docker-cp");
+    machine.file("kept", "file");
+    machine.docker("docker run -d --name box -u 7:8 -v $PWD/out:/out orc/demo demo sleep; mkdir out/kept; touch out/kept/row").ok();
+    machine
+        .docker("docker cp kept box:/out")
+        .exits(1)
+        .says("cannot overwrite a directory");
+    let copied = machine
+        .docker("test -e out/kept/row; docker cp -a kept box:/out/own; stat -c %u:%g out/own");
+    assert_eq!(copied.ok(), "7:8");
+    let broken = r#"tar -c kept | python3 -c '
+import os, socket, sys
+api = socket.socket(socket.AF_UNIX)
+api.connect(os.environ["DOCKER_HOST"][7:])
+api.sendall(b"PUT /containers/box/archive?path=/ HTTP/1.1\r\nHost: d\r\nTransfer-Encoding: chunked\r\n\r\n400\r\n"
+    + sys.stdin.buffer.read()[:1024] + b"\r\nbroken\r\n")
+print(api.recv(100))'"#;
+    machine.docker(broken).says("400 Bad Request");
+    machine.docker("docker rm -f box").ok();
+}
+
+#[test]
+fn images_are_pulled_and_pushed_with_the_login_of_the_client() {
+    let machine = Machine::new("docker-registry");
+    let (source, target) = (
+        Registry::new(&machine, "127.0.0.1:5080"),
+        Uploads::new(&machine, "127.0.0.1:5081"),
+    );
+    let image = &source.image;
+    machine
+        .docker(&format!(
+            "docker pull {image}; docker tag {image} 127.0.0.1:5081/shop/web:1"
+        ))
+        .ok();
+    machine
+        .docker("docker pull 127.0.0.1:5080/hello:missing")
+        .exits(1);
+    let push = "docker push 127.0.0.1:5081/shop/web:1";
+    machine.docker(push).exits(1).says("denied");
+    let login = |password| {
+        machine.docker(&format!(
+            "echo {password} | docker login -u user --password-stdin 127.0.0.1:5081"
+        ))
+    };
+    login("wrong").exits(1);
+    assert_eq!(target.count(), 0);
+    login("pass").says("Login Succeeded");
+    machine.docker(push).says("digest: sha256:").ok();
+    assert!(target.count() > 0);
 }
 
 #[test]

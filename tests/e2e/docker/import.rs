@@ -116,6 +116,11 @@ fn up_does_not_write_to_the_files_of_a_project_that_docker_runs() {
         .exits(1)
         .says("both copies would write to")
         .says("orc import docker");
+    let nested = "sed s,./data:,./data/db:, compose.yaml >nested.yaml; mkdir data/db; orc -f nested.yaml up -d";
+    machine
+        .with_tools(nested)
+        .exits(1)
+        .says("both copies would write to");
     machine.run("import docker").ok();
     machine.run("up -d").never_says("Docker").ok();
     machine.run("down").ok();

@@ -378,6 +378,10 @@ impl Backend for Docker {
         self.sample(id).await
     }
 
+    async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)> {
+        self.store.owner_of_files(id, root).await
+    }
+
     async fn files(&self, id: &str) -> Result<Box<dyn Files>> {
         let pid = self
             .running(id)

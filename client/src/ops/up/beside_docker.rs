@@ -1,5 +1,7 @@
 //! Messages for a host that also has Docker.
 
+use std::path::Path;
+
 use bollard::query_parameters::ListContainersOptions;
 use cluster::{ApplyStack, DOCKER_SOCKETS, OWN_SOCKET};
 use compose_spec::MountKind;
@@ -55,8 +57,13 @@ pub(super) async fn check_running_project(
             filters,
             ..Default::default()
         }))
-        .await
-        .unwrap_or_default();
+        .await;
+    if matches!(running, Err(bollard::errors::Error::RequestTimeoutError)) {
+        output.warning(&format!(
+            "Docker does not answer; make sure that it does not run project `{stack}`, too"
+        ));
+    }
+    let running = running.unwrap_or_default();
     let selected = put
         .spec
         .services
@@ -72,13 +79,14 @@ pub(super) async fn check_running_project(
         own.filter_map(|mount| mount.source.as_deref())
             .filter(is_data),
     );
+    let overlap = |a: &str, b: &str| Path::new(a).starts_with(b) || Path::new(b).starts_with(a);
     let theirs = running
         .iter()
         .flat_map(|container| container.mounts.iter().flatten())
         .filter(|mount| mount.rw == Some(true));
     if let Some(path) = theirs
         .filter_map(|mount| mount.source.as_deref())
-        .find(|path| own.contains(path))
+        .find(|path| own.iter().any(|own| overlap(own, path)))
     {
         let message =
             format!("Docker runs project `{stack}`, and both copies would write to `{path}`");

@@ -1,0 +1,94 @@
+//! Creates regular files, and decides whether an entry may replace what has its name.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::Read;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
+use rustix::io::Errno;
+
+use super::EntryError;
+use super::holes::copy_with_holes;
+use super::metadata::times;
+use super::path::LayerPath;
+use super::tarball::Entry;
+use super::tree::{Outcome, Tree};
+use crate::copy::Replace;
+use crate::{Error, limits};
+
+impl Tree {
+    pub(super) fn file(&mut self, path: &LayerPath, entry: &Entry, data: &mut dyn Read) -> Outcome {
+        static PARTS: AtomicU64 = AtomicU64::new(0);
+        self.bytes = self.bytes.saturating_add(entry.size);
+        if self.bytes > limits::LAYER_BYTES && !self.is_exact {
+            return Err(EntryError::Failed(Error::Limit {
+                what: "size of the layer's files".to_owned(),
+                limit: limits::LAYER_BYTES,
+            }));
+        }
+        let Some((parent, name)) = path.split() else {
+            return Ok(());
+        };
+        let parent = self.parent(&parent)?;
+        if self.options.replace == Replace::Anything {
+            self.remove(&parent, name, path)?;
+            return self.write(&parent, name, path, entry, data);
+        }
+        // Programs that watch files ignore names with these ends.
+        let number = PARTS.fetch_add(1, Ordering::Relaxed);
+        let part = format!(".orc-{}-{number}~", std::process::id());
+        let written = self.write(&parent, part.as_ref(), path, entry, data);
+        let renamed = written.and_then(|()| {
+            let rename = || renameat(&*parent, &part, &*parent, name);
+            match rename() {
+                Err(Errno::ISDIR) => self.remove(&parent, name, path).map(|_| rename())?,
+                renamed => renamed,
+            }
+            .map_err(|error| self.entry_error(path, error))
+        });
+        renamed.inspect_err(|_| _ = unlinkat(&*parent, &part, AtFlags::empty()))
+    }
+
+    fn write(
+        &self,
+        parent: &OwnedFd,
+        name: &OsStr,
+        path: &LayerPath,
+        entry: &Entry,
+        data: &mut dyn Read,
+    ) -> Outcome {
+        let flags =
+            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let file = openat(parent, name, flags, Mode::RUSR | Mode::WUSR);
+        let file = File::from(file.map_err(|e| self.entry_error(path, e))?);
+        let all_data = [(0, entry.size)];
+        let parts = entry.sparse.as_deref().unwrap_or(&all_data);
+        parts
+            .iter()
+            .try_for_each(|(offset, length)| copy_with_holes(data, &file, *offset, *length))
+            .and_then(|()| file.set_len(entry.size))
+            .map_err(|source| self.io_error(path, source))?;
+        self.set_metadata(file.as_fd(), entry, path)?;
+        if self.options.replace == Replace::Files {
+            return Ok(());
+        }
+        rustix::fs::futimens(&file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
+    }
+
+    /// Enforces [`Replace::SameKind`].
+    pub(super) fn check_kind(&mut self, path: &LayerPath, is_directory: bool) -> Outcome {
+        let is_checked = self.options.replace == Replace::SameKind;
+        let Some((parent, name)) = path.split().filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let found = statat(&*self.parent(&parent)?, name, AtFlags::SYMLINK_NOFOLLOW);
+        let reason = match found.map(|found| FileType::from_raw_mode(found.st_mode).is_dir()) {
+            Ok(true) if !is_directory => "cannot overwrite a directory with a non-directory",
+            Ok(false) if is_directory => "cannot overwrite a non-directory with a directory",
+            _ => return Ok(()),
+        };
+        Err(EntryError::Rejected(reason.to_owned()))
+    }
+}
