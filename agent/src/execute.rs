@@ -168,7 +168,9 @@ impl Tools {
             Action::StopPreStart(task) => {
                 of_runtime(runtime.stop_pre_start(&task.to_string()).await)
             }
-            Action::Probe(_, request) => Ok(Outcome::Probed(probe::probe(&request).await)),
+            Action::Probe(_, request) => Ok(Outcome::Probed(
+                probe::probe(&request, |address| self.net.connect(address)).await,
+            )),
             Action::SetBalance(balance) => net
                 .set_balancer(&balance)
                 .await

@@ -84,6 +84,7 @@ pub struct AgentConfig {
     pub docker_daemon: Option<PathBuf>,
     /// The executable for shims and the image `orc/demo`. `None` means the one of this process.
     pub program: Option<PathBuf>,
+    pub abilities: host_ops::abilities::Abilities,
     /// Receives the sockets at which containers expect Docker's API.
     pub api_sockets: tokio::sync::mpsc::UnboundedSender<TaskSocket>,
 }
@@ -236,6 +237,7 @@ fn net_config(config: &AgentConfig) -> overlay_net::NetConfig {
     overlay_net::NetConfig {
         run_dir: config.run_dir.clone(),
         engine_id: config.engine_id.clone(),
+        is_relayed: !config.abilities.is_root(),
     }
 }
 
@@ -256,6 +258,7 @@ fn runtime_config(config: &AgentConfig) -> runtime::RuntimeConfig {
         engine_id: config.engine_id.clone(),
         oci_runtime: config.oci_runtime.clone(),
         program: config.program.clone(),
+        abilities: config.abilities.clone(),
     }
 }
 
@@ -334,7 +337,7 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
     machine.describe()
 }
 
-pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device};
-pub use runtime::has_shims;
+pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device, relay};
+pub use runtime::{has_shims, leave_unit, open_any_shim};
 
 pub(crate) use images::chain;

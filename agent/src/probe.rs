@@ -7,6 +7,7 @@ use api::health::HealthCheckRequest;
 use api::health::health_check_response::ServingStatus;
 use api::health::health_client::HealthClient;
 use cluster::Probe;
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
@@ -18,17 +19,25 @@ use crate::limits::PROBE_ANSWER_BYTES;
 /// HTTP status codes from here on are errors.
 const FIRST_BAD_STATUS: u16 = 400;
 
-/// Probes a container and returns the result.
-pub(crate) async fn probe(request: &ProbeRequest) -> CheckOutput {
+/// Probes a container and returns the result. `connect` reaches the container's network.
+pub(crate) async fn probe<F>(
+    request: &ProbeRequest,
+    connect: impl FnOnce(SocketAddr) -> F,
+) -> CheckOutput
+where
+    F: Future<Output = std::io::Result<TcpStream>>,
+{
     let exchange = async {
+        let (Probe::Tcp { port } | Probe::Http { port, .. } | Probe::Grpc { port, .. }) =
+            request.probe;
+        let address = SocketAddr::new(request.address, port);
+        let stream = connect(address)
+            .await
+            .map_err(|error| format!("cannot connect to {address}: {error}"))?;
         match &request.probe {
-            Probe::Tcp { port } => tcp(SocketAddr::new(request.address, *port)).await,
-            Probe::Http { port, path } => {
-                probe_http(SocketAddr::new(request.address, *port), path).await
-            }
-            Probe::Grpc { port, service } => {
-                grpc(SocketAddr::new(request.address, *port), service).await
-            }
+            Probe::Tcp { .. } => Ok(format!("{address} accepts connections")),
+            Probe::Http { path, .. } => probe_http(stream, address, path).await,
+            Probe::Grpc { service, .. } => grpc(stream, address, service).await,
         }
     };
     match tokio::time::timeout(Duration::from_millis(request.timeout_ms), exchange).await {
@@ -50,21 +59,12 @@ pub(crate) async fn probe(request: &ProbeRequest) -> CheckOutput {
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<TcpStream, String> {
-    TcpStream::connect(address)
-        .await
-        .map_err(|error| format!("cannot connect to {address}: {error}"))
-}
-
-async fn tcp(address: SocketAddr) -> Result<String, String> {
-    connect(address)
-        .await
-        .map(|_| format!("{address} accepts connections"))
-}
-
-async fn probe_http(address: SocketAddr, path: &str) -> Result<String, String> {
+async fn probe_http(
+    mut stream: TcpStream,
+    address: SocketAddr,
+    path: &str,
+) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("GET {path} from {address} failed: {error}");
-    let mut stream = connect(address).await?;
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: orc\r\nConnection: close\r\n\r\n"
     );
@@ -88,11 +88,16 @@ async fn probe_http(address: SocketAddr, path: &str) -> Result<String, String> {
     }
 }
 
-async fn grpc(address: SocketAddr, service: &str) -> Result<String, String> {
+async fn grpc(stream: TcpStream, address: SocketAddr, service: &str) -> Result<String, String> {
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| chain(&error))?;
+    let _ = stream.set_nodelay(true);
+    let mut stream = Some(TokioIo::new(stream));
+    let connector = tower::service_fn(move |_| {
+        std::future::ready(stream.take().ok_or("the connection was closed"))
+    });
     let channel = endpoint
-        .connect()
+        .connect_with_connector(connector)
         .await
         .map_err(|error| format!("{address}: {}", chain(&error)))?;
     let request = HealthCheckRequest {
@@ -131,11 +136,14 @@ mod tests {
     }
 
     async fn ask(probe: Probe) -> (i32, String) {
-        let result = super::probe(&ProbeRequest {
-            address: [127, 0, 0, 1].into(),
-            probe,
-            timeout_ms: 5_000,
-        })
+        let result = super::probe(
+            &ProbeRequest {
+                address: [127, 0, 0, 1].into(),
+                probe,
+                timeout_ms: 5_000,
+            },
+            TcpStream::connect,
+        )
         .await;
         (result.code, result.output)
     }

@@ -115,6 +115,10 @@ pub(crate) fn findings(loaded: &Loaded, request: &LoadRequest) -> Vec<Diagnostic
     findings.extend(refusals);
     if request.target == Target::Node {
         findings.extend(host::check(loaded));
+        findings.extend(host::abilities::check(
+            loaded,
+            &host_ops::abilities::Abilities::detect(),
+        ));
     }
     if request.env.contains_key(DOCKER_BACKEND) {
         host::docker::adjust(loaded, &mut findings);

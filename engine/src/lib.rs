@@ -12,6 +12,7 @@ mod limits;
 mod log;
 mod membership;
 mod migrate;
+pub mod namespaces;
 mod node_file;
 pub mod serve;
 mod services;

@@ -17,6 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::id_lock::IdLock;
 use crate::install::shutdown_unit::ShutdownUnit;
 use crate::limits::{LAST_ANSWERS, RESTART_RETRY, RESTART_WAIT};
+use crate::namespaces::Namespaces;
 use crate::services::Services;
 use crate::{log, migrate};
 
@@ -30,7 +31,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     private_dir(&dirs.data)?;
     // The permissions are fixed before the engine creates any files.
     let was_open = close_to_others(&dirs.data)?;
-    private_dir(&dirs.run)?;
+    dirs.create_run()?;
     let _lock = only_engine(dirs)?;
     log::init();
     if was_open {
@@ -47,6 +48,11 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     host_ops::file::remove_unfinished(&dirs.data);
     migrate::run(dirs, &id)?;
     let _unit = ShutdownUnit::start(dirs);
+    let namespaces = Namespaces::enter(dirs)?;
+    if namespaces.has_stranded_containers {
+        tracing::warn!("the relay was killed while no engine ran; restarting all containers");
+        crate::shutdown::stop_containers(dirs, &id)?;
+    }
     let mut engine = Engine {
         dirs,
         id,

@@ -9,6 +9,7 @@ use client::engine::{identity, privileges, start};
 use client::failure::{Failure, Outcome};
 
 use crate::limits::{LAST_ANSWERS, LOCK_WAIT, RESTART_RETRY};
+use crate::namespaces::Namespaces;
 use crate::services::Services;
 
 /// Stops all containers, dependents first. A running engine does this itself, because it renews leases and informs the
@@ -46,9 +47,13 @@ pub fn run(dirs: &Dirs) -> Outcome {
     crate::log::init();
     privileges::raise_open_files();
     privileges::set_umask();
-    let id = identity::engine_id(&dirs.data)?;
+    let _namespaces = Namespaces::enter(dirs)?;
+    stop_containers(dirs, &identity::engine_id(&dirs.data)?)
+}
+
+pub(crate) fn stop_containers(dirs: &Dirs, id: &str) -> Outcome {
     let runtime = crate::serve::runtime()?;
-    let result = runtime.block_on(Services::stop_containers(dirs, &id));
+    let result = runtime.block_on(Services::stop_containers(dirs, id));
     runtime.shutdown_timeout(LAST_ANSWERS);
     result
 }

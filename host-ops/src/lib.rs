@@ -1,6 +1,8 @@
 //! Operations on the host that several crates need.
 
+pub mod abilities;
 pub mod file;
 pub mod git;
 pub mod mounts;
 pub mod names;
+pub mod user_namespace;

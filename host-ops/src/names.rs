@@ -19,6 +19,11 @@ pub fn use_own_resolver() {
 /// Returns the home directory of a user in `/etc/passwd`.
 #[must_use]
 pub fn home_of(uid: u32) -> Option<String> {
+    field_of(uid, 5)
+}
+
+/// Returns a field of a user's line in `/etc/passwd`, counted from 0.
+pub(crate) fn field_of(uid: u32, field: usize) -> Option<String> {
     let (users, uid) = (
         std::fs::read_to_string("/etc/passwd").ok()?,
         uid.to_string(),
@@ -26,5 +31,5 @@ pub fn home_of(uid: u32) -> Option<String> {
     let user = users
         .lines()
         .find(|line| line.split(':').nth(2) == Some(&uid))?;
-    user.split(':').nth(5).map(str::to_owned)
+    user.split(':').nth(field).map(str::to_owned)
 }

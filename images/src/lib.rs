@@ -29,6 +29,7 @@ mod libraries;
 pub mod limits;
 mod login;
 mod lower;
+mod owners;
 mod pull;
 mod push;
 mod reference;

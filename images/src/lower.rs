@@ -9,8 +9,13 @@ use rustix::fs::{Mode, OFlags};
 
 use super::inside;
 
-/// overlayfs hides the content that lower layers have in a directory with this attribute.
-pub(crate) const OPAQUE: &str = "trusted.overlay.opaque";
+/// Returns the attribute with which a directory hides the content that lower layers have there.
+pub(crate) fn opaque() -> &'static str {
+    match crate::owners::has_user_attributes() {
+        true => "user.overlay.opaque",
+        false => "trusted.overlay.opaque",
+    }
+}
 
 /// Returns the metadata of `path` in the highest layer that contains it, or `None` if no layer has the path or a
 /// higher layer deleted it. `layers` are ordered from top to bottom. `path` is relative; if it is a symbolic link
@@ -80,7 +85,7 @@ fn hides(root: &OwnedFd, path: &Path) -> bool {
             }
             let mut value = [0u8; 1];
             open(root, dir, OFlags::RDONLY | OFlags::DIRECTORY).is_some_and(|fd| {
-                rustix::fs::fgetxattr(fd, OPAQUE, &mut value[..]).is_ok() && value == *b"y"
+                rustix::fs::fgetxattr(fd, opaque(), &mut value[..]).is_ok() && value == *b"y"
             })
         })
 }

@@ -62,5 +62,7 @@ pub(crate) fn read(file: impl AsFd, is_wanted: fn(&[u8]) -> bool) -> io::Result<
 }
 
 fn is_portable(name: &[u8]) -> bool {
-    name == CAPABILITY || name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")
+    let is_internal =
+        name.starts_with(b"user.overlay.") || name == crate::owners::ATTRIBUTE.as_bytes();
+    name == CAPABILITY || name.starts_with(b"user.") && !is_internal
 }

@@ -9,7 +9,7 @@ use crate::command::{
     attach, build, cluster, commit, completion, config, cp, diff, docker, down, engine, events,
     exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle, login,
     logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top,
-    up, version, volume, volumes, wait, why,
+    unshare, up, version, volume, volumes, wait, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -194,6 +194,8 @@ pub(crate) enum Command {
     /// Manage the background engine, which starts automatically
     #[command(subcommand)]
     Engine(engine::Command),
+    /// Run a program that can use the files of your containers, without root
+    Unshare(Lazy<unshare::Args>),
     /// Show the version
     Version(Lazy<version::Args>),
     /// Generate shell completions

@@ -49,7 +49,15 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Docker", &["docker", "import"]),
     (
         "orc",
-        &["ls", "engine", "completion", "man", "version", "help"],
+        &[
+            "ls",
+            "engine",
+            "unshare",
+            "completion",
+            "man",
+            "version",
+            "help",
+        ],
     ),
 ];
 

@@ -1,7 +1,8 @@
 //! `orc`: the command line. It loads the Compose file, sends it to the engine, and shows the progress.
 //!
 //! The same executable is also the engine (`orc engine run`), the process beside each container
-//! (`orc shim`), the init process inside a container (`orc init`) and the tools of the built-in image (`demo`).
+//! (`orc shim`), the init process inside a container (`orc init`), the link of an ordinary
+//! user's containers to the host's network (`orc relay`) and the tools of the built-in image (`demo`).
 //! `main` decides which one to be before it starts a thread.
 
 mod attach;
@@ -33,6 +34,7 @@ fn main() -> ExitCode {
     match rest.first().map(OsString::as_os_str).map(OsStr::as_bytes) {
         Some(b"shim") => exit_code(runtime::shim_main(words())),
         Some(b"init") => exit_code(runtime::init_main(words())),
+        Some(b"relay") => exit_code(engine::namespaces::relay_main(words())),
         Some(b"demo") => demo::main(words()),
         _ => command_line(&program, rest),
     }

@@ -187,7 +187,7 @@ impl Host {
             mac,
             netns: namespace.as_fd(),
         };
-        self.links.add_port(name, bridge, mtu, &peer)?;
+        self.links.add_port(name, Some(bridge), mtu, &peer)?;
         let link = self.links.get(name)?;
         self.observed.links.insert(name.to_owned(), link);
         self.fix_neighbours(network, netns, interface)
@@ -378,7 +378,7 @@ fn with_length(ip: IpAddr, length: u8) -> Option<IpNet> {
     IpNet::new(ip, length).ok()
 }
 
-fn everywhere(like: IpAddr) -> IpNet {
+pub(crate) fn everywhere(like: IpAddr) -> IpNet {
     match like {
         IpAddr::V4(_) => Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0).into(),
         IpAddr::V6(_) => Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0).into(),

@@ -92,6 +92,7 @@ impl Host {
             return Ok(());
         }
         self.balancer.clear();
+        self.relay_ports(&Default::default())?;
         self.refresh_observed()?;
         let others = &self.observed.foreign_bridges;
         if others.iter().any(|bridge| is_bridge_of_an_engine(bridge)) {

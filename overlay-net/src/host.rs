@@ -14,9 +14,10 @@ use crate::link::Links;
 use crate::link::netns::Namespaces;
 use crate::link::sysctl::{self, Journal};
 use crate::nft::Names;
-use crate::nft::container::{DNS_ADDRESS, redirect_dns};
+use crate::nft::container::{DNS_ADDRESS, TRANSLATED_PORT, redirect_dns};
 use crate::overlay::Overlay;
 use crate::plan::{self, NetOp, Observed, Wanted};
+use crate::relay::{self, Uplink};
 use crate::spec::{BalancerSpec, Conflict, EndpointSpec, Inventory, NetConfig, NetworkSpec};
 use crate::tables::{Changes, Tables};
 use crate::{Error, Result, check};
@@ -33,11 +34,20 @@ pub(crate) struct Host {
     pub(crate) journal: Journal,
     pub(crate) balancer: Balancer,
     pub(crate) overlay: Overlay,
+    /// The relay, with the balancer that was last asked for.
+    pub(crate) uplink: Option<(Uplink, Option<BalancerSpec>)>,
 }
 
 impl Host {
     /// Reads the kernel's state, and removes incomplete objects of a previous engine with this id.
-    pub(crate) fn open(config: &NetConfig, runtime: Handle) -> Result<Host> {
+    pub(crate) fn open(
+        config: &NetConfig,
+        runtime: Handle,
+        uplink: Option<Uplink>,
+    ) -> Result<Host> {
+        if uplink.is_some() {
+            relay::namespaces(&config.run_dir).enter(relay::INNER)?;
+        }
         check::engine_id(&config.engine_id)?;
         let names = Names::new(&config.engine_id);
         let mut links =
@@ -52,6 +62,7 @@ impl Host {
             journal: Journal::new(&config.run_dir),
             balancer: Balancer::new(runtime),
             overlay: Overlay::default(),
+            uplink: uplink.map(|uplink| (uplink, None)),
             names,
         };
         host.namespaces.sweep()?;
@@ -85,9 +96,12 @@ impl Host {
     /// Opens the DNS sockets inside the namespace, on free ports, and redirects port 53 to them.
     pub(crate) fn open_dns(&mut self, id: &str) -> Result<Sockets> {
         check::id(id)?;
+        let is_translated = self.uplink.is_some();
+        let ports = [if is_translated { TRANSLATED_PORT } else { 0 }, 0];
+        let addresses = ports.map(|port| std::net::SocketAddr::from((DNS_ADDRESS, port)));
         self.namespaces.within(id, || {
             let failed = |source| Error::system(format!("open the DNS sockets in {id}"), source);
-            let udp = UdpSocket::bind((DNS_ADDRESS, 0)).map_err(failed)?;
+            let udp = UdpSocket::bind(&addresses[..]).map_err(failed)?;
             let tcp = TcpListener::bind((DNS_ADDRESS, 0)).map_err(failed)?;
             udp.set_nonblocking(true)
                 .and_then(|()| tcp.set_nonblocking(true))
@@ -96,7 +110,7 @@ impl Host {
                 udp.local_addr().map_err(failed)?.port(),
                 tcp.local_addr().map_err(failed)?.port(),
             );
-            let redirect = redirect_dns(ports.0, ports.1)?;
+            let redirect = redirect_dns(ports.0, ports.1, is_translated)?;
             Ok(Sockets { udp, tcp, redirect })
         })
     }
@@ -219,13 +233,16 @@ impl Host {
         &mut self,
         wanted: &BalancerSpec,
     ) -> Result<(Vec<Conflict>, Vec<IpAddr>)> {
+        let (relayed, mut conflicts) = self.relay_ports(wanted)?;
+        let wanted = relayed.as_ref().unwrap_or(wanted);
         let transition = self.begin_overlay(wanted)?;
         let outcome = self.balancer.change(wanted, &self.observed.bridges())?;
         let mut changes = self.overlay_changes(&transition);
         changes.extend(outcome.changes);
         self.publish(changes)?;
         self.end_overlay(transition)?;
-        Ok((outcome.conflicts, outcome.removed_backends))
+        conflicts.extend(outcome.conflicts);
+        Ok((conflicts, outcome.removed_backends))
     }
 
     /// Removes UDP flows to removed backends. The kernel searches all its flows for them, which takes milliseconds, so

@@ -23,6 +23,7 @@ mod netlink;
 mod nft;
 mod overlay;
 mod plan;
+pub mod relay;
 mod spec;
 mod tables;
 #[cfg(test)]

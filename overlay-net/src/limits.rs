@@ -69,3 +69,21 @@ pub const DNS_PROBE: Duration = Duration::from_millis(50);
 
 /// How long a new engine may take to serve names in all namespaces.
 pub const DNS_RESUME: Duration = Duration::from_secs(5);
+
+/// Connections that the relay carries at a time for one port, and to other hosts; more wait.
+pub const RELAY_CONNECTIONS: usize = 8_192;
+
+/// UDP flows that the relay carries at a time for one port, and to other hosts; a further one replaces the oldest.
+pub const RELAY_FLOWS: usize = 2_048;
+
+/// The buffer of each direction of a relayed connection, in bytes.
+pub const RELAY_BUFFER: usize = 128 * 1024;
+
+/// How long the relay may take to start or to answer.
+pub const RELAY_ANSWER: Duration = Duration::from_secs(30);
+
+/// The pause after a failure to start the relay or to accept a connection.
+pub const RELAY_RETRY: Duration = Duration::from_millis(100);
+
+/// How long a relayed connection may be silent before it is probed, and a UDP flow before it is forgotten.
+pub const RELAY_SILENCE: Duration = Duration::from_secs(120);

@@ -1,17 +1,21 @@
 //! [`Net`], the interface of this crate.
 
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use crate::Result;
 use crate::balance::port_owner;
 use crate::dns::Dns;
 use crate::host::Host;
 use crate::link::watch::Watch;
+use crate::relay::Uplink;
 use crate::spec::{
     BalancerSpec, Conflict, DnsView, EndpointSpec, Inventory, NetConfig, NetworkSpec, PortOwner,
     Protocol, Zone,
@@ -25,6 +29,8 @@ pub struct Net {
     worker: Worker,
     dns: Arc<Dns>,
     watch: Arc<Watch>,
+    /// The task that supervises the relay, if there is one.
+    relay: Option<Arc<JoinSet<()>>>,
 }
 
 impl Net {
@@ -35,13 +41,25 @@ impl Net {
     pub async fn open(config: NetConfig) -> Result<Net> {
         let runtime = Handle::current();
         let dns = Arc::new(Dns::new(runtime.clone()));
-        let worker = Worker::start(move || Host::open(&config, runtime)).await?;
+        let uplink = match config.is_relayed {
+            true => Some(Uplink::open(&config.run_dir).await?),
+            false => None,
+        };
+        let run_dir = config.is_relayed.then(|| config.run_dir.clone());
+        let worker = Worker::start(move || Host::open(&config, runtime, uplink)).await?;
+        let relay = run_dir.map(|run_dir| {
+            Arc::new(JoinSet::from_iter([Uplink::supervise(
+                run_dir,
+                worker.clone(),
+            )]))
+        });
         let sources = worker.run(|host| host.tables.watch(&host.links)).await?;
         let watch = Watch::start(sources, worker.clone())?;
         Ok(Net {
             worker,
             dns,
             watch: Arc::new(watch),
+            relay,
         })
     }
 
@@ -162,7 +180,33 @@ impl Net {
         port: u16,
     ) -> Result<Option<PortOwner>> {
         self.worker
-            .run(move |_| Ok(port_owner::find(protocol, ip, port)))
+            .run(move |host| {
+                Ok(match host.relay_pid() {
+                    Some(relay) => port_owner::find_on_host(protocol, ip, port)
+                        .filter(|owner| owner.pid != relay),
+                    None => port_owner::find(protocol, ip, port),
+                })
+            })
+            .await
+    }
+
+    /// Connects to the address of a container.
+    pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        if self.relay.is_none() {
+            return TcpStream::connect(address).await;
+        }
+        let open = move |_: &mut Host| {
+            Ok(if address.is_ipv4() {
+                TcpSocket::new_v4()
+            } else {
+                TcpSocket::new_v6()
+            })
+        };
+        self.worker
+            .run(open)
+            .await
+            .map_err(io::Error::other)??
+            .connect(address)
             .await
     }
 

@@ -21,6 +21,8 @@ pub struct NetConfig {
     pub run_dir: PathBuf,
     /// Eight lower-case hexadecimal characters; part of the table's name and of every interface's name.
     pub engine_id: String,
+    /// Keeps the networks behind the [relay](crate::relay), because this process may not change those of the host.
+    pub is_relayed: bool,
 }
 
 /// A network on this host: a routed bridge with a gateway address.

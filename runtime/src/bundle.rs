@@ -29,6 +29,8 @@ pub(crate) struct Bundle {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) libraries: Vec<PathBuf>,
     pub(crate) oci_runtime: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) abilities: host_ops::abilities::Abilities,
 }
 
 /// A namespace of another container.

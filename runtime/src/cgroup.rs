@@ -5,6 +5,7 @@
 
 mod counters;
 pub(crate) mod device;
+pub(crate) mod family;
 mod parent;
 mod realtime;
 mod tree;
@@ -15,9 +16,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use host_ops::abilities::Abilities;
 use host_ops::mounts::{self, MountInfo};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::container_dirs::ContainerDirs;
 use crate::limits;
 
 /// A cgroup's directory in one hierarchy.
@@ -29,9 +32,11 @@ struct Hierarchy {
 }
 
 /// A cgroup: the same path in every hierarchy. Its directories may be missing.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Cgroup {
     hierarchies: Vec<Hierarchy>,
+    /// The container, if it may be running without a cgroup.
+    container: Option<ContainerDirs>,
 }
 
 impl Cgroup {
@@ -39,7 +44,32 @@ impl Cgroup {
     pub(crate) fn at(path: &str) -> io::Result<Cgroup> {
         Ok(Cgroup {
             hierarchies: hierarchies(mounts::list()?, path),
+            container: None,
         })
+    }
+
+    /// Does the same below the cgroups that the engine may create. If there are none, the result has no directories.
+    pub(crate) fn within(abilities: &Abilities, path: &str) -> io::Result<Cgroup> {
+        abilities
+            .cgroup(path)
+            .map_or_else(|| Ok(Cgroup::default()), |path| Cgroup::at(&path))
+    }
+
+    pub(crate) fn of_container(
+        abilities: &Abilities,
+        path: &str,
+        directories: ContainerDirs,
+    ) -> crate::Result<Cgroup> {
+        let cgroup = Cgroup::within(abilities, path);
+        Ok(Cgroup {
+            container: (!abilities.is_root()).then_some(directories),
+            ..cgroup.map_err(crate::Error::system("cannot find the cgroup hierarchies"))?
+        })
+    }
+
+    /// Returns whether the engine has no cgroups.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.hierarchies.is_empty()
     }
 
     /// Returns the directory in the v2 hierarchy, unless the host also has v1 controllers.
@@ -107,6 +137,9 @@ impl Cgroup {
     /// Creates a child cgroup for one `exec`, so that all processes it starts can be found. With v1, one hierarchy is
     /// enough: the parent's limits apply to child groups in all others as well.
     pub(crate) fn create_child(&self, name: &str) -> io::Result<Cgroup> {
+        if self.is_unavailable() {
+            return Ok(Cgroup::default());
+        }
         let tracked = self
             .hierarchies
             .iter()
@@ -130,16 +163,18 @@ impl Cgroup {
                 controllers: tracked.controllers.clone(),
                 directory,
             }],
+            container: None,
         })
     }
 
     /// Sends SIGKILL to every process in the cgroup and below. Does not wait for them to exit.
     pub(crate) fn kill(&self) -> io::Result<()> {
+        kill_all(|| Ok(self.family().unwrap_or_default()))?;
         for directory in self.existing_directories() {
             // Linux 5.14 kills a v2 cgroup atomically, so that no process can escape by forking.
             match fs::write(directory.join("cgroup.kill"), "1") {
                 Ok(()) => {}
-                Err(_) => kill_tree(directory)?,
+                Err(_) => kill_all(|| tree::processes(directory))?,
             }
         }
         Ok(())
@@ -213,7 +248,7 @@ impl Cgroup {
         // Every hierarchy lists the same processes.
         let directory = self.existing_directories().next();
         let mut pids: Vec<u32> = directory
-            .map_or_else(|| Ok(Vec::new()), tree::processes)?
+            .map_or_else(|| Ok(self.family().unwrap_or_default()), tree::processes)?
             .into_iter()
             .filter_map(|pid| u32::try_from(pid.as_raw_nonzero().get()).ok())
             .collect();
@@ -274,12 +309,12 @@ fn hierarchies(mounts: impl Iterator<Item = MountInfo>, path: &str) -> Vec<Hiera
     found
 }
 
-/// Kills every process of a v1 cgroup, which has no `cgroup.kill`. Processes may fork meanwhile, and freezing them
+/// Kills the processes of a list, where `cgroup.kill` is missing. Processes may fork meanwhile, and freezing them
 /// first does not work because frozen processes do not die. So this repeats until it finds no new process.
-fn kill_tree(directory: &Path) -> io::Result<()> {
+pub(crate) fn kill_all(list: impl Fn() -> io::Result<Vec<Pid>>) -> io::Result<()> {
     let mut killed: Vec<Pid> = Vec::new();
     loop {
-        let new: Vec<Pid> = tree::processes(directory)?
+        let new: Vec<Pid> = list()?
             .into_iter()
             .filter(|pid| !killed.contains(pid))
             .collect();
@@ -295,32 +330,11 @@ fn kill_tree(directory: &Path) -> io::Result<()> {
 
 fn directories_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(directory) {
-        Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
+        entries => entries?.flatten(),
     };
-    let mut found = Vec::new();
-    for entry in entries.flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            found.push(entry.path());
-        }
-    }
-    Ok(found)
-}
-
-/// Returns the names of the cgroups directly below `path`. The engine uses them to find leftovers of earlier runs.
-pub(crate) fn children(path: &str) -> io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for directory in Cgroup::at(path)?.existing_directories() {
-        names.extend(
-            directories_in(directory)?
-                .iter()
-                .filter_map(|f| f.file_name()?.to_str().map(str::to_owned)),
-        );
-    }
-    names.sort();
-    names.dedup();
-    Ok(names)
+    let groups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    Ok(groups.map(|entry| entry.path()).collect())
 }
 
 #[cfg(test)]

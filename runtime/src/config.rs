@@ -28,6 +28,7 @@ pub struct RuntimeConfig {
     pub oci_runtime: Option<PathBuf>,
     /// The executable that runs as `<program> shim` and `<program> init`. `None`: that of the current process.
     pub program: Option<PathBuf>,
+    pub abilities: host_ops::abilities::Abilities,
 }
 
 /// Everything that defines a container. User, group and program names are looked up in the image at each start.

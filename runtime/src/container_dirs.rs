@@ -54,6 +54,11 @@ impl ContainerDirs {
         self.run.join("shim.json")
     }
 
+    /// Returns the file that names the main process of a container without a cgroup.
+    pub(crate) fn main_process(&self) -> PathBuf {
+        self.run.join("main.json")
+    }
+
     /// Error messages of the shim, for people.
     pub(crate) fn shim_log(&self) -> PathBuf {
         self.run.join("shim.log")
@@ -139,7 +144,21 @@ pub fn has_shims(run_dir: &Path) -> bool {
     entries.any(|entry| entry.path().join("bundle.json").exists())
 }
 
-pub(crate) fn cgroup_parent(engine_id: &str) -> String {
+/// Returns a pidfd of any running shim of the engine with this run directory.
+pub fn open_any_shim(run_dir: &Path) -> Option<std::os::fd::OwnedFd> {
+    let mut entries = fs::read_dir(run_dir.join("c")).ok()?.flatten();
+    entries.find_map(|entry| {
+        let directories = ContainerDirs {
+            durable: PathBuf::new(),
+            run: entry.path(),
+        };
+        read_json::<crate::process::ProcessId>(&directories.shim())
+            .ok()??
+            .open()
+    })
+}
+
+fn cgroup_parent(engine_id: &str) -> String {
     format!("/orc/{engine_id}")
 }
 

@@ -49,7 +49,7 @@ pub use config::{
     PreStartCommand, Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress,
     SyslogFormat, Tmpfs, TtySize, Ulimit, VolumesFrom,
 };
-pub use container_dirs::has_shims;
+pub use container_dirs::{has_shims, open_any_shim};
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};

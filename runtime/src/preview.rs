@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 use crate::bundle::Failure;
 use crate::config::{ContainerConfig, MountSource};
-use crate::confine::search;
+use crate::confine::{own_ids, search};
 use crate::container_dirs::ContainerDirs;
 use crate::shim::{check_process, path_variable, resolve_links_outside};
 
@@ -104,7 +104,10 @@ impl<'a> Preview<'a> {
     }
 
     /// Checks the mounts, the user, the working directory and the program.
-    pub(crate) fn check_all(&self) -> Result<(), Failure> {
+    pub(crate) fn check_all(
+        &self,
+        abilities: &host_ops::abilities::Abilities,
+    ) -> Result<(), Failure> {
         let config = self.config;
         // Other containers and devices bring further mounts.
         if !config.volumes_from.is_empty() || !config.device_names.is_empty() {
@@ -115,7 +118,7 @@ impl<'a> Preview<'a> {
         if ["/etc/passwd", "/etc/group"].iter().any(is_unknown) {
             return Ok(());
         }
-        let uid = check_process(config, self.root)?.uid;
+        let (uid, _) = own_ids::owner(config, &check_process(config, self.root)?, abilities)?;
         let cwd = config.working_dir.as_deref().unwrap_or("/");
         if matches!(self.look(cwd), Entry::Found(_, found) if !found.is_dir()) {
             return Err(Failure::new(format!("working directory `{cwd}` is a file")));
@@ -319,7 +322,8 @@ mod tests {
             durable: top.path().into(),
             run: top.path().into(),
         };
-        let result = Preview::new(&config, &root, &directories, !line.ends_with('?')).check_all();
+        let result = Preview::new(&config, &root, &directories, !line.ends_with('?'))
+            .check_all(&Default::default());
         let found = result.map_or_else(|failure| failure.reason, |()| "passes".to_owned());
         assert!(found.contains(expect), "{line}: {found}");
     }

@@ -1,5 +1,6 @@
 //! Manages all containers of one engine.
 
+mod abilities;
 mod adopt;
 mod changes;
 mod create;
@@ -27,7 +28,6 @@ use futures_util::Stream as FuturesStream;
 use crate::asyncfd;
 use crate::cgroup::Cgroup;
 use crate::config::{ContainerConfig, RuntimeConfig};
-use crate::container_dirs;
 use crate::error::{Error, Result};
 use crate::log;
 use crate::status::{Exit, Found, FoundState, LogLine, LogQuery, Started};
@@ -184,6 +184,14 @@ impl Runtime {
 
     /// Freezes every process of the container.
     pub async fn pause(&self, id: &str) -> Result<()> {
+        let refusal = |remedy| Error::Host {
+            reason: format!("pausing needs a cgroup, and this user has none; {remedy}"),
+        };
+        self.inner
+            .config
+            .abilities
+            .check_cgroups(None)
+            .map_err(refusal)?;
         self.freeze(id, true).await
     }
 
@@ -258,13 +266,12 @@ impl Runtime {
     /// Removes the engine's own cgroups. Waits for containers that are starting, because they create groups there.
     async fn remove_own_cgroup(&self) {
         let _guard = self.inner.starting.write().await;
-        for path in [
-            container_dirs::cgroup_parent(&self.inner.config.engine_id),
-            "/orc".to_owned(),
-        ] {
-            if let Ok(cgroup) = Cgroup::at(&path) {
-                cgroup.remove_if_empty();
-            }
+        let all_engines = Cgroup::within(&self.inner.config.abilities, "/orc");
+        for cgroup in [self.inner.parent_cgroup(None), all_engines]
+            .iter()
+            .flatten()
+        {
+            cgroup.remove_if_empty();
         }
     }
 
@@ -273,7 +280,7 @@ impl Runtime {
     async fn remove_parent_cgroup(&self, requested: &str) {
         let _guard = self.inner.starting.write().await;
         let engine = &self.inner.config.engine_id;
-        if let Ok(cgroup) = Cgroup::at(&container_dirs::cgroup_parent_of(engine, Some(requested))) {
+        if let Ok(cgroup) = self.inner.parent_cgroup(Some(requested)) {
             cgroup.remove_if_created_by(engine);
         }
     }

@@ -6,6 +6,7 @@
 mod init;
 pub(crate) mod mounts;
 mod resources;
+mod unprivileged;
 
 use serde_json::{Value, json};
 
@@ -15,6 +16,7 @@ use crate::bundle::{Bundle, Kind};
 use crate::config::ContainerConfig;
 use crate::confine::{Process, seccomp};
 use crate::device::Devices;
+use crate::limits;
 use resources::{device_nodes, resources};
 
 /// Paths that could harm the host or reveal information about it. Combines the lists of Docker and Podman.
@@ -48,7 +50,7 @@ pub(crate) fn oci(bundle: &Bundle, process: &Process, devices: &Devices, externa
     let directories = bundle.directories();
     let mut linux = json!({
         "namespaces": namespaces(bundle),
-        "cgroupsPath": bundle.cgroup,
+        "cgroupsPath": bundle.abilities.cgroup(&bundle.cgroup).as_ref().unwrap_or(&bundle.cgroup),
         "resources": resources(config, devices),
         "sysctl": sysctls(bundle),
         "rootfsPropagation": mounts::propagation(config),
@@ -80,6 +82,9 @@ pub(crate) fn oci(bundle: &Bundle, process: &Process, devices: &Devices, externa
         if let Some(domain) = &config.domainname {
             spec["domainname"] = json!(domain);
         }
+    }
+    if !bundle.abilities.is_root() {
+        unprivileged::adjust(&mut spec, bundle, devices);
     }
     spec
 }
@@ -156,9 +161,16 @@ fn sysctls(bundle: &Bundle) -> Value {
     let config = &bundle.config;
     let mut all = config.sysctls.clone();
     if config.netns.is_none() && !config.host_network && bundle.joined(Kind::Network).is_none() {
+        let groups = format!(
+            "0 {}",
+            bundle
+                .abilities
+                .ids
+                .map_or(limits::USER_ID, |ids| ids.highest.1)
+        );
         for (name, value) in [
             ("net.ipv4.ip_unprivileged_port_start", "0"),
-            ("net.ipv4.ping_group_range", "0 2147483647"),
+            ("net.ipv4.ping_group_range", groups.as_str()),
         ] {
             all.entry(name.to_owned())
                 .or_insert_with(|| value.to_owned());
@@ -195,6 +207,7 @@ mod tests {
                 groups: vec![8],
                 home: "/".into(),
             },
+            own_ids: None,
             caps,
             filter: Some(seccomp::Filter::default()),
             no_new_privileges: config.no_new_privileges,
@@ -219,6 +232,7 @@ mod tests {
             images: Vec::new(),
             libraries: Vec::new(),
             oci_runtime: None,
+            abilities: Default::default(),
         };
         oci(&bundle, &process, &Devices::default(), external)
     }

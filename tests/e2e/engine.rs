@@ -193,7 +193,7 @@ fn the_engine_opens_many_files_and_containers_keep_the_usual_limit() {
     machine
         .shell(&format!(
             "ulimit -Sn 256; ulimit -Hn 4096; exec {} up -d",
-            env!("CARGO_BIN_EXE_orc")
+            machine.orc_path()
         ))
         .ok();
     let limit = |pid: u64| {
@@ -239,10 +239,7 @@ volumes: {data: {}}
 ",
     );
     machine
-        .shell(&format!(
-            "umask 077; exec {} up -d",
-            env!("CARGO_BIN_EXE_orc")
-        ))
+        .shell(&format!("umask 077; exec {} up -d", machine.orc_path()))
         .ok();
     machine
         .orc(&["exec", "-T", "user", "demo", "ls", "/data"])

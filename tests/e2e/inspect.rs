@@ -70,7 +70,7 @@ fn cp_copies_files_both_ways_and_stays_inside_the_container() {
         .says("0:0");
 
     // Archives through pipes.
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = machine.orc_path();
     machine
         .shell(&format!("{orc} cp web:/data/renamed - | tar -xO"))
         .exits(0)
@@ -105,7 +105,7 @@ fn cp_copies_files_both_ways_and_stays_inside_the_container() {
 #[test]
 fn cp_reaches_all_replicas_and_stopped_containers() {
     let machine = start_stack("cp-replicas");
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = machine.orc_path();
     machine
         .file("from/a/note", "words")
         .file("secret", "of the host");

@@ -44,6 +44,7 @@ mod pushing;
 mod replacement;
 mod resources;
 mod restart;
+mod rootless;
 mod run;
 mod secrets;
 mod sharing;

@@ -76,10 +76,7 @@ fn under_sudo_a_credential_helper_runs_as_the_user() {
     machine.shell(home).ok();
     let pull = |name: &str| {
         let sudo = "SUDO_UID=1234 SUDO_GID=1234 SUDO_HOME=/run/user PROFILE=work";
-        machine.shell(&format!(
-            "{sudo} {} image pull {name}",
-            env!("CARGO_BIN_EXE_orc")
-        ))
+        machine.shell(&format!("{sudo} {} image pull {name}", machine.orc_path()))
     };
     pull("127.0.0.1:5000/app:1").ok();
     assert_eq!(

@@ -75,7 +75,7 @@ fn a_port_in_use_is_reported_before_anything_starts() {
     machine.compose(
         "services: {web: {image: orc/demo, command: [demo, serve], ports: ['8080:80']}}\n",
     );
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = machine.orc_path();
     let mut squatter = machine
         .orc_command(&["demo", "serve", "8080"])
         .spawn()

@@ -56,7 +56,7 @@ fn is_running(machine: &Machine) -> bool {
 
 /// Runs `orc` on a terminal with 33 rows and 44 columns.
 fn on_a_terminal(machine: &Machine, line: &str) -> Outcome {
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = machine.orc_path();
     machine.shell(&format!(
         "script -qec 'stty rows 33 cols 44; {orc} {line}' /dev/null </dev/null"
     ))

@@ -406,7 +406,7 @@ fn files_of_a_container_stay_below_its_limit_or_the_limit_is_refused() {
     }
     up.ok();
     let write = |mib: u32, path: &str| {
-        let orc = env!("CARGO_BIN_EXE_orc");
+        let orc = machine.orc_path();
         machine.shell(&format!(
             "head -c {mib}M /dev/zero | '{orc}' exec -T box demo write {path}"
         ))

@@ -34,7 +34,7 @@ fn start_stack(name: &str) -> Machine {
 fn run_limited(machine: &Machine, line: &str) -> Outcome {
     machine.shell(&format!(
         "timeout 20 {} {line} >out 2>&1 </dev/null; c=$?; cat out; exit $c",
-        env!("CARGO_BIN_EXE_orc")
+        machine.orc_path()
     ))
 }
 
@@ -289,7 +289,7 @@ fn run_stops_its_container_when_its_terminal_closes() {
         })
     };
     for (flags, after) in [("--rm", ""), ("", "exited")] {
-        let orc = env!("CARGO_BIN_EXE_orc");
+        let orc = machine.orc_path();
         let line = format!("{orc} run {flags} --no-deps --name here web demo sleep");
         // `script` provides the terminal. If it is killed, its command receives SIGHUP.
         let mut terminal = machine.command(Path::new("script"));

@@ -33,6 +33,12 @@ pub fn set(dirs: &Dirs, socket: Option<&Path>) -> Outcome {
     if docker_socket(dirs)?.as_deref() == socket {
         return Ok(());
     }
+    if socket.is_some() && !rustix::process::geteuid().is_root() {
+        return Err(
+            Failure::new("the Docker back end needs root, to connect Docker's containers")
+                .hint("run the command with `sudo`"),
+        );
+    }
     let refuse_containers = || match std::fs::read_dir(dirs.data.join("containers"))
         .is_ok_and(|mut entries| entries.next().is_some())
     {

@@ -1,6 +1,7 @@
 //! The directories of an engine. All paths follow from the data directory, so that engines do not interfere.
 
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::failure::{Context, Failure, Outcome};
@@ -40,7 +41,29 @@ impl Dirs {
         };
         let data_dir = data_dir.map(std::path::absolute).transpose();
         let data_dir = data_dir.doing(|| "cannot find the current directory".to_owned())?;
-        Self::choose(data_dir, &context)
+        let mut dirs = Self::choose(data_dir, &context)?;
+        // Logins differ in their variables. An engine that overlooked running containers would start them a second time.
+        let link = dirs.data.join("run");
+        if link.is_dir() && (link.is_symlink() || !context.root && fits_sockets(&link)) {
+            dirs.run = link
+                .read_link()
+                .map_or(link, |target| dirs.data.join(target));
+        }
+        Ok(dirs)
+    }
+
+    /// Creates the run directory. The data directory of an ordinary user gets a link to it.
+    pub fn create_run(&self) -> Outcome {
+        let link = self.data.join("run");
+        if link.is_symlink() && !link.exists() {
+            std::fs::remove_file(&link).doing(|| format!("cannot remove `{}`", link.display()))?;
+        }
+        super::lock::private_dir(&self.run)?;
+        if link.exists() || rustix::process::geteuid().is_root() {
+            return Ok(());
+        }
+        std::os::unix::fs::symlink(&self.run, &link)
+            .doing(|| format!("cannot create `{}`", link.display()))
     }
 
     fn choose(data_dir: Option<PathBuf>, context: &UserContext) -> Outcome<Self> {
@@ -53,16 +76,20 @@ impl Dirs {
         {
             return Ok(default);
         }
+        Ok(Self::inside(data, context))
+    }
+
+    /// Keeps the run directory in the data directory, if its path is short enough.
+    fn inside(data: PathBuf, context: &UserContext) -> Self {
         let mut run = data.join("run");
-        if run.as_os_str().len() + LONGEST_BELOW > limits::SOCKET_PATH_BYTES {
-            let runtime_dir = context
-                .runtime_dir
-                .as_deref()
-                .filter(|_| !context.root)
-                .unwrap_or(Path::new("/run"));
+        if !fits_sockets(&run) {
+            let runtime_dir = match context.root {
+                true => Path::new("/run"),
+                false => context.runtime_dir.as_deref().unwrap_or(Path::new("/tmp")),
+            };
             run = runtime_dir.join(format!("orc-{:016x}", fnv64(data.as_os_str().as_bytes())));
         }
-        Ok(Self { data, run })
+        Self { data, run }
     }
 
     fn default_for(context: &UserContext) -> Outcome<Self> {
@@ -81,11 +108,18 @@ impl Dirs {
                 .hint("set one with `--data-dir` or `ORC_DATA_DIR`")
         })?;
         let data = data_home.join("orc");
-        let run = context
-            .runtime_dir
-            .as_ref()
-            .map_or_else(|| data.join("run"), |dir| dir.join("orc"));
-        Ok(Self { data, run })
+        // `su` keeps the variable of the former user.
+        let is_usable = |dir: &&PathBuf| {
+            !dir.metadata()
+                .is_ok_and(|found| found.uid() != rustix::process::geteuid().as_raw())
+        };
+        Ok(match context.runtime_dir.as_ref().filter(is_usable) {
+            Some(dir) => Self {
+                data,
+                run: dir.join("orc"),
+            },
+            None => Self::inside(data, context),
+        })
     }
 
     /// Returns the path of the engine's socket.
@@ -139,6 +173,10 @@ impl Dirs {
     pub fn log(&self) -> PathBuf {
         self.data.join("engine.log")
     }
+}
+
+fn fits_sockets(run: &Path) -> bool {
+    run.as_os_str().len() + LONGEST_BELOW <= limits::SOCKET_PATH_BYTES
 }
 
 /// Hashes a path with FNV-1a, which is stable across versions.

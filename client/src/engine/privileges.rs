@@ -15,13 +15,12 @@ const NEEDED: &[(&str, u32)] = &[
     ("CAP_MKNOD", 27),
 ];
 
-/// Fails with a list of missing capabilities.
+/// Fails with a list of the capabilities that root lacks. Other users get them in a user namespace.
 pub fn check() -> Outcome {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let root = rustix::process::geteuid().is_root();
     match missing(&status) {
-        missing if missing.is_empty() && root => Ok(()),
-        missing => Err(refusal(root, &missing)),
+        missing if missing.is_empty() || !rustix::process::geteuid().is_root() => Ok(()),
+        missing => Err(refusal(&missing)),
     }
 }
 
@@ -53,14 +52,12 @@ pub fn lower_oom_score() {
     let _ = std::fs::write("/proc/self/oom_score_adj", "-900");
 }
 
-fn refusal(root: bool, missing: &[&str]) -> Failure {
-    if root {
-        let message = format!("cannot run containers: root lacks {}", missing.join(", "));
-        return Failure::new(message)
-            .hint("if `orc` runs in a container, start that container with `--privileged`");
-    }
-    Failure::new("the engine needs root for namespaces, cgroups, mounts and network interfaces")
-        .hint("run `sudo orc ...`; only `orc config` and `orc graph` work without root")
+fn refusal(missing: &[&str]) -> Failure {
+    Failure::new(format!(
+        "cannot run containers: root lacks {}",
+        missing.join(", ")
+    ))
+    .hint("if `orc` runs in a container, start that container with `--privileged`")
 }
 
 /// Returns the needed capabilities that are missing in the effective set of a `/proc/*/status`.
@@ -89,14 +86,9 @@ mod tests {
             ["CAP_NET_ADMIN", "CAP_SYS_ADMIN"]
         );
         assert_eq!(missing("").len(), NEEDED.len());
-        let text = refusal(true, &["CAP_SYS_ADMIN"]).in_one_line();
+        let text = refusal(&["CAP_SYS_ADMIN"]).in_one_line();
         assert!(
             text.contains("lacks CAP_SYS_ADMIN (if `orc` runs in a container"),
-            "{text}"
-        );
-        let text = refusal(false, &[]).in_one_line();
-        assert!(
-            text.contains("needs root") && text.contains("(run `sudo orc"),
             "{text}"
         );
     }

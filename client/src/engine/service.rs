@@ -8,7 +8,7 @@ use std::{fs, io};
 use super::dirs::Dirs;
 use super::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
-use crate::limits;
+use crate::{limits, project};
 
 /// The service manager of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Service {
     /// exist yet.
     pub fn of(dirs: &Dirs) -> Option<Self> {
         let init = Init::of_host()?;
-        let name = if *dirs == Dirs::new(None).ok()? && rustix::process::geteuid().is_root() {
+        let name = if *dirs == Dirs::new(None).ok()? {
             "orc".to_owned()
         } else if dirs.data.join("engine.id").exists() {
             format!("orc-{}", identity::engine_id(&dirs.data).ok()?)
@@ -42,6 +42,15 @@ impl Service {
             return None;
         };
         let file = match init {
+            Init::Systemd if !rustix::process::geteuid().is_root() => {
+                user_manager()?;
+                let home = || Some(Path::new(&project::variable("HOME")?).join(".config"));
+                let config = project::variable("XDG_CONFIG_HOME")
+                    .map(PathBuf::from)
+                    .or_else(home)?;
+                config.join(format!("systemd/user/{name}.service"))
+            }
+            Init::OpenRc if !rustix::process::geteuid().is_root() => return None,
             Init::Systemd => PathBuf::from(format!("/etc/systemd/system/{name}.service")),
             Init::OpenRc => PathBuf::from(format!("/etc/init.d/{name}")),
         };
@@ -51,6 +60,33 @@ impl Service {
     /// Returns the engine's service if it is installed.
     pub fn installed(dirs: &Dirs) -> Option<Self> {
         Self::of(dirs).filter(|service| service.file.exists())
+    }
+
+    /// Returns whether the service belongs to an ordinary user.
+    pub fn is_users(&self) -> bool {
+        self.file
+            .parent()
+            .is_some_and(|units| units.ends_with("systemd/user"))
+    }
+
+    /// Returns the file with the engine's environment variables.
+    pub fn variables(&self) -> PathBuf {
+        let config = self.file.ancestors().nth(3).filter(|_| self.is_users());
+        config
+            .unwrap_or(Path::new("/etc"))
+            .join(format!("orc/{}.env", self.name))
+    }
+
+    /// Returns the directory for units that last until the next boot.
+    pub fn runtime_units(&self) -> PathBuf {
+        let of_user = user_manager().filter(|_| self.is_users());
+        of_user.map_or("/run/systemd/system".into(), |manager| manager.join("user"))
+    }
+
+    /// Runs `systemctl` for the manager of this service.
+    pub fn systemctl(&self, args: &[&str]) -> Outcome {
+        let user = self.is_users().then_some("--user");
+        call("systemctl", &[user.as_slice(), args].concat())
     }
 
     /// Returns whether the service runs a program at another path than this process does.
@@ -69,8 +105,8 @@ impl Service {
         let started = match self.init {
             Init::Systemd => {
                 // systemd refuses a sixth start within ten seconds.
-                let _ = call("systemctl", &["reset-failed", name]);
-                call("systemctl", &["start", name])
+                let _ = self.systemctl(&["reset-failed", name]);
+                self.systemctl(&["start", name])
             }
             Init::OpenRc => call("rc-service", &[name, "start"]),
         };
@@ -107,11 +143,27 @@ impl Init {
     }
 }
 
-/// Returns whether systemd is shutting this machine down.
+/// Returns the runtime directory of this user's `systemd --user`, if that is running.
+fn user_manager() -> Option<PathBuf> {
+    let manager = Path::new(&project::variable("XDG_RUNTIME_DIR")?).join("systemd");
+    manager.join("private").exists().then_some(manager)
+}
+
+/// Returns whether systemd is shutting this machine down, or for an ordinary user, that user's services.
 pub fn is_host_stopping() -> bool {
-    let state = || Command::new("systemctl").arg("is-system-running").output();
+    let user = (!rustix::process::geteuid().is_root()).then_some("--user");
+    let state = || {
+        Command::new("systemctl")
+            .args(user)
+            .arg("is-system-running")
+            .output()
+    };
     Init::of_host() == Some(Init::Systemd)
-        && state().is_ok_and(|state| state.stdout == b"stopping\n")
+        && state().is_ok_and(|state| {
+            state.stdout
+                == b"stopping
+"
+        })
 }
 
 /// Detects the service manager by the files that it creates, as sd_booted(3) does.

@@ -42,7 +42,27 @@ pub fn start(dirs: &Dirs) -> Outcome {
     if let Some(service) = Service::installed(dirs) {
         return service.start(dirs);
     }
-    let mut child = spawn(dirs)?;
+    if host_ops::abilities::needs_user_manager() {
+        let mut scope = Command::new("systemd-run");
+        scope.args([
+            "--user",
+            "--scope",
+            "--quiet",
+            "--collect",
+            "--description=orc engine",
+        ]);
+        scope.arg(format!("/proc/{}/exe", std::process::id()));
+        // Otherwise the engine runs without cgroups, or fails again and says why.
+        if start_with(scope, dirs).is_ok() {
+            return Ok(());
+        }
+    }
+    // This link leads to the running program, even if another version has replaced the file.
+    start_with(Command::new("/proc/self/exe"), dirs)
+}
+
+fn start_with(program: Command, dirs: &Dirs) -> Outcome {
+    let mut child = spawn(program, dirs)?;
     let mut output = Vec::new();
     if let Some(pipe) = child.stdout.take() {
         wait_readable(&pipe)?;
@@ -96,7 +116,7 @@ fn child_failure(output: &str, dirs: &Dirs) -> Failure {
     failure.hint(hint.unwrap_or_else(|| see_log(dirs)))
 }
 
-fn spawn(dirs: &Dirs) -> Outcome<std::process::Child> {
+fn spawn(mut program: Command, dirs: &Dirs) -> Outcome<std::process::Child> {
     log::rotate(&dirs.log());
     let log = OpenOptions::new()
         .append(true)
@@ -104,8 +124,7 @@ fn spawn(dirs: &Dirs) -> Outcome<std::process::Child> {
         .mode(0o600)
         .open(dirs.log());
     let log = log.doing(|| format!("cannot open the engine's log `{}`", dirs.log().display()))?;
-    // This link leads to the running program, even if another version has replaced the file.
-    Command::new("/proc/self/exe")
+    program
         .args(["engine", "run", "--child", "--data-dir"])
         .arg(&dirs.data)
         .current_dir("/")

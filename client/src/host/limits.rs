@@ -94,7 +94,8 @@ fn ulimits(name: &str, service: &Service, findings: &mut Findings<'_>) {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (limits, may_raise) = (
         read("/proc/self/limits"),
-        has_capability(&read("/proc/self/status"), SYS_RESOURCE),
+        has_capability(&read("/proc/self/status"), SYS_RESOURCE)
+            && host_ops::user_namespace::Ids::of_process().is_none(),
     );
     for (limit, value) in &service.ulimits {
         let requested = if value.hard() < 0 {

@@ -1,6 +1,7 @@
 //! Checks that this host has the files, devices, CPUs and kernel settings that the services of a project need, before
 //! anything starts. The engine checks host ports, because it knows its own.
 
+pub(crate) mod abilities;
 pub(crate) mod docker;
 mod limits;
 mod mounts;
@@ -257,8 +258,12 @@ mod tests {
     use crate::files::DiskFiles;
     use compose_spec::{LoadRequest, load};
 
-    /// Returns the diagnostics about a service, on one line.
-    fn check_service(attributes: &str) -> String {
+    /// Checks that the diagnostics about a service have a place and contain `expect`, or that there are none if that is empty.
+    pub(super) fn expect_findings(
+        attributes: &str,
+        expect: &str,
+        check: impl Fn(&Loaded) -> Vec<Diagnostic>,
+    ) {
         let directory = tempfile::tempdir().unwrap();
         let image = if attributes.contains("image:") {
             ""
@@ -274,7 +279,17 @@ mod tests {
         let loaded = load(&request, &DiskFiles::default());
         assert!(loaded.project.is_some(), "{:?}", loaded.diagnostics);
         let text = compose_spec::render(&check(&loaded), &loaded.sources, false);
-        text.split_whitespace().collect::<Vec<_>>().join(" ")
+        let found = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let fits = if expect.is_empty() {
+            found.is_empty()
+        } else {
+            found.contains(expect)
+        };
+        assert!(fits, "{attributes}: {found}");
+        assert!(
+            found.is_empty() || found.contains("compose.yaml:1:"),
+            "{attributes}: {found}"
+        );
     }
 
     #[test]
@@ -331,17 +346,7 @@ mod tests {
             ),
             ("platform: linux/mips", "is for `linux/mips`"),
         ] {
-            let found = check_service(attributes);
-            let fits = if expect.is_empty() {
-                found.is_empty()
-            } else {
-                found.contains(expect)
-            };
-            assert!(fits, "{attributes}: {found}");
-            assert!(
-                found.is_empty() || found.contains("compose.yaml:1:"),
-                "{attributes}: {found}"
-            );
+            expect_findings(attributes, expect, check);
         }
     }
 }

@@ -28,20 +28,24 @@ pub fn install(dirs: &Dirs) -> Outcome<PathBuf> {
     }
     let service = Service::of(dirs).ok_or_else(|| without_service_manager(dirs))?;
     let paths = Paths::of(dirs)?;
-    let variables = format!("/etc/orc/{}.env", service.name);
+    let variables = Paths::text(&service.variables())?;
     // The variables of a service's engine came from that file, which the user may have edited since.
     let engine = start::pid(dirs)?.filter(|_| !service.file.exists());
     environment::save(Path::new(&variables), engine)?;
     match service.init {
-        Init::Systemd => write(&service.file, &unit(&paths, &variables), 0o644)?,
+        Init::Systemd => write(
+            &service.file,
+            &unit(&paths, &variables, service.is_users()),
+            0o644,
+        )?,
         Init::OpenRc => write(&service.file, &script(&paths, &variables), 0o755)?,
     }
     // The service replaces an engine that was started on demand. Containers keep running.
     start::stop(dirs)?;
     match service.init {
         Init::Systemd => {
-            call("systemctl", &["daemon-reload"])?;
-            call("systemctl", &["enable", "--now", &service.name])?;
+            service.systemctl(&["daemon-reload"])?;
+            service.systemctl(&["enable", "--now", &service.name])?;
         }
         Init::OpenRc => {
             call("rc-update", &["add", &service.name, "default"])?;
@@ -63,6 +67,15 @@ pub fn install_if_possible(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
     install(dirs).map(Some)
 }
 
+/// Returns the command that lets an ordinary user's service run without a login, unless that is set up.
+pub fn missing_linger() -> Option<String> {
+    let user = std::env::var("USER")
+        .ok()
+        .filter(|_| !rustix::process::geteuid().is_root())?;
+    (!Path::new("/var/lib/systemd/linger").join(&user).exists())
+        .then(|| format!("loginctl enable-linger {user}"))
+}
+
 /// Returns whether the engine starts after a reboot.
 pub fn is_installed(dirs: &Dirs) -> bool {
     Service::installed(dirs).is_some()
@@ -78,7 +91,7 @@ pub fn uninstall(dirs: &Dirs) -> Outcome<bool> {
         return Ok(false);
     };
     match service.init {
-        Init::Systemd => call("systemctl", &["disable", "--now", &service.name])?,
+        Init::Systemd => service.systemctl(&["disable", "--now", &service.name])?,
         Init::OpenRc => {
             call("rc-service", &["--ifstarted", &service.name, "stop"])?;
             call("rc-update", &["del", &service.name, "default"])?;
@@ -87,13 +100,17 @@ pub fn uninstall(dirs: &Dirs) -> Outcome<bool> {
     fs::remove_file(&service.file)
         .doing(|| format!("cannot remove `{}`", service.file.display()))?;
     if service.init == Init::Systemd {
-        call("systemctl", &["daemon-reload"])?;
+        service.systemctl(&["daemon-reload"])?;
     }
     Ok(true)
 }
 
 fn without_service_manager(dirs: &Dirs) -> Failure {
-    Failure::new("cannot install a service: this machine has neither systemd nor OpenRC").hint(format!(
+    let reason = match Init::of_host() {
+        Some(_) => "without root, this needs a login with `systemd --user`",
+        None => "this machine has neither systemd nor OpenRC",
+    };
+    Failure::new(format!("cannot install a service: {reason}")).hint(format!(
         "configure your service manager to run `orc engine run --idle 0 --data-dir {}`, and to kill only that \
          process when it stops the service",
         dirs.data.display()
@@ -110,16 +127,19 @@ impl Paths {
     fn of(dirs: &Dirs) -> Outcome<Self> {
         let program =
             std::env::current_exe().doing(|| "cannot find the path of this program".to_owned())?;
-        let text = |path: &Path| match path.to_str() {
+        Ok(Self {
+            program: Self::text(&program)?,
+            data: Self::text(&dirs.data)?,
+        })
+    }
+
+    fn text(path: &Path) -> Outcome<String> {
+        match path.to_str() {
             Some(text) if !text.contains(['\n', '\r']) => Ok(text.to_owned()),
             _ => Err(Failure::new(
                 "the paths of the program and data directory must be UTF-8 without line breaks",
             )),
-        };
-        Ok(Self {
-            program: text(&program)?,
-            data: text(&dirs.data)?,
-        })
+        }
     }
 
     /// Returns the command line of a unit for a subcommand of `orc engine`.
@@ -144,12 +164,16 @@ impl Paths {
 }
 
 /// Creates a unit file, see systemd.service(5). A start has no time limit, because it may migrate the data.
-fn unit(paths: &Paths, variables: &str) -> String {
+fn unit(paths: &Paths, variables: &str, is_users: bool) -> String {
+    let (variables, target) = (
+        variables.replace('%', "%%"),
+        if is_users { "default" } else { "multi-user" },
+    );
     format!(
         "[Unit]\nDescription=orc engine: runs Compose stacks\n{}Wants=network-online.target\n\n\
          [Service]\nType=notify\nEnvironmentFile=-{variables}\nExecStart={}\nTimeoutStartSec=infinity\n\
          KillMode=process\nRestart=on-failure\nDelegate=yes\nLimitNOFILE=1048576\nTasksMax=infinity\n\n\
-         [Install]\nWantedBy=multi-user.target\n",
+         [Install]\nWantedBy={target}.target\n",
         paths.dependencies(),
         paths.command(&["run", "--idle", "0"])
     )
@@ -213,7 +237,7 @@ mod tests {
             program: "/opt/o $rc".into(),
             data: "/d/100%$x'\"y".into(),
         };
-        let files = unit(&paths, "/v") + &script(&paths, "/v");
+        let files = unit(&paths, "/v", false) + &script(&paths, "/v");
         for line in [
             r#"ExecStart="/opt/o $rc" "engine" "run" "--idle" "0" "--data-dir" "/d/100%%$$x'\"y""#,
             r#"RequiresMountsFor="/opt/o $rc" "/d/100%%$x'\"y""#,

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use client::engine::dirs::Dirs;
-use client::engine::service::{Init, Service, call};
+use client::engine::service::{Init, Service};
 use client::failure::Outcome;
 
 use super::Paths;
@@ -15,6 +15,7 @@ use super::Paths;
 /// The shutdown unit of an engine.
 pub(crate) struct ShutdownUnit<'a> {
     dirs: &'a Dirs,
+    service: Service,
     name: String,
 }
 
@@ -23,8 +24,12 @@ impl<'a> ShutdownUnit<'a> {
     pub(crate) fn start(dirs: &'a Dirs) -> Option<Self> {
         let service = Service::of(dirs).filter(|service| service.init == Init::Systemd)?;
         let name = format!("{}-shutdown.service", service.name);
-        let unit = Self { dirs, name };
-        if let Err(failure) = unit.activate(&service.name) {
+        let unit = Self {
+            dirs,
+            service,
+            name,
+        };
+        if let Err(failure) = unit.activate(&unit.service.name) {
             tracing::warn!(
                 "a shutdown will not stop containers in order: {}",
                 failure.in_one_line()
@@ -34,7 +39,7 @@ impl<'a> ShutdownUnit<'a> {
     }
 
     fn file(&self) -> PathBuf {
-        PathBuf::from("/run/systemd/system").join(&self.name)
+        self.service.runtime_units().join(&self.name)
     }
 
     fn activate(&self, service: &str) -> Outcome {
@@ -50,11 +55,11 @@ impl<'a> ShutdownUnit<'a> {
         if old.as_ref() != Some(&text) {
             super::write(&self.file(), &text, 0o644)?;
             if old.is_some() {
-                call("systemctl", &["daemon-reload"])?;
+                self.service.systemctl(&["daemon-reload"])?;
             }
         }
         // The start waits for the service, which may be this process.
-        call("systemctl", &["start", "--no-block", &self.name])
+        self.service.systemctl(&["start", "--no-block", &self.name])
     }
 }
 
@@ -62,7 +67,10 @@ impl Drop for ShutdownUnit<'_> {
     fn drop(&mut self) {
         // A unit that stays does no harm.
         if !agent::has_shims(&self.dirs.run)
-            && call("systemctl", &["stop", "--no-block", &self.name]).is_ok()
+            && self
+                .service
+                .systemctl(&["stop", "--no-block", &self.name])
+                .is_ok()
         {
             let _ = fs::remove_file(self.file());
         }

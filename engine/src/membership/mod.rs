@@ -100,6 +100,12 @@ impl From<client::failure::Failure> for Refused {
 impl MembershipService {
     /// Refuses a request that only a single machine can fulfil.
     fn check_single(&self) -> Result<(), Refused> {
+        if !host_ops::abilities::Abilities::detect().is_root() {
+            return Err(Refused::new(
+                "a node of a cluster needs root, for the network between the nodes",
+                "run the command with `sudo`",
+            ));
+        }
         let Some(file) = &self.file else {
             return Ok(());
         };

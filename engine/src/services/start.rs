@@ -261,6 +261,7 @@ fn agent_config(
         docker_certs: Some(PathBuf::from("/etc/docker/certs.d")),
         docker_daemon: Some(PathBuf::from("/etc/docker/daemon.json")),
         program: None,
+        abilities: host_ops::abilities::Abilities::detect(),
         api_sockets,
     };
     Ok((config, receiver))

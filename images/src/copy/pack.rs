@@ -194,7 +194,7 @@ impl<W: Write> Packer<'_, W> {
         let dir = rustix::fs::openat(file, ".", flags, Mode::empty())?;
         let mut opaque = [0; 1];
         if self.layer
-            && rustix::fs::fgetxattr(&dir, lower::OPAQUE, &mut opaque) == Ok(1)
+            && rustix::fs::fgetxattr(&dir, lower::opaque(), &mut opaque) == Ok(1)
             && opaque == *b"y"
         {
             self.add_marker(&name.join(OsStr::from_bytes(OPAQUE)))?;

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, chownat};
 use rustix::io::Errno;
 use tar::{Builder, Header};
 
@@ -301,7 +301,8 @@ fn create_directory(
     mode: u32,
 ) -> rustix::io::Result<()> {
     rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o755))?;
-    let (uid, gid) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
+    let (uid, gid) =
+        crate::owners::available(owner.0, owner.1).map_err(|_| rustix::io::Errno::INVAL)?;
     chownat(
         parent,
         name,

@@ -132,7 +132,7 @@ fn deletions_become_markers_in_a_layer() {
     )
     .unwrap();
     let dir = fs::File::open(from.path().join("d")).unwrap();
-    rustix::fs::fsetxattr(&dir, lower::OPAQUE, b"y", rustix::fs::XattrFlags::empty()).unwrap();
+    rustix::fs::fsetxattr(&dir, lower::opaque(), b"y", rustix::fs::XattrFlags::empty()).unwrap();
     let mut archive = Vec::new();
     let options = PackOptions {
         layer: true,

@@ -19,7 +19,17 @@ use crate::{Error, Result};
 
 /// With these options, a writable layer contains all changed files completely. Some kernels otherwise store only references
 /// to the layers below, which an image created from the layer would not have.
-const COMPLETE: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
+fn options(dirs: &OpenDirs) -> impl Iterator<Item = &'static str> {
+    let complete: &[&str] = match crate::owners::has_user_attributes() {
+        // Linux 6.1 refuses `userxattr` with `redirect_dir=off`.
+        true => &["userxattr", "redirect_dir=nofollow", "metacopy=off"],
+        false => &["redirect_dir=off", "metacopy=off"],
+    };
+    complete
+        .iter()
+        .copied()
+        .chain(dirs.volatile.then_some("volatile"))
+}
 
 /// The directories of an overlay. Serializable, so that it can be sent to another process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,11 +140,11 @@ fn create_overlay(dirs: &OpenDirs) -> rustix::io::Result<OwnedFd> {
     }
     fsconfig_set_string(&context, "upperdir", by_descriptor(&dirs.upper))?;
     fsconfig_set_string(&context, "workdir", by_descriptor(&dirs.work))?;
-    for (option, value) in COMPLETE {
-        fsconfig_set_string(&context, option, value)?;
-    }
-    if dirs.volatile {
-        rustix::mount::fsconfig_set_flag(&context, "volatile")?;
+    for option in options(dirs) {
+        match option.split_once('=') {
+            Some((name, value)) => fsconfig_set_string(&context, name, value)?,
+            None => rustix::mount::fsconfig_set_flag(&context, option)?,
+        }
     }
     fsconfig_create(&context)?;
     fsmount(
@@ -161,11 +171,8 @@ fn mount_legacy(dirs: &OpenDirs, target: &Path) -> rustix::io::Result<()> {
         lower.join(":"),
         by_descriptor(&dirs.upper),
         by_descriptor(&dirs.work),
-        COMPLETE
-            .map(|(name, value)| format!("{name}={value}"))
-            .join(",")
+        Vec::from_iter(options(dirs)).join(",")
     );
-    let options = options + if dirs.volatile { ",volatile" } else { "" };
     // The kernel would cut longer options off.
     if options.len() >= rustix::param::page_size() {
         return Err(Errno::TOOBIG);

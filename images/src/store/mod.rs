@@ -108,6 +108,8 @@ impl ImageStore {
         };
         // Layers without an image may be incomplete, if the machine crashed before they were synced.
         store.sweep_layers()?;
+        crate::owners::restore(&dir)
+            .map_err(Error::file("cannot restore the owners of files in", &dir))?;
         Ok(store)
     }
 

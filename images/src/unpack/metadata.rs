@@ -3,14 +3,12 @@
 use std::ffi::OsStr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags,
-};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestamps, XattrFlags};
 
 use super::path::LayerPath;
 use super::tarball::Entry;
 use super::tree::{Outcome, Tree};
-use crate::xattr;
+use crate::{owners, xattr};
 
 const CAPABILITY: &[u8] = b"security.capability";
 
@@ -23,12 +21,9 @@ impl Tree {
         path: &LayerPath,
     ) -> Outcome {
         let fail = |e| self.entry_error(path, e);
-        rustix::fs::fchown(
-            fd,
-            Some(Uid::from_raw(entry.uid)),
-            Some(Gid::from_raw(entry.gid)),
-        )
-        .map_err(fail)?;
+        let (uid, gid) =
+            owners::available(entry.uid, entry.gid).map_err(|e| self.io_error(path, e))?;
+        rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(fail)?;
         if self.is_exact {
             // New files inherit the default ACL of their directory, and old ones may have lost an attribute.
             for (name, _) in
@@ -50,6 +45,7 @@ impl Tree {
                 other => other.map_err(fail)?,
             }
         }
+        owners::remember(fd, entry.uid, entry.gid);
         Ok(())
     }
 
@@ -82,7 +78,8 @@ impl Tree {
         entry: &Entry,
         path: &LayerPath,
     ) -> Outcome {
-        let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
+        let (uid, gid) =
+            owners::available(entry.uid, entry.gid).map_err(|e| self.io_error(path, e))?;
         let nofollow = AtFlags::SYMLINK_NOFOLLOW;
         rustix::fs::chownat(parent, name, Some(uid), Some(gid), nofollow)
             .map_err(|e| self.entry_error(path, e))?;

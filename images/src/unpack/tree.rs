@@ -245,7 +245,7 @@ impl Tree {
     }
 
     fn set_opaque(&self, dir: &OwnedFd, path: &LayerPath) -> Outcome {
-        rustix::fs::fsetxattr(dir, lower::OPAQUE, b"y", XattrFlags::empty())
+        rustix::fs::fsetxattr(dir, lower::opaque(), b"y", XattrFlags::empty())
             .map_err(|e| self.entry_error(path, e))
     }
 

@@ -57,9 +57,9 @@ pub(crate) enum Command {
     },
     /// Print the log of the engine
     Logs,
-    /// Install as a system service, so that stacks start at boot
+    /// Install as a service, so that stacks start at boot
     Install,
-    /// Remove the system service; containers keep running
+    /// Remove the service; containers keep running
     Uninstall,
 }
 
@@ -110,16 +110,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             print_log(&dirs.log(), output)?;
             print_journal(&dirs)
         }
-        Command::Install => {
-            privileges::check()?;
-            super::runtime()?.block_on(refuse_newer_engine(&dirs))?;
-            let file = install::install(&dirs)?;
-            output.note(&format!(
-                "installed the engine as a system service: `{}`",
-                file.display()
-            ));
-            Ok(())
-        }
+        Command::Install => install(&dirs, output),
         Command::Uninstall => {
             privileges::check()?;
             output.note(if install::uninstall(&dirs)? {
@@ -132,11 +123,35 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
     }
 }
 
+fn install(dirs: &Dirs, output: &Output) -> Outcome {
+    privileges::check()?;
+    super::runtime()?.block_on(refuse_newer_engine(dirs))?;
+    let file = install::install(dirs)?;
+    output.note(&format!(
+        "installed the engine as a {} service: `{}`",
+        if rustix::process::geteuid().is_root() {
+            "system"
+        } else {
+            "user"
+        },
+        file.display()
+    ));
+    if let Some(command) = install::missing_linger() {
+        output.warning(&format!(
+            "stacks run only while you are logged in; to start them at boot, run `{command}`"
+        ));
+    }
+    Ok(())
+}
+
 /// Runs the engine in its own session. Until it is ready, it reports errors to the command that started it.
 fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
     // Signals from the caller's terminal, such as Ctrl-C, must not reach the engine.
     rustix::process::setsid().doing(|| "cannot leave the caller's session".to_owned())?;
-    runtime::leave_unit(std::process::id());
+    runtime::leave_unit(
+        std::process::id(),
+        &host_ops::abilities::Abilities::detect(),
+    );
     let mut ready = false;
     let result = serve::run(dirs, idle, || {
         raw::stdout(start::READY.as_bytes());
@@ -216,17 +231,21 @@ fn print_log(path: &Path, output: &Output) -> Outcome {
 
 /// Becomes `journalctl` if the engine is a service of systemd.
 fn print_journal(dirs: &Dirs) -> Outcome {
-    let Some(Service {
-        init: Init::Systemd,
-        name,
-        ..
-    }) = Service::installed(dirs)
+    let Some(service) = Service::installed(dirs).filter(|service| service.init == Init::Systemd)
     else {
         return Ok(());
     };
+    let (unit, name) = (
+        if service.is_users() {
+            "--user-unit"
+        } else {
+            "--unit"
+        },
+        service.name,
+    );
     let mut command = std::process::Command::new("journalctl");
     let error = command
-        .args(["--no-pager", "--output=cat", "--unit", &name])
+        .args(["--no-pager", "--output=cat", unit, &name])
         .exec();
-    Err(Failure::new(format!("cannot run `journalctl --unit {name}`")).because(&error))
+    Err(Failure::new(format!("cannot run `journalctl {unit} {name}`")).because(&error))
 }

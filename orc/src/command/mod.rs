@@ -44,6 +44,7 @@ pub(crate) mod scale;
 pub(crate) mod secret;
 pub(crate) mod stats;
 pub(crate) mod top;
+pub(crate) mod unshare;
 pub(crate) mod up;
 pub(crate) mod version;
 pub(crate) mod volume;
@@ -84,6 +85,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Config(args) => config::run(&args, global, output),
         Command::Graph(args) => graph::run(&args, global, output),
         Command::Engine(command) => engine::run(&command, global, output),
+        Command::Unshare(args) => unshare::run(&args, global),
         Command::Version(args) => version::run(&args, global, output),
         Command::Completion(args) => {
             completion::run(&args, output);

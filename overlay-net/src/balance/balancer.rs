@@ -219,7 +219,11 @@ impl Balancer {
     }
 }
 
-fn conflict(published: &PortForward, owner: Option<PortOwner>, reason: String) -> Conflict {
+pub(crate) fn conflict(
+    published: &PortForward,
+    owner: Option<PortOwner>,
+    reason: String,
+) -> Conflict {
     let PortForward {
         protocol,
         host_ip,

@@ -8,18 +8,31 @@ use crate::spec::{PortOwner, Protocol};
 /// Returns the process that uses the port at this address (`None` means any), in the calling thread's network
 /// namespace.
 pub(crate) fn find(protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<PortOwner> {
+    sockets("/proc/thread-self/net", protocol, ip, port)
+        .into_iter()
+        .find_map(process_with_socket)
+}
+
+/// Does the same in the namespace of the main thread. From a user namespace, the owner may be unknown, and has pid 0.
+pub(crate) fn find_on_host(protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<PortOwner> {
+    let inode = *sockets("/proc/self/net", protocol, ip, port).first()?;
+    Some(process_with_socket(inode).unwrap_or(PortOwner {
+        pid: 0,
+        command: String::new(),
+    }))
+}
+
+fn sockets(tables: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Vec<u64> {
     let files = match protocol {
         Protocol::Tcp => ["tcp", "tcp6"],
         Protocol::Udp => ["udp", "udp6"],
     };
-    files.into_iter().find_map(|file| {
-        let text = std::fs::read_to_string(Path::new("/proc/thread-self/net").join(file)).ok()?;
-        let inodes = text
-            .lines()
-            .skip(1)
-            .filter_map(|line| bound_inode(line, protocol, ip, port));
-        inodes.filter_map(process_with_socket).next()
-    })
+    let texts =
+        files.map(|file| std::fs::read_to_string(Path::new(tables).join(file)).unwrap_or_default());
+    let lines = texts.iter().flat_map(|text| text.lines().skip(1));
+    lines
+        .filter_map(|line| bound_inode(line, protocol, ip, port))
+        .collect()
 }
 
 /// Returns the inode of the socket in this line of `/proc/net/tcp` or a similar file, if it is bound to the port.

@@ -123,12 +123,12 @@ impl Links {
         self.create(bridge, format!("create the bridge {name}"))
     }
 
-    /// Creates a veth pair in one request: the host's end is up and a port of the bridge, the other end is in its
+    /// Creates a veth pair in one request: the host's end is up and a port of the bridge, if there is one; the other end is in its
     /// namespace.
     pub(crate) fn add_port(
         &mut self,
         name: &str,
-        bridge: u32,
+        bridge: Option<u32>,
         mtu: Option<u32>,
         peer: &Peer,
     ) -> Result<()> {
@@ -141,7 +141,9 @@ impl Links {
         );
         inner.attributes.extend(mtu.map(LinkAttribute::Mtu));
         let pair = link_info(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(inner)));
-        let mut port = named(name, [LinkAttribute::Controller(bridge), pair]);
+        let mut port = named(name, [pair]);
+        port.attributes
+            .extend(bridge.map(LinkAttribute::Controller));
         port.attributes.extend(mtu.map(LinkAttribute::Mtu));
         self.create(
             set_up(port),

@@ -1,7 +1,7 @@
 //! Creates, mounts, enters and removes network namespaces.
 //!
 //! A namespace is a property of a thread. So work inside a namespace runs on a separate thread that ends afterwards.
-//! The engine's threads never change their namespace.
+//! Only the worker of a relayed engine changes its namespace, once.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -17,14 +17,12 @@ use crate::link::{Links, Requests};
 use crate::{Error, Result};
 
 /// The index of `lo` in every namespace.
-const LOOPBACK: u32 = 1;
+pub(crate) const LOOPBACK: u32 = 1;
 
 /// Settings of a new namespace, before it has interfaces. Names are below `/proc/sys`.
-const SYSCTLS: [(&str, &str); 6] = [
+const SYSCTLS: [(&str, &str); 5] = [
     // Programs can bind port 80 without capabilities, as in Docker. For example, haproxy runs as uid 99.
     ("net/ipv4/ip_unprivileged_port_start", "0"),
-    // `ping` without any capability.
-    ("net/ipv4/ping_group_range", "0 2147483647"),
     // Addresses are usable at once. Duplicates cannot occur, because the engine assigns the addresses.
     ("net/ipv6/conf/default/accept_dad", "0"),
     ("net/ipv6/conf/default/dad_transmits", "0"),
@@ -143,14 +141,13 @@ impl Namespaces {
         id: &str,
         work: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
-        let namespace = self.open(id)?;
-        in_thread(|| {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
-                .map_err(|source| {
-                    Error::system(format!("enter the network namespace of {id}"), source)
-                })?;
-            work()
-        })
+        in_thread(|| self.enter(id).and_then(|()| work()))
+    }
+
+    /// Moves the calling thread into the namespace.
+    pub(crate) fn enter(&self, id: &str) -> Result<()> {
+        move_into_link_name_space(self.open(id)?.as_fd(), Some(LinkNameSpaceType::Network))
+            .map_err(|source| Error::system(format!("enter the network namespace of {id}"), source))
     }
 }
 
@@ -181,6 +178,11 @@ fn make(path: &Path, source: Option<&Path>) -> Result<()> {
     for (name, value) in SYSCTLS {
         sysctl::write_if_known(name, value)?;
     }
+    // `ping` without any capability. A user namespace has only some of the groups.
+    let allow_ping = |groups| sysctl::write_if_known("net/ipv4/ping_group_range", groups);
+    allow_ping("0 2147483647")
+        .or_else(|_| allow_ping("0 65535"))
+        .or_else(|_| allow_ping("0 0"))?;
     let mut requests = Requests::default();
     requests.up(LOOPBACK);
     Links::open()

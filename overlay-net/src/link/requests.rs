@@ -87,6 +87,17 @@ impl Requests {
         self.push(&NewRoute(message), CREATE_OR_REPLACE, purpose);
     }
 
+    /// Delivers packets to these addresses to the namespace itself, unless a narrower route applies.
+    pub(crate) fn local_route(&mut self, to: IpNet) {
+        let mut message = route_message(to, super::netns::LOOPBACK);
+        (message.header.kind, message.header.scope) = (RouteType::Local, RouteScope::Host);
+        self.push(
+            &NewRoute(message),
+            CREATE_OR_REPLACE,
+            format!("make {to} local"),
+        );
+    }
+
     /// Adds a rule: packets from this address use this routing table.
     pub(crate) fn rule(&mut self, from: IpAddr, table: u32) {
         let mut message = RuleMessage::default();
@@ -193,7 +204,7 @@ pub(super) fn route_message(to: IpNet, index: u32) -> RouteMessage {
     message
 }
 
-pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
+pub(crate) fn octets(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),

@@ -48,7 +48,6 @@ pub(crate) struct Own {
 pub(crate) struct Sources {
     filter: Socket,
     links: Socket,
-    routes: Socket,
     names: Names,
     own: Own,
 }
@@ -56,20 +55,22 @@ pub(crate) struct Sources {
 impl Sources {
     /// Opens the sockets in the calling thread's network namespace.
     pub(crate) fn open(names: &Names, own: Own) -> Result<Sources> {
-        let open = |family, groups| {
-            let socket = Socket::open(family, groups)?;
-            sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)?;
-            Ok(socket)
-        };
         let failed = |source: io::Error| Error::system("watch the network for changes", source);
         Ok(Sources {
             filter: open(Family::Netfilter, NFTABLES_GROUP).map_err(failed)?,
             links: open(Family::Route, LINK_GROUPS | ROUTE_GROUPS).map_err(failed)?,
-            routes: open(Family::Route, ROUTE_GROUPS).map_err(failed)?,
             names: names.clone(),
             own,
         })
     }
+}
+
+fn open(family: Family, groups: u32) -> io::Result<Socket> {
+    let socket = Socket::open(family, groups)?;
+    // Only the host's root can exceed `net.core.rmem_max`.
+    sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)
+        .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER))?;
+    Ok(socket)
 }
 
 /// A running watch, which stops when it is dropped.
@@ -86,7 +87,6 @@ impl Watch {
         let Sources {
             filter,
             links,
-            routes,
             names,
             own,
         } = sources;
@@ -94,6 +94,8 @@ impl Watch {
             register(filter).map_err(failed)?,
             register(links).map_err(failed)?,
         );
+        // The caller is always in the network namespace of the host.
+        let routes = open(Family::Route, ROUTE_GROUPS).map_err(failed)?;
         let (changed, changes) = watch::channel(());
         let tasks = [
             tokio::spawn(repair(filter, links, names, own, worker)).abort_handle(),

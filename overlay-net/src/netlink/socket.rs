@@ -65,10 +65,17 @@ impl Socket {
         })
     }
 
-    /// Lets one datagram carry a whole rule set. Needs CAP_NET_ADMIN; without it the default stays.
+    /// Lets one datagram carry a whole rule set. Only the host's root can exceed `net.core.wmem_max`.
     pub(crate) fn enlarge_send_buffer(&self) -> io::Result<()> {
-        sockopt::set_socket_send_buffer_size_force(&self.fd, SEND_BUFFER)?;
+        sockopt::set_socket_send_buffer_size_force(&self.fd, SEND_BUFFER)
+            .or_else(|_| sockopt::set_socket_send_buffer_size(&self.fd, SEND_BUFFER))?;
         Ok(())
+    }
+
+    /// Returns how many bytes of messages fit into one datagram, with room for those around a transaction.
+    pub(crate) fn capacity(&self) -> usize {
+        sockopt::socket_send_buffer_size(&self.fd)
+            .map_or(usize::MAX, |size| size.saturating_sub(1024))
     }
 
     /// The number by which the kernel names this socket.

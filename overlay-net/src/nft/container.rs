@@ -1,7 +1,8 @@
 //! The table inside a container's network namespace. It leads port 53 of 127.0.0.11 to the ports that the engine's DNS
 //! server listens on, so that the container can use port 53 itself.
 //!
-//! The rules rewrite packets without connection tracking, which would cost every packet of the container.
+//! The rules rewrite packets without connection tracking, which would cost every packet of the container. Only
+//! the host's root may do that, so other users get address translation.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -18,6 +19,8 @@ use super::transaction::Transaction;
 /// Where containers find their DNS server: the address that Docker uses, which programs know.
 pub(crate) const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const DNS_PORT: u16 = 53;
+/// The server's port with address translation. The kernel remembers it for each client, so the next engine needs the same.
+pub(crate) const TRANSLATED_PORT: u16 = 61_053;
 
 const TABLE: &str = "orc-dns";
 /// Before the raw table (-300) and connection tracking (-200).
@@ -59,10 +62,14 @@ impl fmt::Display for Rewrite {
 ///
 /// The rules last as long as the returned descriptor is open. Until then `nft flush ruleset` in the container, which
 /// many firewall scripts begin with, leaves them alone.
-pub(crate) fn redirect_dns(udp: u16, tcp: u16) -> Result<OwnedFd> {
+pub(crate) fn redirect_dns(udp: u16, tcp: u16, is_translated: bool) -> Result<OwnedFd> {
     let socket = Socket::open(netlink::Family::Netfilter, 0);
     let mut socket = socket.map_err(|source| Error::system("open nftables netlink", source))?;
-    let chain = chain(udp, tcp);
+    let chain = if is_translated {
+        translating_chain(udp, tcp)
+    } else {
+        chain(udp, tcp)
+    };
     let mut owned = Transaction::new();
     owned.add_owned_table(Family::V4, TABLE);
     owned.add_chain(Family::V4, TABLE, &chain);
@@ -77,6 +84,21 @@ pub(crate) fn redirect_dns(udp: u16, tcp: u16) -> Result<OwnedFd> {
         plain.commit(&mut socket)?;
     }
     Ok(socket.into())
+}
+
+fn translating_chain(udp: u16, tcp: u16) -> Chain {
+    let rules = [(Protocol::Udp, udp), (Protocol::Tcp, tcp)].map(|(protocol, port)| {
+        Rule(vec![
+            Statement::IsAddress {
+                end: End::Destination,
+                address: DNS_ADDRESS.into(),
+            },
+            Statement::IsL4Proto(super::data::protocol_number(protocol)),
+            Statement::ToPort(DNS_PORT),
+            Statement::DnatTo((DNS_ADDRESS, port).into()),
+        ])
+    });
+    super::table::base("output", ("nat", Hook::Output, -110), rules.into())
 }
 
 fn chain(udp: u16, tcp: u16) -> Chain {

@@ -3,12 +3,13 @@
 //! Only the four-byte registers are used, from the first one upwards; a concatenated key is simply what lies in
 //! neighbouring registers.
 
-use crate::netlink::Message;
-use crate::spec::Protocol;
+mod redirect;
 
-use super::container::{DNS_ADDRESS, End, Rewrite};
-use super::data::{Element, Value, protocol_number};
-use super::rule::{Family, Field, Rule, Statement};
+use crate::netlink::Message;
+
+use super::data::{Element, Value};
+use super::rule::{Field, Rule, Statement};
+use redirect::{dnat, dnat_to, intercept, is_address, rewrite, to_port};
 
 /// `NFT_REG_VERDICT`.
 const VERDICT_REGISTER: u32 = 0;
@@ -112,6 +113,10 @@ fn encode_statement(m: &mut Message, statement: &Statement) {
         } => dnat(m, *family, fields, map, *port),
         Statement::Masquerade => expression(m, "masq", |_| {}),
         Statement::Rewrite(change) => rewrite(m, change),
+        Statement::IsAddress { end, address } => is_address(m, *end, *address),
+        Statement::ToPort(port) => to_port(m, *port),
+        Statement::DnatTo(to) => dnat_to(m, *to),
+        Statement::Intercept(port) => intercept(m, *port),
         Statement::RejectReset => reject(m, 1, 0),
         Statement::RejectPort => reject(m, 2, 1),
         Statement::RejectProhibited => reject(m, 2, 3),
@@ -264,54 +269,6 @@ fn lookup(m: &mut Message, set: &str, destination: Option<u32>) {
         if let Some(register) = destination {
             m.attr_be32(3, register);
         }
-    });
-}
-
-fn dnat(m: &mut Message, family: Family, fields: &[Field], map: &str, port: bool) {
-    load_all(m, fields);
-    lookup(m, map, Some(FIRST_REGISTER));
-    let address_registers = if family == Family::V6 { 4 } else { 1 };
-    // NFTA_NAT_TYPE = destination, NFTA_NAT_FAMILY, NFTA_NAT_REG_ADDR_MIN, NFTA_NAT_REG_PROTO_MIN
-    expression(m, "nat", |m| {
-        m.attr_be32(1, 1)
-            .attr_be32(2, family.number().into())
-            .attr_be32(3, FIRST_REGISTER);
-        if port {
-            m.attr_be32(5, FIRST_REGISTER + address_registers);
-        }
-    });
-}
-
-fn rewrite(m: &mut Message, change: &Rewrite) {
-    let (address_offset, port_offset) = match change.end {
-        End::Source => (12, 0),
-        End::Destination => (16, 2),
-    };
-    payload(m, Base::Network, address_offset, 4, FIRST_REGISTER);
-    compare(m, CMP_EQ, &DNS_ADDRESS.octets());
-    meta(m, META_L4PROTO, FIRST_REGISTER);
-    compare(m, CMP_EQ, &[protocol_number(change.protocol)]);
-    payload(m, Base::Transport, port_offset, 2, FIRST_REGISTER);
-    compare(m, CMP_EQ, &change.from.to_be_bytes());
-    expression(m, "notrack", |_| {});
-    // NFTA_IMMEDIATE_DREG, NFTA_IMMEDIATE_DATA
-    expression(m, "immediate", |m| {
-        m.attr_be32(1, FIRST_REGISTER).nest(2, |m| {
-            m.attr(1, &change.to.to_be_bytes());
-        });
-    });
-    let checksum_offset = match change.protocol {
-        Protocol::Tcp => 16,
-        Protocol::Udp => 6,
-    };
-    // NFTA_PAYLOAD_BASE, _OFFSET, _LEN, _SREG, _CSUM_TYPE = internet checksum, _CSUM_OFFSET
-    expression(m, "payload", |m| {
-        m.attr_be32(2, Base::Transport as u32)
-            .attr_be32(3, port_offset)
-            .attr_be32(4, 2);
-        m.attr_be32(5, FIRST_REGISTER)
-            .attr_be32(6, 1)
-            .attr_be32(7, checksum_offset);
     });
 }
 

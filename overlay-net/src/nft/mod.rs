@@ -8,6 +8,7 @@ pub(crate) mod foreign;
 pub(crate) mod names;
 mod overlay;
 pub(crate) mod rejects;
+pub(crate) mod relay;
 pub(crate) mod routing;
 pub(crate) mod rule;
 pub(crate) mod table;

@@ -1,8 +1,9 @@
 //! Rules as values. They print in the syntax of `nft`, so a whole table can be read and tested as text.
 
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
-use super::container::Rewrite;
+use super::container::{End, Rewrite};
 
 /// The protocol family of a table, or of an address translation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,6 +182,17 @@ pub(crate) enum Statement {
     Masquerade,
     /// Changes the port of a container's DNS server.
     Rewrite(Rewrite),
+    /// The source or the destination is this address.
+    IsAddress {
+        end: End,
+        address: IpAddr,
+    },
+    /// The destination port has this number.
+    ToPort(u16),
+    /// Sends the connection to this address and, unless it is 0, to this port.
+    DnatTo(SocketAddr),
+    /// Gives the packet to the transparent socket of its connection, or else to the one that listens on this port.
+    Intercept(u16),
     /// Answers with a TCP reset.
     RejectReset,
     /// Answers with ICMP port-unreachable.
@@ -235,6 +247,23 @@ impl fmt::Display for Statement {
             }
             Statement::Masquerade => f.write_str("masquerade"),
             Statement::Rewrite(rewrite) => rewrite.fmt(f),
+            Statement::IsAddress { end, address } => {
+                let family = if address.is_ipv4() {
+                    Family::V4
+                } else {
+                    Family::V6
+                };
+                let end = if *end == End::Source {
+                    "saddr"
+                } else {
+                    "daddr"
+                };
+                write!(f, "{family} {end} {address}")
+            }
+            Statement::ToPort(port) => write!(f, "th dport {port}"),
+            Statement::DnatTo(to) if to.port() == 0 => write!(f, "dnat to {}", to.ip()),
+            Statement::DnatTo(to) => write!(f, "dnat to {to}"),
+            Statement::Intercept(port) => write!(f, "tproxy to :{port}"),
             Statement::RejectReset => f.write_str("reject with tcp reset"),
             Statement::RejectPort => f.write_str("reject with icmpx port-unreachable"),
             Statement::RejectProhibited => f.write_str("reject with icmpx admin-prohibited"),

@@ -135,7 +135,21 @@ impl Transaction {
     }
 
     /// Applies the transaction. Does nothing if it is empty.
-    pub(crate) fn commit(mut self, socket: &mut Socket) -> Result<()> {
+    /// A transaction that exceeds the socket's buffer, which happens only without root, is applied in parts.
+    pub(crate) fn commit(self, socket: &mut Socket) -> Result<()> {
+        let (mut part, mut bytes, capacity) = (Transaction::new(), 0, socket.capacity());
+        for (message, purpose) in self.messages.into_iter().zip(self.purposes).skip(1) {
+            bytes += message.len();
+            if bytes > capacity {
+                std::mem::replace(&mut part, Transaction::new()).send(socket)?;
+                bytes = message.len();
+            }
+            part.push(message, purpose);
+        }
+        part.send(socket)
+    }
+
+    fn send(mut self, socket: &mut Socket) -> Result<()> {
         if self.is_empty() {
             return Ok(());
         }

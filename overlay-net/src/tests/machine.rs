@@ -79,6 +79,7 @@ pub(super) fn on_a_machine(test: impl AsyncFnOnce(&Machine) + Send + 'static) {
 impl Machine {
     async fn new(run_dir: PathBuf) -> Machine {
         let config = NetConfig {
+            is_relayed: false,
             run_dir: run_dir.clone(),
             engine_id: ENGINE.into(),
         };
@@ -94,7 +95,9 @@ impl Machine {
             mac: [2, 0, 0, 0, 0, 2],
             netns: file.as_fd(),
         };
-        links.add_port("lan0port", bridge, None, &peer).unwrap();
+        links
+            .add_port("lan0port", Some(bridge), None, &peer)
+            .unwrap();
         sysctl::write_if_known("net/ipv6/conf/lan0/accept_dad", "0").unwrap();
         let mut requests = Requests::default();
         requests.up(1);
@@ -156,7 +159,7 @@ impl Machine {
             netns: file.as_fd(),
         };
         let port = format!("{name}port");
-        links.add_port(&port, bridge, mtu, &peer).unwrap();
+        links.add_port(&port, Some(bridge), mtu, &peer).unwrap();
         self.within(name, |links, eth0| {
             let mut requests = Requests::default();
             for address in [
@@ -173,6 +176,7 @@ impl Machine {
         let run_dir = self.run_dir.join(name);
         std::fs::create_dir(&run_dir).unwrap();
         let config = NetConfig {
+            is_relayed: false,
             run_dir: run_dir.clone(),
             engine_id: format!("{number:08x}"),
         };
@@ -202,7 +206,7 @@ impl Machine {
             netns: file.as_fd(),
         };
         links
-            .add_port(&format!("{name}0port"), bridge, None, &peer)
+            .add_port(&format!("{name}0port"), Some(bridge), None, &peer)
             .unwrap();
         sysctl::write_if_known(&format!("net/ipv6/conf/{name}0/accept_dad"), "0").unwrap();
         let mut requests = Requests::default();
@@ -266,6 +270,7 @@ impl Machine {
     /// The engine dies and another one starts.
     pub(super) async fn reopen(&self) -> Net {
         Net::open(NetConfig {
+            is_relayed: false,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),
         })
@@ -276,10 +281,11 @@ impl Machine {
     /// The worker of the engine, without its thread.
     pub(super) fn host(&self) -> Host {
         let config = NetConfig {
+            is_relayed: false,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),
         };
-        Host::open(&config, Handle::current()).unwrap()
+        Host::open(&config, Handle::current(), None).unwrap()
     }
 
     /// Makes the network 10.<number>.0.0/24, fd10:<number>::/64.

@@ -244,7 +244,7 @@ fn frames_between_ports_of_a_foreign_bridge_pass() {
             mac: [2, 0, 0, 0, 60, 3],
             netns: file.as_fd(),
         };
-        links.add_port("vmport", bridge, None, &peer).unwrap();
+        links.add_port("vmport", Some(bridge), None, &peer).unwrap();
         machine.within("vm", |links, eth0| {
             let mut requests = Requests::default();
             requests.address(eth0, "192.168.60.3/24".parse().unwrap(), true);
@@ -268,6 +268,7 @@ fn two_engines_share_forwarding() {
         let run_dir = machine.run_dir().join("second");
         std::fs::create_dir(&run_dir).unwrap();
         let second = Net::open(NetConfig {
+            is_relayed: false,
             run_dir,
             engine_id: "0badcaff".into(),
         })

@@ -12,10 +12,8 @@ const V1_UNLIMITED: u64 = i64::MAX as u64 & !0xfff;
 impl Cgroup {
     /// Returns the container's resource usage. Counters that the host does not keep are zero.
     pub(crate) fn stats(&self) -> Stats {
-        match self.unified() {
-            Some(directory) => unified(directory),
-            None => self.legacy(),
-        }
+        self.stats_of_family()
+            .unwrap_or_else(|| self.unified().map_or_else(|| self.legacy(), unified))
     }
 
     fn legacy(&self) -> Stats {

@@ -9,14 +9,28 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::Cgroup;
 
-/// Extended attribute with the id of the engine that created the cgroup.
-const MARK: &str = "trusted.orc.engine";
+/// Extended attributes with the id of the engine that created the cgroup. Only root can set the first.
+const MARKS: [&str; 2] = ["trusted.orc.engine", "user.orc.engine"];
 
 impl Cgroup {
     /// Returns whether this cgroup exists, and `engine` did not create it.
     pub(crate) fn exists_without(&self, engine: &str) -> bool {
         self.limit_directories()
             .any(|directory| directory.is_dir() && !is_marked(directory, engine))
+    }
+
+    /// Returns the names of the cgroups directly below this one. The engine uses them to find leftovers of earlier runs.
+    pub(crate) fn children(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for directory in self.existing_directories() {
+            let groups = super::directories_in(directory)?;
+            names.extend(
+                groups
+                    .iter()
+                    .filter_map(|group| group.file_name()?.to_str().map(str::to_owned)),
+            );
+        }
+        Ok(names)
     }
 
     /// Creates this cgroup and its missing parents, and marks them as created by `engine`.
@@ -47,17 +61,16 @@ fn create_marked(directory: &Path, engine: &str) -> io::Result<()> {
         }
         result => result?,
     }
-    Ok(setxattr(
-        directory,
-        MARK,
-        engine.as_bytes(),
-        XattrFlags::empty(),
-    )?)
+    let mark = |name| setxattr(directory, name, engine.as_bytes(), XattrFlags::empty());
+    Ok(mark(MARKS[0]).or_else(|_| mark(MARKS[1]))?)
 }
 
 fn is_marked(directory: &Path, engine: &str) -> bool {
     // An engine's id has eight characters.
     let mut mark = [0; 16];
-    getxattr(directory, MARK, &mut mark[..])
-        .is_ok_and(|length| &mark[..length] == engine.as_bytes())
+    let has = |name| {
+        getxattr(directory, name, &mut mark[..])
+            .is_ok_and(|length| &mark[..length] == engine.as_bytes())
+    };
+    MARKS.into_iter().any(has)
 }

@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use host_ops::abilities::Abilities;
+
 use super::Cgroup;
 
 /// The cgroup of all shims, and of engines that commands have started. It stays until the next boot, because its last
@@ -12,16 +14,16 @@ use super::Cgroup;
 const BACKGROUND: &str = "/orc-background";
 
 /// Lets a process outlive its login or service. Does nothing on a host without systemd.
-pub fn leave_unit(pid: u32) {
+pub fn leave_unit(pid: u32, abilities: &Abilities) {
     if Path::new("/run/systemd/system").is_dir()
-        && let Err(error) = move_to_background(pid)
+        && let Err(error) = move_to_background(pid, abilities)
     {
         tracing::warn!("cannot move process {pid} out of its systemd unit: {error}");
     }
 }
 
-fn move_to_background(pid: u32) -> io::Result<()> {
-    let background = Cgroup::at(BACKGROUND)?;
+fn move_to_background(pid: u32, abilities: &Abilities) -> io::Result<()> {
+    let background = Cgroup::within(abilities, BACKGROUND)?;
     // Each line is `ID:CONTROLLERS:PATH`, see cgroups(7).
     let memberships = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     for line in memberships.lines().filter(|line| line.contains(".slice/")) {

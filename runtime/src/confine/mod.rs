@@ -8,10 +8,12 @@
 
 pub(crate) mod caps;
 mod file_caps;
+pub(crate) mod own_ids;
 pub(crate) mod search;
 pub(crate) mod seccomp;
 mod syscalls;
 mod syscalls_32;
+mod ulimits;
 
 use std::ffi::CString;
 use std::fs;
@@ -19,17 +21,17 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
+use rustix::process::{Gid, Uid};
 use rustix::thread::{CapabilitySets, set_capabilities};
 
 use crate::bundle::Failure;
 use crate::config::Ulimit;
 use crate::user::Ids;
 use caps::Caps;
+pub(crate) use own_ids::enter_own_ids;
 use seccomp::Filter;
-
-/// The ulimit for the number of processes.
-const NPROC: &str = "nproc";
+pub(crate) use ulimits::{limit_processes, resource};
+use ulimits::{set_ulimit, with_default_nofile};
 
 /// A program, and the properties of its process that the last steps set.
 #[derive(Clone, Debug)]
@@ -39,6 +41,7 @@ pub(crate) struct Process {
     pub(crate) env: Vec<(String, String)>,
     pub(crate) cwd: String,
     pub(crate) user: Ids,
+    pub(crate) own_ids: Option<own_ids::OwnIds>,
     /// The bounding set. For root, also the permitted and effective sets.
     pub(crate) caps: Caps,
     /// `None` allows all system calls.
@@ -53,7 +56,9 @@ pub(crate) struct Process {
 
 /// Restricts this process and executes the program. Returns only if that fails.
 pub(crate) fn become_program(process: &Process) -> Failure {
-    let confined = set_limits(process).and_then(|()| restrict(process));
+    let confined = set_limits(process)
+        .and_then(|()| enter_own_ids(process))
+        .and_then(|()| restrict(process));
     match confined.and_then(|()| limit_processes(process)) {
         Ok(()) => execute(process),
         Err(failure) => failure,
@@ -121,92 +126,6 @@ fn set_oom_score(score: i32) -> Result<(), Failure> {
     }
 }
 
-/// Adds the default limit for open files: 1024, as in systemd and recent Docker versions. Programs that close all
-/// possible descriptors are slow with a high limit, and those that need more can raise it themselves.
-fn with_default_nofile(ulimits: &[Ulimit]) -> Vec<Ulimit> {
-    let mut all = ulimits.to_vec();
-    if !all.iter().any(|ulimit| ulimit.name == "nofile") {
-        let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-        all.push(Ulimit {
-            name: "nofile".to_owned(),
-            soft: hard.min(1024),
-            hard,
-        });
-    }
-    all
-}
-
-/// Limits the number of processes. The program's own process does this, because the process that prepares an `exec`
-/// also counts. It needs no capability, because [`set_ulimit`] has raised the hard limit.
-pub(crate) fn limit_processes(process: &Process) -> Result<(), Failure> {
-    let Some(ulimit) = process.ulimits.iter().find(|ulimit| ulimit.name == NPROC) else {
-        return Ok(());
-    };
-    let wanted = Rlimit {
-        current: finite(ulimit.soft),
-        maximum: finite(ulimit.hard),
-    };
-    setrlimit(Resource::Nproc, wanted).map_err(failed("cannot limit the number of processes"))
-}
-
-fn finite(value: u64) -> Option<u64> {
-    (value != u64::MAX).then_some(value)
-}
-
-fn set_ulimit(ulimit: &Ulimit) -> Result<(), Failure> {
-    let Ulimit { name, soft, hard } = ulimit;
-    let resource =
-        resource(name).ok_or_else(|| Failure::new(format!("`{name}` is not a ulimit")))?;
-    let mut wanted = Rlimit {
-        current: finite(*soft),
-        maximum: finite(*hard),
-    };
-    if name == NPROC {
-        let hard_limit = getrlimit(resource).maximum;
-        let highest = wanted
-            .maximum
-            .zip(hard_limit)
-            .map(|(wanted, hard_limit)| wanted.max(hard_limit));
-        wanted = Rlimit {
-            current: highest,
-            maximum: highest,
-        };
-    }
-    setrlimit(resource, wanted).map_err(|error| {
-        let text = |limit: Option<u64>| limit.map_or_else(|| "unlimited".to_owned(), |l| l.to_string());
-        let hard_limit = text(getrlimit(resource).maximum);
-        Failure::new(format!(
-            "cannot set ulimit `{name}` to {} (soft) and {} (hard): {error}; the engine's hard limit is {hard_limit}, \
-             which it may not raise",
-            text(finite(*soft)),
-            text(finite(*hard)),
-        ))
-    })
-}
-
-/// Returns the resource for a name from Compose, which is that of setrlimit(2) without `RLIMIT_`.
-pub(crate) fn resource(name: &str) -> Option<Resource> {
-    Some(match name {
-        "as" => Resource::As,
-        "core" => Resource::Core,
-        "cpu" => Resource::Cpu,
-        "data" => Resource::Data,
-        "fsize" => Resource::Fsize,
-        "locks" => Resource::Locks,
-        "memlock" => Resource::Memlock,
-        "msgqueue" => Resource::Msgqueue,
-        "nice" => Resource::Nice,
-        "nofile" => Resource::Nofile,
-        "nproc" => Resource::Nproc,
-        "rss" => Resource::Rss,
-        "rtprio" => Resource::Rtprio,
-        "rttime" => Resource::Rttime,
-        "sigpending" => Resource::Sigpending,
-        "stack" => Resource::Stack,
-        _ => return None,
-    })
-}
-
 /// Enters the working directory, and creates it if possible. Works as root, like runc, because a directory that only
 /// root can enter is valid.
 fn enter_directory(cwd: &str) -> Result<(), Failure> {
@@ -268,7 +187,7 @@ fn install(filter: Option<&Filter>) -> Result<(), Failure> {
 }
 
 /// Drops capabilities and sets user and groups. Root keeps `caps`. Other users keep none, but executables may give them
-/// those of the bounding set. No capability is inheritable (CVE-2022-24769).
+/// those of the bounding set. No capability is inheritable (CVE-2022-24769), except as [`own_ids`] says.
 fn drop_privileges(process: &Process) -> Result<(), Failure> {
     let Ids {
         uid, gid, groups, ..
@@ -284,25 +203,30 @@ fn drop_privileges(process: &Process) -> Result<(), Failure> {
     }
     let _ = rustix::thread::clear_ambient_capability_set();
     let groups: Vec<Gid> = groups.iter().copied().map(Gid::from_raw).collect();
-    rustix::thread::set_thread_groups(&groups)
-        .map_err(failed("cannot set supplementary groups"))?;
+    if !groups.is_empty() {
+        rustix::thread::set_thread_groups(&groups)
+            .map_err(failed("cannot set supplementary groups"))?;
+    }
     let gid = Gid::from_raw(*gid);
     rustix::thread::set_thread_res_gid(gid, gid, gid).map_err(failed("cannot set the group"))?;
     let own = Uid::from_raw(*uid);
     rustix::thread::set_thread_res_uid(own, own, own).map_err(failed("cannot set the user"))?;
     let held = rustix::thread::capabilities(None).map_err(failed("cannot read capabilities"))?;
-    let kept = if *uid == 0 {
-        process.caps.and(Caps(held.permitted.bits()))
-    } else {
-        Caps(0)
-    };
-    let none = Caps(0).set();
+    let allowed = process.caps.and(Caps(held.permitted.bits()));
+    let ambient = process
+        .own_ids
+        .as_ref()
+        .map_or(Caps(0), |_| allowed.and(own_ids::KEPT));
+    let kept = if *uid == 0 { allowed } else { ambient };
     let sets = CapabilitySets {
         effective: kept.set(),
         permitted: kept.set(),
-        inheritable: none,
+        inheritable: ambient.set(),
     };
-    set_capabilities(None, sets).map_err(failed("cannot set capabilities"))
+    let raise = |cap| rustix::thread::configure_capability_in_ambient_set(cap, true);
+    set_capabilities(None, sets)
+        .and_then(|()| ambient.set().iter().try_for_each(raise))
+        .map_err(failed("cannot set capabilities"))
 }
 
 /// Executes the program in this process. Returns only if that fails.

@@ -275,6 +275,7 @@ fn node(requested: &DeviceNode) -> Result<(Node, Rule), String> {
                 .map_or((0o666, 0, 0), |found| (found.mode, found.uid, found.gid));
             Node {
                 path: requested.path.clone(),
+                source: host.into(),
                 kind,
                 major,
                 minor,

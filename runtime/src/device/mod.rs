@@ -63,6 +63,8 @@ pub(crate) struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) path: String,
+    /// The same device on the host.
+    pub(crate) source: std::path::PathBuf,
     pub(crate) kind: Kind,
     pub(crate) major: u32,
     pub(crate) minor: u32,
@@ -182,6 +184,7 @@ pub(crate) fn node(source: &Path, path: String) -> Option<Node> {
     };
     Some(Node {
         path,
+        source: source.to_owned(),
         kind,
         major: rustix::fs::major(metadata.rdev()),
         minor: rustix::fs::minor(metadata.rdev()),

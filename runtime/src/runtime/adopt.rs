@@ -9,7 +9,6 @@ use super::validate;
 use super::watch::{Entry, clean_up, outcome, watch};
 use super::{Inner, Runtime, blocking, create};
 use crate::bundle::Bundle;
-use crate::cgroup;
 use crate::container_dirs;
 use crate::error::{Error, Result, chain};
 use crate::process::ProcessId;
@@ -98,8 +97,10 @@ fn existing_ids(inner: &Inner) -> Result<BTreeSet<String>> {
         id: String::new(),
         source: Box::new(e),
     })?);
-    let parent = container_dirs::cgroup_parent(&inner.config.engine_id);
-    ids.extend(cgroup::children(&parent).map_err(Error::system("cannot list cgroups"))?);
+    let cgroups = inner
+        .parent_cgroup(None)
+        .and_then(|parent| parent.children());
+    ids.extend(cgroups.map_err(Error::system("cannot list cgroups"))?);
     ids.retain(|id| validate::check_id(id).is_ok());
     Ok(ids)
 }
@@ -116,7 +117,7 @@ fn inspect(inner: &Inner, id: &str) -> Result<Adopted> {
     match (shim.and_then(ProcessId::open), started) {
         (Some(handle), Some(started)) => {
             // Version 0.1 left shims in the unit of the engine.
-            shim.inspect(|shim| crate::leave_unit(shim.pid));
+            shim.inspect(|shim| crate::leave_unit(shim.pid, &inner.config.abilities));
             // The bundle also has the mounts that come from other containers.
             let bundle: Option<Bundle> =
                 container_dirs::read_json(&directories.bundle()).unwrap_or_default();

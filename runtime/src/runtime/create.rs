@@ -6,12 +6,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 
+use host_ops::abilities::Abilities;
 use serde::{Deserialize, Serialize};
 
 use super::Inner;
 use super::watch::{Entry, clean_up};
 use super::{memory, oci_runtime, validate};
 use crate::config::{ContainerConfig, InjectedFile, MountSource};
+use crate::confine::own_ids;
 use crate::container_dirs::{self, ContainerDirs};
 use crate::error::{Error, Result};
 use crate::status::FoundState;
@@ -60,6 +62,7 @@ pub(super) fn create(inner: &Inner, entry: &Entry, config: ContainerConfig) -> R
             false => Err(Error::AlreadyRunning { id: config.id }),
         };
     }
+    super::abilities::check_limits(&config.resources, &inner.config.abilities)?;
     let created = create_files(inner, &directories, &config);
     if created.is_err() && previous.is_none() {
         // Removes what was created before the failure. The caller needs the first error, not one of `remove`.
@@ -107,7 +110,7 @@ fn create_files(
     for directory in [&directories.durable, &directories.run] {
         container_dirs::private_dir(directory)?;
     }
-    write_files(directories, config, &root)?;
+    write_files(directories, config, &root, &inner.config.abilities)?;
     root.volatile = config.volatile;
     let mut images = Vec::new();
     for (index, image) in &mounted {
@@ -175,6 +178,7 @@ fn write_files(
     directories: &ContainerDirs,
     config: &ContainerConfig,
     root: &OverlayMount,
+    abilities: &Abilities,
 ) -> Result<()> {
     let files = &config.files;
     if files.iter().any(|file| !file.writable) || !config.secret_env.is_empty() {
@@ -188,15 +192,20 @@ fn write_files(
         .iter()
         .any(|file| file.uid.is_none() || file.gid.is_none())
     {
-        true => owner(config, root)?,
+        true => owner(config, root, abilities)?,
         false => (0, 0),
     };
     for (index, file) in files.iter().enumerate() {
         let path = directories.injected(index, file);
         path.parent().map_or(Ok(()), container_dirs::private_dir)?;
         container_dirs::remove_file(&path)?;
+        let (uid, gid) = (file.uid.unwrap_or(uid), file.gid.unwrap_or(gid));
+        let available = abilities.ids.map_or(Ok(()), |ids| ids.check(uid, gid));
+        available.map_err(|reason| Error::Host {
+            reason: format!("`{}`: {reason}", file.target),
+        })?;
         write_private(&path, &content(file)?)
-            .and_then(|()| chown(&path, file.uid.or(Some(uid)), file.gid.or(Some(gid))))
+            .and_then(|()| chown(&path, Some(uid), Some(gid)))
             .and_then(|()| {
                 fs::set_permissions(&path, fs::Permissions::from_mode(file.mode & 0o7777))
             })
@@ -207,7 +216,11 @@ fn write_files(
 
 /// Returns the user and group that the container runs as. Returns root if the image lacks them; the start will report
 /// that.
-fn owner(config: &ContainerConfig, root: &OverlayMount) -> Result<(u32, u32)> {
+fn owner(
+    config: &ContainerConfig,
+    root: &OverlayMount,
+    abilities: &Abilities,
+) -> Result<(u32, u32)> {
     let Some(user) = &config.user else {
         return Ok((0, 0));
     };
@@ -218,9 +231,10 @@ fn owner(config: &ContainerConfig, root: &OverlayMount) -> Result<(u32, u32)> {
     let root = snapshot::mount_detached(root).map_err(failed)?;
     let users =
         Database::read(&root).map_err(Error::system("cannot read the users of the image"))?;
-    Ok(users
-        .resolve(Some(user), &[])
-        .map_or((0, 0), |ids| (ids.uid, ids.gid)))
+    let user = users.resolve(Some(user), &[]).ok();
+    Ok(user
+        .and_then(|user| own_ids::owner(config, &user, abilities).ok())
+        .unwrap_or_default())
 }
 
 /// Returns the complete content of an injected file, including the host file that it begins with.

@@ -87,8 +87,17 @@ impl Inner {
     }
 
     pub(super) fn cgroup(&self, id: &str) -> Result<Cgroup> {
-        Cgroup::at(&self.cgroup_path(id)?)
-            .map_err(Error::system("cannot find the cgroup hierarchies"))
+        Cgroup::of_container(
+            &self.config.abilities,
+            &self.cgroup_path(id)?,
+            self.directories(id),
+        )
+    }
+
+    /// Returns the cgroup of all containers, or a `cgroup_parent`.
+    pub(super) fn parent_cgroup(&self, requested: Option<&str>) -> std::io::Result<Cgroup> {
+        let path = container_dirs::cgroup_parent_of(&self.config.engine_id, requested);
+        Cgroup::within(&self.config.abilities, &path)
     }
 
     pub(super) fn containers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Entry>>> {

@@ -56,10 +56,12 @@ impl Runtime {
         blocking(move || {
             let stored = create::stored(&inner.directories(&id))?.ok_or(Error::NotFound { id })?;
             let user = crate::shim::check_process(&stored.config, &root);
-            let user = user.map_err(|failure| Error::Host {
+            let owner = user.and_then(|user| {
+                crate::confine::own_ids::owner(&stored.config, &user, &inner.config.abilities)
+            });
+            owner.map_err(|failure| Error::Host {
                 reason: failure.reason,
-            })?;
-            Ok((user.uid, user.gid))
+            })
         })
         .await
     }

@@ -12,7 +12,6 @@ use tokio::io::AsyncReadExt;
 use super::watch::{Entry, clean_up, watch};
 use super::{Inner, blocking, create, join, oci_runtime};
 use crate::bundle::{Bundle, Launched};
-use crate::cgroup::Cgroup;
 use crate::config::ContainerConfig;
 use crate::container_dirs;
 use crate::error::{Error, Result};
@@ -97,7 +96,7 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
         .stderr(log)
         .spawn()
         .map_err(Error::file("cannot start a shim from", &inner.program))?;
-    crate::leave_unit(child.id());
+    crate::leave_unit(child.id(), &inner.config.abilities);
     let report = child.stdout.take().ok_or_else(|| Error::Start {
         id: id.to_owned(),
         reason: "its shim has no standard output".to_owned(),
@@ -149,18 +148,20 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
         program: inner.program.clone(),
         libraries: inner.libraries.clone(),
         oci_runtime,
+        abilities: inner.config.abilities.clone(),
     })
 }
 
 /// Creates the cgroup that contains all containers, and the one that the user requested.
 fn create_parent_cgroups(inner: &Inner, requested: Option<&str>) -> Result<()> {
-    let parent = Cgroup::at(&container_dirs::cgroup_parent(&inner.config.engine_id));
+    let parent = inner.parent_cgroup(None);
     parent
         .and_then(|parent| parent.ensure())
         .map_err(Error::system("cannot create the cgroup for containers"))?;
     if let Some(requested) = requested {
         let engine = &inner.config.engine_id;
-        Cgroup::at(&container_dirs::cgroup_parent_of(engine, Some(requested)))
+        inner
+            .parent_cgroup(Some(requested))
             .and_then(|parent| parent.ensure_owned_by(engine))
             .map_err(Error::system(format!(
                 "cannot create the cgroup `{requested}`"

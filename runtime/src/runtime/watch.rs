@@ -161,6 +161,7 @@ pub(super) fn clean_up(directories: &ContainerDirs, cgroup: &Cgroup) -> Result<(
         directories.control(),
         directories.bundle(),
         directories.shim(),
+        directories.main_process(),
         directories.run.join("config.json"),
     ] {
         container_dirs::remove_file(&file)?;

@@ -10,7 +10,7 @@ use rustix::thread::{LinkNameSpaceType, ThreadNameSpaceType, move_into_thread_na
 
 use crate::bundle::Failure;
 use crate::cgroup::Cgroup;
-use crate::confine::{Process, execute, limit_processes, restrict, set_limits};
+use crate::confine::{Process, enter_own_ids, execute, limit_processes, restrict, set_limits};
 
 /// A process that has been started, but may not have entered the container yet.
 pub(super) struct Spawned {
@@ -32,7 +32,7 @@ pub(super) type Stdio = [OwnedFd; 3];
 pub(super) fn spawn(
     init: u32,
     cgroups: &[&Cgroup],
-    process: &Process,
+    (main, process): (&Process, &Process),
     stdio: &Stdio,
     terminal: bool,
 ) -> io::Result<Spawned> {
@@ -42,7 +42,11 @@ pub(super) fn spawn(
         .and_then(Pid::from_raw)
         .ok_or(io::ErrorKind::InvalidInput)?;
     let handle = pidfd_open(pid, PidfdFlags::empty())?;
-    let namespaces = namespaces_to_enter(init)?;
+    let mut namespaces = namespaces_to_enter(init)?;
+    if main.own_ids.is_some() {
+        // That namespace is only for commands of the same user.
+        namespaces.remove(ThreadNameSpaceType::USER);
+    }
     // SAFETY: this process has one thread, so no lock of the C library is held in the child.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
@@ -121,8 +125,10 @@ fn enter(
         })?;
     }
     set_limits(process)?;
-    move_into_thread_name_spaces(init.as_fd(), namespaces)
-        .map_err(|error| Failure::new(format!("cannot enter the container's namespaces: {error}")))
+    move_into_thread_name_spaces(init.as_fd(), namespaces).map_err(|error| {
+        Failure::new(format!("cannot enter the container's namespaces: {error}"))
+    })?;
+    enter_own_ids(process)
 }
 
 /// Clones this process, and exits in the original one.
@@ -214,12 +220,8 @@ pub(super) fn chown_stdio(stdio: &Stdio, process: &Process) {
         let is_pipe =
             fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
         if is_pipe {
-            let user = &process.user;
-            let _ = fchown(
-                stream,
-                Some(Uid::from_raw(user.uid)),
-                Some(Gid::from_raw(user.gid)),
-            );
+            let (uid, gid) = process.owner();
+            let _ = fchown(stream, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
         }
     }
 }

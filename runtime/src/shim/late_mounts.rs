@@ -185,7 +185,12 @@ fn protect_cgroups(service_targets: &[String]) -> io::Result<()> {
     for (point, kind) in mount_points()? {
         let is_cgroup = kind.starts_with("cgroup") || point == CGROUPS;
         if is_cgroup && !service_targets.iter().any(|target| covers(target, &point)) {
-            let mount = rustix::fs::open(&point, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            let mount =
+                match rustix::fs::open(&point, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
+                    // Another mount covers it.
+                    Err(rustix::io::Errno::NOENT) => continue,
+                    mount => mount?,
+                };
             set_attributes(
                 &mount,
                 false,

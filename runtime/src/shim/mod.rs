@@ -94,8 +94,7 @@ fn launch(run: &std::path::Path) -> Result<serve::Running, Failure> {
     let directories = bundle.directories();
     let shim = ProcessId::of(std::process::id()).map_err(Error::system("cannot read /proc"))?;
     container_dirs::write_json(&directories.shim(), &shim, false)?;
-    let cgroup =
-        Cgroup::at(&bundle.cgroup).map_err(Error::system("cannot find the cgroup hierarchies"))?;
+    let cgroup = Cgroup::of_container(&bundle.abilities, &bundle.cgroup, directories.clone())?;
     match start(&bundle, &directories, &cgroup) {
         Ok(running) => Ok(running),
         Err(failure) => {
@@ -140,6 +139,7 @@ fn remove_run_files(directories: &ContainerDirs) {
         directories.bundle(),
         directories.run.join("config.json"),
         directories.shim(),
+        directories.main_process(),
     ] {
         let _ = container_dirs::remove_file(&file);
     }
@@ -170,19 +170,13 @@ fn start(
     let process = process_config::main_process(bundle, &devices, &root)?;
     prepare::create_working_directory(&root, &process.cwd);
     drop(root);
-    let streams = Streams::new(&bundle.config, &process.user)?;
+    let streams = Streams::new(&bundle.config, process.owner())?;
     process_config::check_resources(&bundle.config, cgroup)?;
+    if cgroup.is_unavailable() {
+        prepare::hide_cgroups().map_err(Error::system("cannot mount cgroups"))?;
+    }
     let mut container = backend::create(bundle, &process, &devices, streams.container)?;
-    if let Some(directory) = cgroup.unified().filter(|_| !bundle.config.privileged) {
-        cgroup::device::restrict(directory, &devices.rules)
-            .map_err(Error::system("cannot restrict devices"))?;
-    }
-    if bundle.config.resources.oom_kill_disable {
-        // libcontainer ignores this setting.
-        cgroup.disable_oom_killer().map_err(Error::system(
-            "cannot disable the kernel's out-of-memory killer",
-        ))?;
-    }
+    complete_cgroup(bundle, cgroup, &devices, container.pid)?;
     let terminal = container.terminal.take();
     let request = initial_request.as_ref().map(|initial| &initial.request);
     if let Some((
@@ -212,6 +206,31 @@ fn start(
     Ok(running)
 }
 
+/// Does what libcontainer leaves out. `pid` is the main process, which has not started its program yet.
+fn complete_cgroup(
+    bundle: &Bundle,
+    cgroup: &Cgroup,
+    devices: &Devices,
+    pid: u32,
+) -> Result<(), Error> {
+    if cgroup.is_unavailable() {
+        let main = ProcessId::of(pid).map_err(Error::system("cannot read /proc"))?;
+        return container_dirs::write_json(&bundle.directories().main_process(), &main, false);
+    }
+    // Only root may load the filter. The containers of other users cannot create device nodes.
+    let is_filtered = bundle.abilities.is_root() && !bundle.config.privileged;
+    if let Some(directory) = cgroup.unified().filter(|_| is_filtered) {
+        cgroup::device::restrict(directory, &devices.rules)
+            .map_err(Error::system("cannot restrict devices"))?;
+    }
+    if bundle.config.resources.oom_kill_disable {
+        cgroup.disable_oom_killer().map_err(Error::system(
+            "cannot disable the kernel's out-of-memory killer",
+        ))?;
+    }
+    Ok(())
+}
+
 /// Both ends of a container's input and output.
 struct Streams {
     container: Stdio,
@@ -236,7 +255,7 @@ pub(crate) struct ShimEnds {
 impl Streams {
     /// Creates pipes, never files, because a program that opens `/dev/stdout` would truncate a file. They belong to
     /// the container's user, who could not open them otherwise.
-    fn new(config: &crate::ContainerConfig, user: &crate::user::Ids) -> Result<Streams, Failure> {
+    fn new(config: &crate::ContainerConfig, user: (u32, u32)) -> Result<Streams, Failure> {
         let failed = |error: io::Error| {
             Failure::new(format!(
                 "cannot create the pipes for the container's output: {error}"
@@ -279,13 +298,13 @@ impl Streams {
     }
 }
 
-fn chown_pipe(end: impl AsFd, user: &crate::user::Ids, is_null_device: bool) -> io::Result<()> {
+fn chown_pipe(end: impl AsFd, user: (u32, u32), is_null_device: bool) -> io::Result<()> {
     if is_null_device {
         return Ok(());
     }
     let (uid, gid) = (
-        rustix::fs::Uid::from_raw(user.uid),
-        rustix::fs::Gid::from_raw(user.gid),
+        rustix::fs::Uid::from_raw(user.0),
+        rustix::fs::Gid::from_raw(user.1),
     );
     Ok(rustix::fs::fchown(end, Some(uid), Some(gid))?)
 }

@@ -10,7 +10,8 @@ use host_ops::mounts::{self, MountOptFields};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::{
-    MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_change, move_mount, open_tree,
+    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_change, move_mount,
+    open_tree,
 };
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
@@ -216,6 +217,19 @@ fn enter_new_mount_namespace() -> io::Result<()> {
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
     )?)
+}
+
+/// Covers the host's cgroups with a read-only hierarchy of version 2. Only there does libcontainer go on without a cgroup.
+#[allow(unsafe_code)]
+pub(super) fn hide_cgroups() -> io::Result<()> {
+    // SAFETY: the process has one thread.
+    unsafe { unshare_unsafe(UnshareFlags::NEWCGROUP) }?;
+    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    match rustix::mount::mount("orc", "/sys/fs/cgroup", "cgroup2", flags, None) {
+        // The same hierarchy is there already.
+        Err(Errno::BUSY) => Ok(()),
+        mounted => Ok(mounted?),
+    }
 }
 
 fn check_bind_source(path: &Path, create: bool, target: &str) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use crate::bundle::{Bundle, Failure};
 use crate::cgroup::Cgroup;
 use crate::config::{ContainerConfig, ExecConfig, Seccomp};
 use crate::confine::caps::{self, Caps};
+use crate::confine::own_ids::OwnIds;
 use crate::confine::{Process, seccomp};
 use crate::device::Devices;
 use crate::limits;
@@ -24,6 +25,7 @@ pub(super) fn main_process(
     let config = &bundle.config;
     let mut user = check_process(config, root)?;
     user.groups.extend(&devices.groups);
+    let own_ids = OwnIds::create(config, &user, &bundle.abilities)?;
     let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
         .map_err(Failure::new)?;
     let args = spec::args(config, &bundle.libraries);
@@ -42,9 +44,18 @@ pub(super) fn main_process(
         init: config.init.then(|| args.len() - config.args.len()),
         args,
         env,
-        user,
+        user: with_possible_groups(user, bundle),
+        own_ids,
         caps,
     })
+}
+
+/// A user namespace with a single id does not allow setgroups(2).
+fn with_possible_groups(mut user: Ids, bundle: &Bundle) -> Ids {
+    if bundle.abilities.ids.is_some_and(|ids| ids.is_single()) {
+        user.groups.clear();
+    }
+    user
 }
 
 /// Checks the settings of the main process that depend on the image or the host. Returns its user.
@@ -63,14 +74,19 @@ pub(crate) fn path_variable(config: &ContainerConfig) -> &str {
 
 /// Returns the configuration for an `exec`: that of the main process, except for values that `exec` overrides.
 pub(super) fn exec_process(
-    config: &ContainerConfig,
+    bundle: &Bundle,
     main: &Process,
     exec: &ExecConfig,
     root: &OwnedFd,
 ) -> Result<Process, Failure> {
-    let user = match &exec.user {
-        Some(user) => resolve(Database::read(root), Some(user), &config.groups)?,
-        None => main.user.clone(),
+    let config = &bundle.config;
+    let (user, own_ids) = match &exec.user {
+        Some(user) => {
+            let user = resolve(Database::read(root), Some(user), &config.groups)?;
+            let own_ids = OwnIds::create(config, &user, &bundle.abilities)?;
+            (with_possible_groups(user, bundle), own_ids)
+        }
+        None => (main.user.clone(), main.own_ids.clone()),
     };
     let (caps, filter) = match exec.privileged {
         true => (Caps::all(), None),
@@ -83,6 +99,7 @@ pub(super) fn exec_process(
         env,
         cwd: exec.working_dir.clone().unwrap_or_else(|| main.cwd.clone()),
         user,
+        own_ids,
         caps,
         filter,
         init: None,

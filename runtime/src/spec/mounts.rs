@@ -258,7 +258,7 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Value
     json!({ "destination": destination, "type": kind, "source": source, "options": options })
 }
 
-fn bind(destination: &str, source: &Path, read_only: bool, propagation: &str) -> Value {
+pub(super) fn bind(destination: &str, source: &Path, read_only: bool, propagation: &str) -> Value {
     // Mounts below the source become read-only, too, as in Docker since version 25.
     let access: &[&str] = if read_only { &["ro", "rro"] } else { &["rw"] };
     let options = [&["rbind", propagation], access].concat();

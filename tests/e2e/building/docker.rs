@@ -15,7 +15,7 @@ ENTRYPOINT ["/demo", "sleep"]
 fn images_move_between_docker_and_orc() {
     let machine = Machine::new("build-docker");
     let _docker = Dockerd::start(&machine);
-    let (orc, name) = (env!("CARGO_BIN_EXE_orc"), "team/api");
+    let (orc, name) = (machine.orc_path(), "team/api");
     let shell = |script: String| machine.with_tools(&script).ok().to_owned();
     machine
         .file("Dockerfile", DOCKERFILE)

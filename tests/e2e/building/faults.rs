@@ -21,7 +21,7 @@ fn interrupted(name: &str, interrupt: impl FnOnce(&Machine)) -> Outcome {
     build.args([
         "-c",
         "echo $$ > pid; exec \"$0\" build -q",
-        env!("CARGO_BIN_EXE_orc"),
+        &machine.orc_path(),
     ]);
     let build = build
         .stderr(Stdio::piped())

@@ -91,10 +91,7 @@ fn a_repository_is_followed_over_one_ssh_connection() {
         .says(&key);
     machine.orc(&["engine", "stop"]).ok();
     let only_git = "mkdir bin && ln -s $(command -v git) bin && PATH=$PWD/bin";
-    let sync = machine.shell(&format!(
-        "{only_git} {} git sync",
-        env!("CARGO_BIN_EXE_orc")
-    ));
+    let sync = machine.shell(&format!("{only_git} {} git sync", machine.orc_path()));
     sync.exits(1).says("install the package `openssh-client`");
     machine.orc(&["engine", "stop"]).ok();
     machine.file("served/authorized_keys", &key);
@@ -190,7 +187,7 @@ fn a_plain_directory_is_watched_and_needs_no_git() {
     let machine = Machine::new("git-directory");
     let without_git = format!(
         "PATH=/missing {} git add http://127.0.0.1/a.git",
-        env!("CARGO_BIN_EXE_orc")
+        machine.orc_path()
     );
     machine
         .shell(&without_git)

@@ -16,6 +16,9 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates machines that do not belong to a cluster yet.
     pub(crate) fn machines(name: &str, count: usize) -> Self {
+        if super::user::is_default() {
+            skip::kernel_lacks("root");
+        }
         let (holder, switch) = boot();
         link::add_bridge(&switch, SWITCH);
         let machines = (1..=count).map(|number| Machine::new(&format!("{name}-n{number}")));

@@ -51,6 +51,9 @@ pub(crate) struct Dockerd<'a> {
 
 impl<'a> Dockerd<'a> {
     pub(crate) fn start(machine: &'a Machine) -> Self {
+        if super::user::is_default() {
+            skip::kernel_lacks("root");
+        }
         skip::unless_installed(&["iptables"]);
         let state = machine.work().with_file_name("docker");
         let cgroup = machine

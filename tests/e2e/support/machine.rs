@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use super::{Outcome, Response, eventually, eventually_some, http, images, leftovers, link};
+use super::{Outcome, Response, eventually, eventually_some, http, images, leftovers, link, user};
 
 /// The address of the machine on the cable to the outside.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
@@ -46,6 +46,14 @@ pub(super) struct Holder {
 impl Machine {
     /// Creates the machine of the scenario with this name.
     pub(crate) fn new(name: &str) -> Self {
+        match user::is_default() {
+            true => Self::for_user(name),
+            false => Self::bare(name),
+        }
+    }
+
+    /// Creates a machine that only has root.
+    pub(super) fn bare(name: &str) -> Self {
         leftovers::sweep();
         let dir = tempfile::Builder::new()
             .prefix(&leftovers::dir_prefix(std::process::id()))
@@ -72,7 +80,7 @@ impl Machine {
     }
 
     /// Serves images of real programs to this machine.
-    pub(super) fn serve_images(&self) {
+    pub(crate) fn serve_images(&self) {
         images::serve(self.listen("127.0.0.1:5000"), images::directory());
         let mirror = r#"{"registry-mirrors": ["http://127.0.0.1:5000"]}"#;
         self.own_etc(&format!(
@@ -102,6 +110,7 @@ impl Machine {
         let _ = fs::remove_dir_all(self.data().join("run"));
         (self.holder, self.network) = boot();
         self.shell("mount -t tmpfs none /run").ok();
+        self.add_user_again();
     }
 
     /// Writes a file into the work directory.
@@ -141,10 +150,20 @@ impl Machine {
     /// Returns a command for `orc` with these arguments.
     pub(crate) fn orc_command(&self, args: &[&str]) -> Command {
         skip_without_tools(args.iter().copied().filter(|word| *word == "git"));
-        let installed = fs::read_link(self.path("orc"));
-        let mut command = self.command(&installed.unwrap_or(env!("CARGO_BIN_EXE_orc").into()));
+        let mut command = self.command(self.orc_path().as_ref());
         command.args(args);
         command
+    }
+
+    /// Returns the program that scripts call as `orc`.
+    pub(crate) fn orc_path(&self) -> String {
+        let of_user = Some(self.path("users-orc")).filter(|path| path.exists());
+        let installed = fs::read_link(self.path("orc")).ok();
+        installed
+            .or(of_user)
+            .unwrap_or(env!("CARGO_BIN_EXE_orc").into())
+            .display()
+            .to_string()
     }
 
     /// Uses another build of `orc` from now on; `None` is the one under test.
@@ -232,7 +251,7 @@ impl Machine {
     /// Gives the machine its own `/etc`. The script changes it as `etc` in the work directory.
     pub(crate) fn own_etc(&self, script: &str) {
         self.shell(&format!(
-            "cp -a /etc etc && rm -rf etc/systemd && {script} && mount --bind etc /etc"
+            "cp -a /etc etc 2>/dev/null; rm -rf etc/systemd && {script} && mount --bind etc /etc"
         ))
         .ok();
     }
@@ -366,7 +385,7 @@ impl Machine {
         self.path("data")
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -475,7 +494,7 @@ impl Machine {
 impl Holder {
     /// Starts a shell as init process, which runs `cat` on a pipe and reaps orphaned processes.
     fn start(namespaces: &[&str]) -> Self {
-        skip::unless_privileged();
+        user::skip_without_namespaces();
         let unshare = Command::new("unshare")
             .args(namespaces)
             .args([

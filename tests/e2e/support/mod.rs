@@ -13,6 +13,7 @@ mod managers;
 mod outcome;
 mod registry;
 mod uploads;
+mod user;
 mod wait;
 
 pub(crate) use cluster::Cluster;

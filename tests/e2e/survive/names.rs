@@ -82,7 +82,7 @@ fn f27_a_container_cannot_fill_the_memory_of_the_engine() {
         .ok();
     machine.compose("services: {box: {image: orc/demo, command: [demo, sleep]}}\n");
     machine.orc(&["up", "-d"]).ok();
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = machine.orc_path();
     for file in ["hosts", "hostname", "resolv.conf"] {
         let fill = format!("head -c 32M /dev/zero | {orc} exec -T box demo write /etc/{file}");
         machine.shell(&fill).exits(0);

@@ -18,7 +18,7 @@ fn is_whiteout(path: &Path) -> bool {
 }
 
 fn is_opaque(path: &Path) -> bool {
-    xattr(path, lower::OPAQUE).as_deref() == Some(b"y")
+    xattr(path, lower::opaque()).as_deref() == Some(b"y")
 }
 
 #[test]

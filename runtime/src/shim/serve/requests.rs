@@ -9,7 +9,7 @@ use rustix::process::{Pid, kill_process};
 
 use super::Running;
 use crate::bundle::Failure;
-use crate::cgroup::Cgroup;
+use crate::cgroup::{self, Cgroup};
 use crate::config::{ExecConfig, TtySize};
 use crate::limits;
 use crate::protocol::{Reply, Request};
@@ -133,8 +133,7 @@ impl Running {
         let init = self.started.pid;
         let failed = |what: &str, error: std::io::Error| Failure::new(format!("{what}: {error}"));
         let root = exec::root_of(init).map_err(|e| failed("cannot open its root directory", e))?;
-        let process =
-            process_config::exec_process(&self.bundle.config, &self.process, config, &root)?;
+        let process = process_config::exec_process(&self.bundle, &self.process, config, &root)?;
         drop(root);
         exec::chown_stdio(&stdio, &process);
         self.counter += 1;
@@ -144,7 +143,13 @@ impl Running {
             .create_child(&format!("exec-{id}"))
             .map_err(|e| failed("cannot create a cgroup for the command", e))?;
         let cgroups = [&self.cgroup, &cgroup];
-        let spawned = exec::spawn(init, &cgroups, &process, &stdio, config.tty.is_some());
+        let spawned = exec::spawn(
+            init,
+            &cgroups,
+            (&self.process, &process),
+            &stdio,
+            config.tty.is_some(),
+        );
         let spawned = spawned.map_err(|error| {
             cgroup.remove_if_empty();
             failed("cannot start a process in the container", error)
@@ -240,7 +245,7 @@ impl Running {
     pub(super) fn kill_execs_of(&mut self, connection: u64) {
         for exec in self
             .execs
-            .iter()
+            .iter_mut()
             .filter(|exec| exec.connection == connection && !exec.detached)
         {
             exec.kill();
@@ -264,8 +269,14 @@ impl Running {
 }
 
 impl Exec {
-    fn kill(&self) {
-        if let Err(error) = self.cgroup.kill() {
+    fn kill(&mut self) {
+        let killed = match self.pid {
+            _ if !self.cgroup.is_unavailable() => self.cgroup.kill(),
+            Some(pid) => cgroup::kill_all(|| Ok(cgroup::family::of_session(pid))),
+            // The pid is about to be reported.
+            None => return self.deadline = Some(Instant::now() + limits::CGROUP_RETRY),
+        };
+        if let Err(error) = killed {
             tracing::error!("cannot kill a command: {error}");
         }
     }

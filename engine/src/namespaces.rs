@@ -1,0 +1,114 @@
+//! Gives the engine of an ordinary user the namespaces in which that user is root. The relay keeps them between engines.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+
+use agent::relay::{self, Connection};
+use client::engine::dirs::Dirs;
+use client::engine::privileges;
+use client::failure::{Context, Failure, Outcome};
+use host_ops::abilities::Abilities;
+use host_ops::user_namespace;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::thread::{ThreadNameSpaceType as Kind, move_into_thread_name_spaces};
+
+/// File systems that cannot hold the writable layers of containers, with their numbers in statfs(2).
+const UNFIT: [(u64, &str); 5] = [
+    (0x6969, "NFS"),
+    (0xff53_4d42, "CIFS"),
+    (0xfe53_4d42, "SMB"),
+    (0xf15f, "eCryptfs"),
+    (0x794c_7630, "overlayfs"),
+];
+
+/// The namespaces of this process.
+#[derive(Default)]
+pub(crate) struct Namespaces {
+    _relay: Option<Connection>,
+    /// Containers are running whose networks ended with the relay and the last engine.
+    pub(crate) has_stranded_containers: bool,
+}
+
+impl Namespaces {
+    /// Enters the engine's namespaces, unless this process is root. It must have one thread, and the engine's lock.
+    pub(crate) fn enter(dirs: &Dirs) -> Outcome<Self> {
+        if Abilities::detect().is_root() {
+            return Ok(Self::default());
+        }
+        check_data_directory(dirs)?;
+        let doing = || "cannot enter the namespaces of the running containers".to_owned();
+        let join =
+            |process: OwnedFd, kinds| Ok(move_into_thread_name_spaces(process.as_fd(), kinds)?);
+        if let Some(relay) = Connection::open(&dirs.run).doing(doing)? {
+            let pid = Pid::from_raw(relay.pid.cast_signed()).ok_or(rustix::io::Errno::SRCH);
+            let process = pid
+                .and_then(|pid| pidfd_open(pid, PidfdFlags::empty()))
+                .doing(doing)?;
+            let joined: io::Result<()> = join(process, Kind::USER | Kind::MOUNT);
+            joined.doing(doing)?;
+            return Ok(Self {
+                _relay: Some(relay),
+                has_stranded_containers: false,
+            });
+        }
+        let shim = agent::open_any_shim(&dirs.run);
+        let has_stranded_containers = shim.is_some();
+        match shim {
+            Some(shim) => join(shim, Kind::USER)
+                .and_then(|()| user_namespace::unshare_mounts())
+                .doing(doing)?,
+            None => create()?,
+        }
+        Ok(Self {
+            _relay: None,
+            has_stranded_containers,
+        })
+    }
+}
+
+/// Moves this process, which must have one thread, into a new user namespace with the ids of the user's containers.
+pub fn create() -> Outcome {
+    user_namespace::create().map_err(|error| {
+        let setting = |name: &str| std::fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
+        let hint = match error.to_string().contains("idmap:") {
+            true => "`newuidmap` must be able to gain privileges, and to accept your lines in /etc/subuid and /etc/subgid".to_owned(),
+            false => user_namespace::how_to_allow(setting, &std::env::current_exe().unwrap_or_default()),
+        };
+        Failure::new("cannot create a user namespace, which containers need without root").because(&error).hint(hint)
+    })
+}
+
+fn check_data_directory(dirs: &Dirs) -> Outcome {
+    let doing = || format!("cannot inspect `{}`", dirs.data.display());
+    let kind = u64::try_from(rustix::fs::statfs(&dirs.data).doing(doing)?.f_type);
+    let flags = rustix::fs::statvfs(&dirs.data).doing(doing)?.f_flag;
+    let place = match UNFIT.iter().find(|(number, _)| Ok(*number) == kind) {
+        Some((_, name)) => name,
+        None if flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) => "a mount with `noexec`",
+        None => return Ok(()),
+    };
+    Err(Failure::new(format!(
+        "containers cannot run from `{}`, which is on {place}",
+        dirs.data.display()
+    ))
+    .hint("choose a directory on a local disk with `ORC_DATA_DIR` or `--data-dir`"))
+}
+
+/// Runs the relay, and returns its exit code. The argument is the engine's run directory, and standard input its socket.
+pub fn relay_main(args: Vec<OsString>) -> i32 {
+    let run = PathBuf::from(args.into_iter().next().unwrap_or_default());
+    // Signals for the engine, its login or its unit must not reach the relay.
+    let _ = rustix::process::setsid();
+    let _ = rustix::thread::set_name(c"orc-relay");
+    agent::leave_unit(std::process::id(), &Abilities::detect());
+    privileges::raise_open_files();
+    let listener = io::stdin().as_fd().try_clone_to_owned();
+    let served = listener.and_then(|listener| {
+        relay::serve(&run, listener.into(), || {
+            agent::open_any_shim(&run).is_some()
+        })
+    });
+    i32::from(served.is_err())
+}

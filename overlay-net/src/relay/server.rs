@@ -1,0 +1,219 @@
+//! The relay's process: it answers engines, and listens on the ports that they publish.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::net::{SocketType, sockopt};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use super::cable::{self, INTERCEPTED, Outer, Way};
+use super::{tcp, udp};
+use crate::limits::PROXY_BACKLOG;
+use crate::link::sysctl;
+use crate::spec::Protocol;
+
+/// The ports of the inner namespace that published ones lead to. The kernel takes its own from above them.
+const INNER_PORTS: std::ops::Range<u16> = 1_024..32_768;
+
+/// A protocol, an address of the host or all of them, and a port.
+type Key = (Protocol, Option<IpAddr>, u16);
+
+struct Published {
+    inner_port: u16,
+    has_ipv6: Arc<AtomicBool>,
+    listeners: JoinSet<()>,
+}
+
+struct Relay {
+    outer: Outer,
+    published: BTreeMap<Key, Published>,
+    /// The kernel remembers flows for a while, so a port is used again as late as possible.
+    inner_ports: std::iter::Cycle<std::ops::Range<u16>>,
+}
+
+/// Runs the relay until the last engine has left, and `is_needed` returns false. An engine must be waiting at `listener`.
+pub fn serve(
+    run_dir: &Path,
+    listener: std::os::unix::net::UnixListener,
+    is_needed: impl Fn() -> bool,
+) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let listener = UnixListener::from_std(listener)?;
+        let (relay, _outward) = match start(run_dir) {
+            Ok((relay, outward)) => (Arc::new(Mutex::new(relay)), outward),
+            Err(reason) => return listener.accept().await?.0.write_all(format!("{reason}\n").as_bytes()).await,
+        };
+        let mut engines = JoinSet::new();
+        loop {
+            tokio::select! {
+                Ok((engine, _)) = listener.accept() => drop(engines.spawn(answer(engine, relay.clone()))),
+                Some(_) = engines.join_next() => if engines.is_empty() && !is_needed() {
+                    return std::fs::remove_file(super::socket_path(run_dir));
+                },
+                else => tokio::task::yield_now().await,
+            }
+        }
+    })
+}
+
+fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
+    cable::lay(run_dir).map_err(|error| match std::error::Error::source(&error) {
+        Some(source) => format!("{error}: {source}"),
+        None => error.to_string(),
+    })?;
+    let (outer, mut outward) = (Outer::start(run_dir), JoinSet::new());
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        let key = (protocol, None, INTERCEPTED);
+        listen(key, &Way::Out, &outer, &mut outward)
+            .map_err(|error| format!("cannot listen for containers: {error}"))?;
+    }
+    let relay = Relay {
+        outer,
+        published: BTreeMap::new(),
+        inner_ports: INNER_PORTS.cycle(),
+    };
+    Ok((relay, outward))
+}
+
+async fn answer(engine: UnixStream, relay: Arc<Mutex<Relay>>) -> io::Result<()> {
+    let mut engine = BufReader::new(engine);
+    let mut reply = std::process::id().to_string();
+    loop {
+        engine.write_all(format!("{reply}\n").as_bytes()).await?;
+        let mut line = String::new();
+        if engine.read_line(&mut line).await? == 0 || !line.ends_with('\n') {
+            return Ok(());
+        }
+        let wanted: Option<Vec<_>> = line.split_whitespace().map(parse).collect();
+        let wanted = wanted.ok_or(io::ErrorKind::InvalidData)?;
+        let mut relay = relay.lock().await;
+        let keys = std::collections::BTreeSet::from_iter(wanted.iter().map(|(key, _)| *key));
+        // Old ports are released before new ones are taken.
+        for (_, mut old) in
+            Vec::from_iter(relay.published.extract_if(.., |key, _| !keys.contains(key)))
+        {
+            old.listeners.shutdown().await;
+        }
+        let answers =
+            wanted
+                .into_iter()
+                .map(|(key, has_ipv6)| match relay.publish(key, has_ipv6) {
+                    Ok(port) => port.to_string(),
+                    Err(error) => format!("-{}", error.raw_os_error().unwrap_or(libc::EIO)),
+                });
+        reply = Vec::from_iter(answers).join(" ");
+    }
+}
+
+fn parse(word: &str) -> Option<(Key, bool)> {
+    let [protocol, ip, port, family] =
+        <[&str; 4]>::try_from(Vec::from_iter(word.split(','))).ok()?;
+    let protocol = if protocol == "udp" {
+        Protocol::Udp
+    } else {
+        Protocol::Tcp
+    };
+    Some((
+        (protocol, ip.parse().ok(), port.parse().ok()?),
+        family == "6",
+    ))
+}
+
+impl Relay {
+    fn publish(&mut self, key: Key, has_ipv6: bool) -> io::Result<u16> {
+        if let Some(known) = self.published.get(&key) {
+            known.has_ipv6.store(has_ipv6, Ordering::Relaxed);
+            return Ok(known.inner_port);
+        }
+        let is_free = |port: &u16| {
+            self.published
+                .values()
+                .all(|known| known.inner_port != *port)
+        };
+        let inner_port = self
+            .inner_ports
+            .by_ref()
+            .take(INNER_PORTS.len())
+            .find(is_free);
+        let inner_port = inner_port.ok_or(rustix::io::Errno::MFILE)?;
+        let (has_ipv6, mut listeners) = (Arc::new(AtomicBool::new(has_ipv6)), JoinSet::new());
+        listen(
+            key,
+            &Way::In(inner_port, has_ipv6.clone()),
+            &self.outer,
+            &mut listeners,
+        )?;
+        self.published.insert(
+            key,
+            Published {
+                inner_port,
+                has_ipv6,
+                listeners,
+            },
+        );
+        Ok(inner_port)
+    }
+}
+
+fn listen(
+    (protocol, ip, port): Key,
+    way: &Way,
+    outer: &Outer,
+    listeners: &mut JoinSet<()>,
+) -> io::Result<()> {
+    let all = [
+        Some(Ipv4Addr::UNSPECIFIED.into()),
+        sysctl::has_ipv6().then_some(Ipv6Addr::UNSPECIFIED.into()),
+    ];
+    let kind = if protocol == Protocol::Tcp {
+        SocketType::STREAM
+    } else {
+        SocketType::DGRAM
+    };
+    let bind = |ip: IpAddr| {
+        let socket = match way {
+            Way::In(..) => cable::socket(ip, kind)?,
+            Way::Out => outer.socket(ip, kind)?,
+        };
+        // Closed connections must not block a TCP port. A published UDP port would be shared with other programs.
+        sockopt::set_socket_reuseaddr(
+            &socket,
+            protocol == Protocol::Tcp || matches!(way, Way::Out),
+        )?;
+        rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
+        match protocol {
+            Protocol::Tcp => rustix::net::listen(&socket, PROXY_BACKLOG)?,
+            Protocol::Udp => udp::report_destinations(&socket, ip)?,
+        }
+        Ok(socket)
+    };
+    let addresses = if ip.is_some() { [ip, None] } else { all };
+    for socket in addresses
+        .into_iter()
+        .flatten()
+        .map(bind)
+        .collect::<io::Result<Vec<OwnedFd>>>()?
+    {
+        let (way, outer) = (way.clone(), outer.clone());
+        match protocol {
+            Protocol::Tcp => listeners.spawn(tcp::serve(
+                TcpListener::from_std(socket.into())?,
+                way,
+                outer,
+            )),
+            Protocol::Udp => {
+                listeners.spawn(udp::serve(UdpSocket::from_std(socket.into())?, way, outer))
+            }
+        };
+    }
+    Ok(())
+}
