@@ -49,8 +49,13 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 15] = [
+const UNSAFE: [&str; 20] = [
+    "host-ops/src/file.rs",
     "host-ops/src/names.rs",
+    "host-ops/src/user_namespace.rs",
+    "overlay-net/src/relay/cable.rs",
+    "runtime/src/confine/own_ids.rs",
+    "tests/e2e/support/user.rs",
     "tests/skip/lib.rs",
     "images/src/snapshot/quota.rs",
     "overlay-net/src/legacy.rs",

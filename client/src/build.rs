@@ -24,6 +24,7 @@ use crate::report::Report;
 
 pub use bases::link_builds;
 pub use context::{absolute_context, is_remote};
+pub(crate) use files::read_ignore_file;
 
 pub(crate) use service::name_images;
 pub use service::{agents, image_name, in_build_order};
@@ -243,7 +244,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             context: self.context.display().to_string(),
             dockerfile: text,
             file: shown,
-            ignore: self.read_ignore_file(file, files),
+            ignore: read_ignore_file(&self.context, file, files),
             target: self.target.clone().unwrap_or_default(),
             args: proxies::of_host(self.network.as_deref() == Some("host"))
                 .chain(self.args.clone())

@@ -60,3 +60,19 @@ pub const DOCKER_ANSWER: Duration = Duration::from_secs(2);
 pub const DOCKER_SILENCE: Duration = Duration::from_secs(3_600);
 /// The time in which the services of an imported project must become healthy.
 pub const IMPORT_WAIT: Duration = Duration::from_secs(300);
+
+/// How long watched files must be quiet before a restart, a rebuild or a command: after a few changes, and after many.
+pub(crate) const WATCH_QUIET: [Duration; 2] =
+    [Duration::from_millis(100), Duration::from_millis(500)];
+/// The number of changes that counts as many.
+pub(crate) const WATCH_MANY: usize = 10;
+/// The longest wait for such quiet.
+pub(crate) const WATCH_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a watched file may be missing, or seem to be open, while it is saved.
+pub(crate) const WATCH_SAVE: Duration = Duration::from_millis(50);
+/// Events of the kernel that wait to be read. After more, all watched files are compared.
+pub(crate) const WATCH_EVENTS: usize = 16_384;
+/// Larger files are copied to a temporary file before they are sent to containers.
+pub(crate) const WATCH_FILE_IN_MEMORY: usize = 8 << 20;
+/// Files that one request sends to a container.
+pub(crate) const WATCH_FILES_AT_ONCE: usize = 500;

@@ -1,4 +1,4 @@
-//! What the engine of this user can give to containers, and how to get more.
+//! The ids, cgroups and ports that the engine of this user can give to containers, and how to get more.
 //!
 //! The engine of an ordinary user runs in a user namespace, where [`Abilities::detect`] finds facts. Outside, it predicts them.
 

@@ -52,14 +52,15 @@ pub struct UnpackOptions {
     pub replace: Replace,
 }
 
-/// What happens to files that exist. Unless it is `Anything`, an old file stays until the new one is whole.
+/// The treatment of files that exist. Unless it is `Anything`, an old file stays until the new one is whole.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replace {
     #[default]
     Anything,
     /// Refuses to put a file in the place of a directory, and the reverse.
     SameKind,
-    /// Leaves directories and links to them as they are. Missing ones get the new owner, and files get the current time.
+    /// Leaves directories, and links to them, as they are, unless a file replaces an empty one.
+    /// Missing ones get the new owner, and files get the current time.
     Files,
 }
 

@@ -29,6 +29,8 @@ pub(crate) struct AttachOptions {
     /// The services to stop after Ctrl-C or an abort.
     pub(crate) stopped: Vec<String>,
     pub(crate) abort: Abort,
+    /// Goes on when all containers have exited, because a watch may start them again.
+    pub(crate) outlasts_exits: bool,
     /// The service whose exit code is returned.
     pub(crate) exit_code_from: Option<String>,
     /// Signal and grace period for stopping.
@@ -230,7 +232,7 @@ impl AttachSession<'_> {
             self.stop(self.options.stop.clone()).await?;
             return Ok(None);
         }
-        if self.is_over() {
+        if !self.options.outlasts_exits && self.is_over() {
             let reached = self.condition.convergence(self.watch.view()) == Convergence::Reached;
             let missing = self.condition.missing(self.watch.view(), true);
             let started = !tasks(self.watch.view(), &self.options.attached)

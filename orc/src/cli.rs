@@ -9,7 +9,7 @@ use crate::command::{
     attach, build, cluster, commit, completion, config, cp, diff, docker, down, engine, events,
     exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle, login,
     logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top,
-    unshare, up, version, volume, volumes, wait, why,
+    unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -29,7 +29,7 @@ pub(crate) struct Cli {
 const MANUAL: [&str; 7] = ["up", "create", "down", "scale", "stop", "kill", "rm"];
 
 /// Commands that print a plan with `--dry-run`.
-const PLANNED: [&str; 14] = [
+const PLANNED: [&str; 15] = [
     "build",
     "create",
     "down",
@@ -44,6 +44,7 @@ const PLANNED: [&str; 14] = [
     "stop",
     "unpause",
     "up",
+    "watch",
 ];
 
 /// Returns the definition of the command line.
@@ -82,6 +83,8 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, cl
 pub(crate) enum Command {
     /// Start the stack, or apply changes to its file
     Up(Lazy<up::Args>),
+    /// Update containers when their source files change
+    Watch(Lazy<watch::Args>),
     /// Create containers without starting them
     Create(Lazy<up::CreateArgs>),
     /// Show what `up` would change
@@ -194,7 +197,7 @@ pub(crate) enum Command {
     /// Manage the background engine, which starts automatically
     #[command(subcommand)]
     Engine(engine::Command),
-    /// Run a program that can use the files of your containers, without root
+    /// Run a program that can use all files of your containers
     Unshare(Lazy<unshare::Args>),
     /// Show the version
     Version(Lazy<version::Args>),

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     (
         "Run a stack",
         &[
-            "up", "down", "ps", "logs", "why", "plan", "diff", "history", "rollback",
+            "up", "watch", "down", "ps", "logs", "why", "plan", "diff", "history", "rollback",
         ],
     ),
     (
@@ -70,12 +70,6 @@ Examples:
 
 Run `orc help <COMMAND>` for more about a command.
 ";
-
-/// Advice for commands of docker compose that orc does not have.
-const UNSUPPORTED: [(&str, &str); 1] = [(
-    "watch",
-    "run `orc up -d --build` after a change: it replaces only what changed",
-)];
 
 /// Commands that other tools have, and what orc calls them.
 const OTHER_NAMES: [(&str, &str); 6] = [
@@ -145,9 +139,6 @@ fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
 }
 
 fn unknown_command(name: &str) -> Failure {
-    if let Some((_, hint)) = UNSUPPORTED.iter().find(|(command, _)| *command == name) {
-        return Failure::new(format!("`orc {name}` is not supported yet")).hint(*hint);
-    }
     let commands = GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
     let other = OTHER_NAMES.iter().find(|(other, _)| *other == name);
     let meant = match other {
@@ -208,7 +199,6 @@ mod tests {
             let hint = problem.hint.unwrap_or_default();
             assert!(hint.contains(expect), "{name}: {hint}");
         };
-        check("watch", "`orc up -d --build`");
         check("destroy", "`orc down`");
         check("strat", "`orc start`");
         check("frobnicate", "`orc help`");

@@ -284,7 +284,7 @@ RUN [\"demo\", \"exit\", \"1\"]
     machine.file(".env", "TOKEN=from-the-environment\n");
     machine
         .orc(&["up", "-d"])
-        .says("accepted without effect yet: `cache_from`, `cache_to`, `develop`\n")
+        .says("accepted without effect yet: `cache_from`, `cache_to`\n")
         .ok();
     machine
         .orc(&["exec", "web", "demo", "env", "GREETING"])

@@ -279,7 +279,7 @@ services:
     machine
         .orc(&["up", "-d", "--watch"])
         .exits(1)
-        .says("`--watch` is not supported yet")
+        .says("`--watch` needs the foreground")
         .says("hint");
     machine.leaves_nothing();
 }

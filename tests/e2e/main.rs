@@ -56,3 +56,4 @@ mod up;
 mod updates;
 mod upgrade;
 mod waiting;
+mod watching;

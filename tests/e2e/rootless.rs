@@ -1,4 +1,4 @@
-//! What differs for an ordinary user. Most other scenarios run as such a user, too; see `support/user.rs`.
+//! The differences for an ordinary user. Most other scenarios run as such a user, too; see `support/user.rs`.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
@@ -144,7 +144,7 @@ fn files_in_a_mounted_project_belong_to_the_user() {
     let machine = with_images("user-files");
     machine.file(
         "Dockerfile",
-        "FROM postgres:17\nRUN install -d -o 1000 -m 700 /home/app\nUSER 1000:1000\n",
+        "FROM postgres:17\nRUN install -d -o 1000 -m 700 /home/app\nUSER 1000:1000\nRUN --mount=target=/context,source=. touch /home/app/built\n",
     );
     machine.compose(&format!(
         "services:{DATABASE}
@@ -154,6 +154,10 @@ fn files_in_a_mounted_project_belong_to_the_user() {
     machine.run("up -d --wait db own").ok();
     machine.run("run --rm root").ok();
     machine.run("exec own touch /project/by-exec").ok();
+    assert_eq!(
+        machine.run("exec -u 0 own stat -c %u /home/app/built").ok(),
+        "1000"
+    );
     machine
         .run("exec -u 0 own touch /project/by-exec-root")
         .ok();
@@ -200,7 +204,10 @@ fn a_database_works_once_the_user_has_followed_the_advice() {
 fn what_needs_root_is_refused_before_anything_starts() {
     let machine = Machine::for_user("user-refusals");
     for (attribute, remedy) in [
-        ("ports: ['80:80']", "net.ipv4.ip_unprivileged_port_start=80"),
+        (
+            "ports: ['80:80']",
+            "sudo sysctl net.ipv4.ip_unprivileged_port_start=80",
+        ),
         ("mem_limit: 64m", "cgroup controller `memory`"),
         ("user: '200000'", "--add-subuids"),
     ] {

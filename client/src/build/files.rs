@@ -69,15 +69,6 @@ impl BuildOptions {
         Failure::Exit(1)
     }
 
-    /// `NAME.dockerignore` beside the Dockerfile replaces the `.dockerignore` of the context.
-    pub(super) fn read_ignore_file(&self, dockerfile: &Path, files: &dyn Files) -> String {
-        let mut own = dockerfile.as_os_str().to_owned();
-        own.push(".dockerignore");
-        let read = |path: &Path| files.read(path, DOCKERFILE_BYTES).ok();
-        let text = read(Path::new(&own)).or_else(|| read(&self.context.join(".dockerignore")));
-        String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
-    }
-
     /// Returns the ignore files of the additional contexts that have one.
     pub(super) fn read_context_ignore_files(
         &self,
@@ -107,4 +98,13 @@ impl BuildOptions {
             .display()
             .to_string()
     }
+}
+
+/// `NAME.dockerignore` beside the Dockerfile replaces the `.dockerignore` of the context.
+pub(crate) fn read_ignore_file(context: &Path, dockerfile: &Path, files: &dyn Files) -> String {
+    let mut own = dockerfile.as_os_str().to_owned();
+    own.push(".dockerignore");
+    let read = |path: &Path| files.read(path, DOCKERFILE_BYTES).ok();
+    let text = read(Path::new(&own)).or_else(|| read(&context.join(".dockerignore")));
+    String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
 }

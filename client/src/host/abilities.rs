@@ -87,6 +87,7 @@ fn limits(service: &Service) -> impl Iterator<Item = (&'static str, Option<&'sta
     let limits = resources
         .and_then(|resources| resources.limits.clone())
         .unwrap_or_default();
+    let reserved = resources.and_then(|resources| resources.reservations.as_ref()?.memory);
     let is_set = |number: Option<i64>| number.is_some_and(|number| number > 0);
     let has_bytes = |bytes: Option<compose_spec::Bytes>| bytes.is_some_and(|bytes| bytes.0 > 0);
     let has_share = |share: Option<f64>| share.is_some_and(|share| share > 0.0);
@@ -101,6 +102,11 @@ fn limits(service: &Service) -> impl Iterator<Item = (&'static str, Option<&'sta
             "deploy.resources.limits.memory",
             Some("memory"),
             has_bytes(limits.memory),
+        ),
+        (
+            "deploy.resources.reservations.memory",
+            Some("memory"),
+            has_bytes(reserved),
         ),
         ("cpus", Some("cpu"), has_share(service.cpus)),
         ("cpu_percent", Some("cpu"), has_share(service.cpu_percent)),
@@ -124,6 +130,7 @@ fn limits(service: &Service) -> impl Iterator<Item = (&'static str, Option<&'sta
             is_set(limits.pids),
         ),
         ("blkio_config", Some("io"), service.blkio_config.is_some()),
+        ("cgroup", None, service.cgroup.as_deref() == Some("host")),
         ("cgroup_parent", None, service.cgroup_parent.is_some()),
     ];
     all.into_iter()
@@ -210,11 +217,11 @@ fn only_for_root(project: &Project, service: &Service) -> Vec<(String, &'static 
     ];
     let used = attributes.into_iter().filter(|(.., is_used)| *is_used);
     used.map(|(path, what, _)| (path.to_owned(), what))
-        .chain(mounts_for_root(project, service))
+        .chain(resources_for_root(project, service))
         .collect()
 }
 
-fn mounts_for_root(project: &Project, service: &Service) -> Vec<(String, &'static str)> {
+fn resources_for_root(project: &Project, service: &Service) -> Vec<(String, &'static str)> {
     let mut found = Vec::new();
     for (index, mount) in service.volumes.iter().enumerate() {
         let options = mount
@@ -235,6 +242,30 @@ fn mounts_for_root(project: &Project, service: &Service) -> Vec<(String, &'stati
             .any(|kind| kind.ends_with("shared"))
         {
             found.push((format!("volumes.{index}"), "shared propagation"));
+        }
+        if mount
+            .bind
+            .as_ref()
+            .is_some_and(|bind| bind.recursive.as_deref() == Some("disabled"))
+        {
+            found.push((format!("volumes.{index}"), "`recursive: disabled`"));
+        }
+    }
+    let networks = service
+        .networks
+        .keys()
+        .filter_map(|name| Some((name, project.networks.get(name)?)));
+    for (name, network) in networks {
+        let is_routed = |(option, value): (&String, &String)| {
+            option.contains("gateway_mode") && !["nat", "isolated"].contains(&value.as_str())
+                || option.ends_with("enable_ip_masquerade")
+                    && ["false", "0"].contains(&value.as_str())
+        };
+        if network.driver_opts.iter().any(is_routed) {
+            found.push((
+                format!("networks.{name}"),
+                "networks without address translation",
+            ));
         }
     }
     found
@@ -265,7 +296,7 @@ mod tests {
                 "",
             ),
             ("user: '70001:70002'", ""),
-            ("user: nobody, devices: ['/dev/null:/dev/x:rwm']", ""),
+            ("user: daemon, devices: ['/dev/null:/dev/x:rwm']", ""),
             ("cpuset: '0'", "add `Delegate=cpuset`"),
             (
                 "deploy: {resources: {limits: {cpus: '0.5'}}}",
@@ -280,6 +311,7 @@ mod tests {
             ("group_add: ['90000']", "do not have the id 90000"),
             ("oom_score_adj: -5", "only root can use a negative"),
             ("devices: ['/dev/null:/dev/x:r']", "permissions of devices"),
+            ("deploy: {resources: {reservations: {memory: 1g}}}", ""),
             ("volumes: ['/a:/b:rshared']", "shared propagation"),
         ] {
             super::super::tests::expect_findings(attributes, expect, |loaded| {

@@ -2,6 +2,7 @@
 //! [`Report`](crate::report::Report).
 
 pub mod build;
+pub mod develop;
 pub mod down;
 pub mod images;
 pub mod import;

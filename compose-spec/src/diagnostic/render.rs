@@ -97,7 +97,19 @@ fn paragraph(out: &mut String, title: &str, escape: &str, text: &str, style: Sty
     out.push(':');
     let indent = title.len() + 2;
     let mut column = indent - 1;
-    for (index, word) in plain(text).split(' ').enumerate() {
+    let (text, mut in_command) = (plain(text), false);
+    // A command for the administrator stays on one line, so that it can be copied.
+    let words = text
+        .split(' ')
+        .fold(Vec::<String>::new(), |mut words, word| {
+            match words.last_mut().filter(|_| in_command) {
+                Some(command) => *command += &format!(" {word}"),
+                None => words.push(word.to_owned()),
+            }
+            in_command = word == "`sudo" || in_command && !word.contains('`');
+            words
+        });
+    for (index, word) in words.iter().enumerate() {
         let width = width_of(word);
         if index > 0 && column + 1 + width > WIDTH && !word.is_empty() {
             out.push('\n');

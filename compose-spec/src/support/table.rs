@@ -132,10 +132,7 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.deploy.restart_policy", Supported),
     ("services.*.deploy.rollback_config", Supported),
     ("services.*.deploy.update_config", Supported),
-    (
-        "services.*.develop",
-        NoEffect("orc does not watch source files"),
-    ),
+    ("services.*.develop", Supported),
     ("services.*.device_cgroup_rules", Supported),
     ("services.*.devices", Supported),
     ("services.*.dns", Supported),

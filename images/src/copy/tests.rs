@@ -206,7 +206,7 @@ fn existing_files_are_replaced_as_the_options_say() {
         (Replace::SameKind, whole("f"), "f", false),
         (Replace::SameKind, whole("f")[..2000].to_vec(), "f", true),
         (Replace::Files, whole("f")[..2000].to_vec(), "f", true),
-        (Replace::Files, whole("f"), "f/kept", false),
+        (Replace::Files, whole("f"), "f/kept", true),
         (Replace::Files, whole("d"), "d", false),
     ] {
         let to = tempfile::tempdir().unwrap();

@@ -7,7 +7,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
-use rustix::io::Errno;
 
 use super::EntryError;
 use super::holes::copy_with_holes;
@@ -41,12 +40,7 @@ impl Tree {
         let part = format!(".orc-{}-{number}~", std::process::id());
         let written = self.write(&parent, part.as_ref(), path, entry, data);
         let renamed = written.and_then(|()| {
-            let rename = || renameat(&*parent, &part, &*parent, name);
-            match rename() {
-                Err(Errno::ISDIR) => self.remove(&parent, name, path).map(|_| rename())?,
-                renamed => renamed,
-            }
-            .map_err(|error| self.entry_error(path, error))
+            renameat(&*parent, &part, &*parent, name).map_err(|error| self.entry_error(path, error))
         });
         renamed.inspect_err(|_| _ = unlinkat(&*parent, &part, AtFlags::empty()))
     }
@@ -77,16 +71,23 @@ impl Tree {
         rustix::fs::futimens(&file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
     }
 
-    /// Enforces [`Replace::SameKind`].
+    /// Refuses an entry that may not replace what has its name.
     pub(super) fn check_kind(&mut self, path: &LayerPath, is_directory: bool) -> Outcome {
-        let is_checked = self.options.replace == Replace::SameKind;
-        let Some((parent, name)) = path.split().filter(|_| is_checked) else {
+        let replace = self.options.replace;
+        let Some((parent, name)) = path.split().filter(|_| replace != Replace::Anything) else {
             return Ok(());
         };
-        let found = statat(&*self.parent(&parent)?, name, AtFlags::SYMLINK_NOFOLLOW);
+        let parent = self.parent(&parent)?;
+        let found = statat(&*parent, name, AtFlags::SYMLINK_NOFOLLOW);
+        let gives_way =
+            || replace == Replace::Files && unlinkat(&*parent, name, AtFlags::REMOVEDIR).is_ok();
         let reason = match found.map(|found| FileType::from_raw_mode(found.st_mode).is_dir()) {
-            Ok(true) if !is_directory => "cannot overwrite a directory with a non-directory",
-            Ok(false) if is_directory => "cannot overwrite a non-directory with a directory",
+            Ok(true) if !is_directory && !gives_way() => {
+                "cannot overwrite a directory with a non-directory"
+            }
+            Ok(false) if is_directory && replace == Replace::SameKind => {
+                "cannot overwrite a non-directory with a directory"
+            }
             _ => return Ok(()),
         };
         Err(EntryError::Rejected(reason.to_owned()))

@@ -50,6 +50,7 @@ pub(crate) mod version;
 pub(crate) mod volume;
 pub(crate) mod volumes;
 pub(crate) mod wait;
+pub(crate) mod watch;
 pub(crate) mod why;
 
 use crate::cli::{Cli, Command};
@@ -93,6 +94,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         }
         Command::Man(args) => completion::man(&args, output),
         Command::Up(args) => run_async(up::run(&args, global, output)),
+        Command::Watch(args) => run_async(watch::run(&args, global, output)),
         Command::Plan(args) => run_async(up::plan(args.into_inner(), global, output)),
         Command::Git(command) => run_async(git::run(&command, global, output)),
         Command::History(args) => run_async(history::run(&args, global, output)),
@@ -165,6 +167,7 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
                 | Rollback(_)
                 | Scale(_)
                 | Up(_)
+                | Command::Watch(_)
         )
         || matches!(
             command,
@@ -184,7 +187,7 @@ fn check_dry_run(command: &Command, global: &Global) -> Outcome {
         return Ok(());
     }
     Err(Failure::new("`--dry-run` does not work with this command").hint(
-        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rebalance`, `rollback` and `git add`",
+        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rebalance`, `rollback`, `watch` and `git add`",
     ))
 }
 

@@ -109,6 +109,11 @@ impl Output {
         raw::stdout(format!("{}\n", escape(text)).as_bytes());
     }
 
+    /// Prints a line of the result that begins with colors.
+    pub(crate) fn painted_line(&self, painted: &str, text: &str) {
+        raw::stdout(format!("{painted}{}\n", escape(text)).as_bytes());
+    }
+
     /// Prints additional information.
     pub(crate) fn note(&self, text: &str) {
         if self.mode != ProgressMode::Quiet {

@@ -23,7 +23,7 @@ use crate::spec::Protocol;
 /// The ports of the inner namespace that published ones lead to. The kernel takes its own from above them.
 const INNER_PORTS: std::ops::Range<u16> = 1_024..32_768;
 
-/// A protocol, an address of the host or all of them, and a port.
+/// A protocol, an address of the host (`None` means all), and a port.
 type Key = (Protocol, Option<IpAddr>, u16);
 
 struct Published {

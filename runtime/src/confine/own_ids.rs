@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
 
 use host_ops::abilities::Abilities;
@@ -19,7 +20,7 @@ use rustix::thread::{
 use super::caps::Caps;
 use super::{Process, failed};
 use crate::bundle::Failure;
-use crate::config::{ContainerConfig, MountSource};
+use crate::config::{ContainerConfig, Mount, MountSource};
 use crate::user::Ids;
 
 pub(super) const KEPT: Caps = Caps(
@@ -45,12 +46,14 @@ pub(crate) fn owner(
     let Some(ids) = abilities.ids else {
         return Ok((user.uid, user.gid));
     };
-    let has_host_files = config
-        .mounts
-        .iter()
-        .any(|mount| matches!(mount.source, MountSource::Bind { .. }));
-    let is_own =
-        user.uid == ids.own.0 && (has_host_files || ids.check(user.uid, user.gid).is_err());
+    let is_users = |mount: &Mount| match &mount.source {
+        MountSource::Bind { path, .. } => !fs::metadata(path).is_ok_and(|found| found.uid() != 0),
+        _ => false,
+    };
+    // The files that a build step writes must have the ids of the image.
+    let is_own = user.uid == ids.own.0
+        && !config.volatile
+        && (config.mounts.iter().any(is_users) || ids.check(user.uid, user.gid).is_err());
     let group = |gid| if is_own && gid == ids.own.1 { 0 } else { gid };
     let uid = if is_own { 0 } else { user.uid };
     // With a single id, the groups that an image lists for its user are left out.

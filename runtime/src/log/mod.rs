@@ -5,6 +5,7 @@
 //! line. The writer never renames a file: it starts a new one and removes the oldest. So readers need no lock, and
 //! can resume without gap or duplicate if they remember the last number.
 
+mod follow;
 mod forward;
 pub(crate) mod read;
 mod tail;

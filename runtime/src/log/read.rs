@@ -1,17 +1,15 @@
-//! Reads a container's log as a stream of lines. With `follow`, inotify reports new output, so nothing polls.
+//! Reads a container's log as a stream of lines. With `follow`, the kernel reports new output, so nothing polls.
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::io::Read;
+use std::path::PathBuf;
 
 use futures_util::stream::{self, Stream};
-use rustix::fs::inotify;
-use tokio::io::unix::AsyncFd;
 
+use super::follow::Follower;
 use super::tail::{last_number, number_before_tail, open};
 use super::{CHUNK, files, parse};
-use crate::asyncfd;
 use crate::error::{Error, Result};
 use crate::status::{LogLine, LogQuery};
 
@@ -34,7 +32,7 @@ pub(crate) fn lines(
 struct Reader {
     directory: PathBuf,
     query: LogQuery,
-    watch: Option<AsyncFd<std::os::fd::OwnedFd>>,
+    watch: Option<Follower>,
     /// The file being read and the number of its first record.
     current: Option<(u64, File)>,
     /// Bytes of a record that is not complete yet.
@@ -91,10 +89,10 @@ impl Reader {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if self.watch.is_none() || !self.directory.exists() {
-                return Ok(None);
+            match self.watch.as_mut().filter(|_| self.directory.exists()) {
+                Some(watch) => watch.changed().await,
+                None => return Ok(None),
             }
-            self.wait().await?;
         }
     }
 
@@ -104,8 +102,10 @@ impl Reader {
         if self.query.follow {
             std::fs::create_dir_all(&self.directory)
                 .map_err(Error::file("cannot create", &self.directory))?;
-            self.watch =
-                Some(watch(&self.directory).map_err(Error::file("cannot watch", &self.directory))?);
+            self.watch = Some(
+                Follower::new(&self.directory)
+                    .map_err(Error::file("cannot watch", &self.directory))?,
+            );
         } else {
             self.end = Some(last_number(&self.directory)?);
         }
@@ -171,40 +171,12 @@ impl Reader {
         );
         self.partial = rest;
     }
-
-    async fn wait(&self) -> Result<()> {
-        let Some(watch) = &self.watch else {
-            return Ok(());
-        };
-        let mut ready = watch
-            .readable()
-            .await
-            .map_err(Error::file("cannot watch", &self.directory))?;
-        let drained = ready.try_io(|fd| {
-            // The kind of event does not matter, because the files are read again.
-            let mut events = [0; 4096];
-            Ok(rustix::io::read(fd.get_ref(), &mut events)?)
-        });
-        match drained {
-            Ok(Err(error)) => Err(Error::file("cannot watch", &self.directory)(error)),
-            _ => Ok(()),
-        }
-    }
-}
-
-fn watch(directory: &Path) -> io::Result<AsyncFd<std::os::fd::OwnedFd>> {
-    use inotify::{CreateFlags, WatchFlags};
-    let fd = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-    inotify::add_watch(
-        &fd,
-        directory,
-        WatchFlags::MODIFY | WatchFlags::CREATE | WatchFlags::DELETE_SELF,
-    )?;
-    asyncfd::register(fd)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use futures_util::StreamExt;
 
     use super::*;

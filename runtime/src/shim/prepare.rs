@@ -219,7 +219,7 @@ fn enter_new_mount_namespace() -> io::Result<()> {
     )?)
 }
 
-/// Covers the host's cgroups with a read-only hierarchy of version 2. Only there does libcontainer go on without a cgroup.
+/// Covers the host's cgroups with a read-only hierarchy of version 2. Only there does libcontainer work without a cgroup.
 #[allow(unsafe_code)]
 pub(super) fn hide_cgroups() -> io::Result<()> {
     // SAFETY: the process has one thread.

@@ -92,8 +92,8 @@ impl Machine {
         );
         // Root writes the files of a scenario.
         let switch = format!(
-            "#!/bin/sh\nchown -hR --from=0 {USER}:{USER} {home}work\n\
-             PATH={home}bin:/run/setuid:$PATH USER=tester exec setpriv --reuid {USER} --regid {USER} --clear-groups \"$@\"\n"
+            "#!/bin/sh\n/bin/chown -hR --from=0 {USER}:{USER} {home}work; /bin/chown -fhR {USER} {home}work/etc; /bin/chown -f --from=0 {USER}:{USER} {home}data {home}data/run\n\
+             PATH={home}bin:/run/setuid:$PATH USER=tester exec /usr/bin/setpriv --reuid {USER} --regid {USER} --clear-groups \"$@\"\n"
         );
         let orc = format!(
             "#!/bin/sh\nexec {} {home}bin/orc \"$@\"\n",
@@ -114,6 +114,7 @@ impl Machine {
         // The user may be unable to reach the program, and in a user namespace, the host's setuid programs have no owner.
         self.shell(&format!(
             "set -e; cd {home}; mkdir bin /run/setuid; mount --bind '{programs}' bin
+             printf '[safe]\\ndirectory = *\\n' >.gitconfig
              install -m 4755 $(command -v newuidmap) $(command -v newgidmap) /run/setuid
              {{ grep -v ':x:{USER}:' /etc/passwd; echo tester:x:{USER}:{USER}::{home}:/bin/sh; }} >passwd; : >subids
              mount --bind passwd /etc/passwd; mount --bind subids /etc/subuid; mount --bind subids /etc/subgid"

@@ -84,7 +84,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(super) timestamps: bool,
     #[command(flatten)]
-    pub(super) later: UnsupportedFlags,
+    pub(super) later: RareFlags,
     /// Services to start, with their dependencies [default: all]
     pub(super) services: Vec<String>,
 }
@@ -108,19 +108,19 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     scale: Vec<(String, u32)>,
     #[command(flatten)]
-    later: UnsupportedFlags,
+    pub(super) later: RareFlags,
     /// Services to start, with their dependencies [default: all]
     services: Vec<String>,
 }
 
-/// Flags of docker compose for builds, and those that orc ignores or rejects.
+/// Flags of docker compose for builds, and those that orc ignores.
 #[derive(Debug, Default, clap::Args)]
-pub(super) struct UnsupportedFlags {
+pub(super) struct RareFlags {
     #[command(flatten)]
     pub(super) build: crate::command::build::BuildFlags,
-    /// Not supported yet: update containers when files change
-    #[arg(short, long, hide_short_help = true)]
-    watch: bool,
+    /// Update containers when their source files change, as `orc watch` does
+    #[arg(short, long)]
+    pub(super) watch: bool,
     /// Accepted for compatibility; has no effect
     #[arg(long, hide_short_help = true)]
     quiet_pull: bool,
@@ -130,23 +130,6 @@ pub(super) struct UnsupportedFlags {
     /// Accepted for compatibility; has no effect
     #[arg(long, hide_short_help = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     menu: Option<bool>,
-}
-
-impl UnsupportedFlags {
-    /// Rejects flags that would change the result.
-    fn check(&self) -> Outcome {
-        let flags = [(
-            self.watch,
-            "--watch",
-            "run `orc up -d --build` after a change: it replaces only what changed",
-        )];
-        match flags.into_iter().find(|(is_set, ..)| *is_set) {
-            Some((_, flag, hint)) => {
-                Err(Failure::new(format!("`{flag}` is not supported yet")).hint(hint))
-            }
-            None => Ok(()),
-        }
-    }
 }
 
 impl From<CreateArgs> for Args {
@@ -191,9 +174,12 @@ impl Args {
         }
     }
 
-    /// Rejects unsupported flags, and names that are not services of the file.
+    /// Rejects flags that conflict, and names that are not services of the file.
     pub(super) fn check(&self, known: &BTreeSet<String>) -> Outcome {
-        self.later.check()?;
+        if self.later.watch && (self.detach || self.wait || self.no_start) {
+            return Err(Failure::new("`--watch` needs the foreground")
+                .hint("run `orc watch` to watch without the logs"));
+        }
         let scaled = self.scale.iter().map(|(name, _)| ("--scale", name));
         let from = self
             .exit_code_from
@@ -327,7 +313,8 @@ mod tests {
         };
         check("--no-build --quiet-pull -y --menu=false", Ok(()));
         check("--build", Ok(()));
-        check("-w", Err("`--watch` is not supported yet"));
+        check("-w", Ok(()));
+        check("-dw", Err("`--watch` needs the foreground"));
         check(
             "--scale wbe=2",
             Err("`--scale wbe`: the file has no service `wbe`"),

@@ -7,10 +7,14 @@ mod plan;
 use std::collections::BTreeSet;
 
 use client::cluster::ApplyStack;
+use client::convergence::Convergence;
 use client::failure::{Failure, Outcome};
+use client::ops::develop::{self, Watched};
+use client::ops::images::BuildPolicy;
 use client::ops::up::{self, Options, Up};
 use client::ops::wait::WaitCondition;
 use client::stack_request::StackRequest;
+use client::watch::StackWatch;
 use compose_spec::Loaded;
 
 pub(crate) use args::{Args, CreateArgs, parse_scale};
@@ -27,11 +31,19 @@ pub(super) const INTERRUPTED: u8 = 130;
 
 /// Applies the stack. Then shows its logs, or waits until all services have started.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let options = args.options(global.dry_run);
+    let mut options = args.options(global.dry_run);
     let (mut request, loaded) = load(args, &options, global, output).await?;
     if request.put.partial && request.put.services.is_empty() {
         // Providers run all of the named services.
         return Ok(());
+    }
+    let watched = args
+        .later
+        .watch
+        .then(|| Watched::start(&loaded, &options, output))
+        .transpose()?;
+    if watched.as_ref().is_some_and(Watched::builds) {
+        options.images.build = BuildPolicy::Always;
     }
     let mut up = Up::prepare(&global.dirs()?, &mut request, &loaded, &options, output).await?;
     if global.dry_run {
@@ -47,8 +59,35 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if args.detach || args.wait || args.no_start {
         return start_in_background(&mut up, &condition, output).await;
     }
-    let options = attach_options(args, &request.put, &condition.names, output, since_ms);
-    attach::attach(&up.client, &mut up.watch, &condition, options, output).await
+    let shown = attach_options(args, &request.put, &condition.names, output, since_ms);
+    let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
+    let Some(watched) = watched else {
+        return attached.await;
+    };
+    let (to_load, options) = (
+        project::runnable_request(global, &args.services)?,
+        develop::Options {
+            up: options,
+            prune: true,
+        },
+    );
+    let mut started = StackWatch::open(&mut up.client.clone(), &request.put.spec.name.0).await?;
+    let watching = async {
+        // Until then, the progress has the terminal.
+        while matches!(
+            condition.convergence(started.view()),
+            Convergence::Pending { .. }
+        ) && !condition.is_stalled(started.view())
+        {
+            started.changed().await?;
+        }
+        super::watch::follow(watched, up.client.clone(), &to_load, &options, output).await
+    };
+    tokio::select! {
+        biased;
+        ended = attached => ended,
+        ended = watching => ended,
+    }
 }
 
 /// Waits until the services have started. Ctrl-C ends only the wait.
@@ -112,6 +151,7 @@ fn attach_options(
             timestamps: args.timestamps,
         },
         since_ms,
+        outlasts_exits: args.later.watch,
         attached,
         stopped: named,
         abort: match (args.abort_on_container_failure, &args.exit_code_from) {

@@ -1,0 +1,224 @@
+//! The actions that follow a change: rebuilding a service, and running a command in a container.
+
+use std::cell::RefCell;
+use std::sync::OnceLock;
+
+use api::node::{ExecStart, WindowSize};
+use cluster::view::TaskView;
+use compose_spec::{Diagnostic, Hook, Loaded};
+
+use super::Context;
+use crate::Client;
+use crate::build::{BuildOptions, link_builds};
+use crate::exec_session::{Console, Kind, Session};
+use crate::failure::{Failure, Outcome};
+use crate::files::DiskFiles;
+use crate::limits::BUILD_LINE_BYTES;
+use crate::ops::build::build_all;
+use crate::ops::up::{self, Options, Up};
+use crate::project;
+use crate::report::Report;
+use crate::stack_request::StackRequest;
+
+/// Passes on only mistakes in files. Progress and notes would repeat those of the start.
+pub(super) struct Mistakes<'a> {
+    output: Option<&'a dyn Report>,
+    first: OnceLock<String>,
+}
+
+impl<'a> Mistakes<'a> {
+    pub(super) fn new(context: &Context<'a>) -> Self {
+        Self {
+            output: (!context.options.up.images.quiet_build).then_some(context.output),
+            first: OnceLock::new(),
+        }
+    }
+
+    /// Gives a failure that was reported as a mistake the message of that.
+    fn explain(&self, failure: Failure) -> Failure {
+        match (failure, self.first.get()) {
+            (Failure::Exit(_), Some(message)) => Failure::new(message),
+            (failure, _) => failure,
+        }
+    }
+}
+
+impl Report for Mistakes<'_> {
+    fn note(&self, _: &str) {}
+
+    fn warning(&self, _: &str) {}
+
+    fn diagnostics(&self, diagnostics: &[Diagnostic], loaded: &Loaded) {
+        if let Some(error) = diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
+            self.first.get_or_init(|| error.message.clone());
+            self.output
+                .inspect(|output| output.diagnostics(diagnostics, loaded));
+        }
+    }
+}
+
+/// A service whose image was built again.
+pub(super) struct Built {
+    request: StackRequest,
+    loaded: Loaded,
+    options: Options,
+    /// The id of the image before.
+    former: Option<String>,
+}
+
+/// Builds the image of a service from the files as they are now. This changes no container.
+pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built> {
+    let (output, mut client) = (Mistakes::new(context), context.client.clone());
+    let (services, start) = (vec![service.to_owned()], &context.options.up);
+    let mut options = Options {
+        services: services.clone(),
+        stop: start.stop.clone(),
+        no_deps: start.no_deps,
+        ..Options::default()
+    };
+    options.scale.extend(
+        start
+            .scale
+            .get_key_value(service)
+            .map(|(name, count)| (name.clone(), *count)),
+    );
+    let to_load = compose_spec::LoadRequest {
+        services,
+        ..context.to_load.clone()
+    };
+    let (request, loaded) = up::load(&to_load, &options, |_| Ok(()), &output)
+        .await
+        .map_err(|failure| output.explain(failure))?;
+    let mut project = loaded
+        .project_for_builds()
+        .unwrap_or(project::project(&loaded)?)
+        .clone();
+    link_builds(&loaded, &mut project, &DiskFiles::default());
+    let builds = Vec::from_iter(BuildOptions::of_service(
+        &loaded,
+        &project,
+        service,
+        &DiskFiles::default(),
+    )?);
+    let name = builds
+        .first()
+        .and_then(|build| build.names.first())
+        .cloned()
+        .unwrap_or_default();
+    let former = client.images(Some(name)).await?.pop().map(|image| image.id);
+    build_all(&client, builds, true, &output)
+        .await
+        .0
+        .map_err(|failure| output.explain(failure))?;
+    Ok(Built {
+        request,
+        loaded,
+        options,
+        former,
+    })
+}
+
+impl Built {
+    /// Replaces the containers that have another image.
+    pub(super) async fn apply(mut self, context: &Context<'_>) -> Outcome {
+        let output = Mistakes::new(context);
+        let mut up = Up::prepare(
+            &context.client.dirs,
+            &mut self.request,
+            &self.loaded,
+            &self.options,
+            &output,
+        )
+        .await?;
+        up.apply(&self.request, &output).await?;
+        up.wait(&up.condition(&self.request.put, &self.options), &output)
+            .await?;
+        if let Some(former) = self.former.filter(|_| context.options.prune)
+            && up
+                .client
+                .images(Some(former.clone()))
+                .await?
+                .iter()
+                .all(|image| image.references.is_empty())
+        {
+            // A container may still use it.
+            let _ = up.client.remove_images(vec![former], false).await;
+        }
+        Ok(())
+    }
+}
+
+/// Shows what a command prints, line by line.
+struct Printer<'a> {
+    output: &'a dyn Report,
+    rest: RefCell<Vec<u8>>,
+}
+
+impl Console for Printer<'_> {
+    type Raw = ();
+
+    fn raw(&self) -> Outcome {
+        Ok(())
+    }
+
+    fn size(&self) -> Option<WindowSize> {
+        None
+    }
+
+    fn input(&self) -> impl tokio::io::AsyncRead + Send + Unpin + 'static {
+        tokio::io::empty()
+    }
+
+    fn stdout(&self, bytes: &[u8]) {
+        let mut rest = self.rest.borrow_mut();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            rest.extend(part);
+            if part.ends_with(b"\n") || rest.len() > BUILD_LINE_BYTES {
+                self.output
+                    .line(String::from_utf8_lossy(&std::mem::take(&mut *rest)).trim_end());
+            }
+        }
+    }
+
+    fn stderr(&self, bytes: &[u8]) {
+        self.stdout(bytes);
+    }
+}
+
+pub(super) async fn exec(
+    client: &Client,
+    task: &TaskView,
+    hook: &Hook,
+    output: &dyn Report,
+) -> Outcome {
+    let variable = |(name, value): (&String, &Option<String>)| {
+        Some(format!(
+            "{name}={}",
+            value.clone().or_else(|| project::variable(name))?
+        ))
+    };
+    let args = hook.command.clone().unwrap_or_default();
+    let command = args.join(" ");
+    let start = ExecStart {
+        task: task.task.id.to_string(),
+        args,
+        env: hook.environment.iter().filter_map(variable).collect(),
+        user: hook.user.clone(),
+        working_dir: hook.working_dir.clone(),
+        privileged: hook.privileged,
+        ..ExecStart::default()
+    };
+    let printer = Printer {
+        output,
+        rest: RefCell::default(),
+    };
+    let session = Session::open(&client.at(task).await?, Kind::Exec, start).await?;
+    let code = session.run_or_detach(&printer, &[], false).await?;
+    if !printer.rest.borrow().is_empty() {
+        printer.stdout(b"\n");
+    }
+    match code.unwrap_or_default() {
+        0 => Ok(()),
+        code => Err(Failure::new(format!("`{command}` exited with code {code}"))),
+    }
+}

@@ -1,0 +1,198 @@
+//! `orc watch`: copies changed files into containers, and restarts or rebuilds their services.
+//!
+//! One thread finds the changes ([`scan`]). Each service has a task that acts on them, so a long build holds up no other service.
+
+mod actions;
+mod copy;
+mod rules;
+mod scan;
+mod service;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use compose_spec::{LoadRequest, Loaded};
+use futures_util::future::try_join_all;
+use tokio::sync::{Notify, oneshot};
+
+use super::up;
+use crate::failure::{Failure, Outcome};
+use crate::report::Report;
+use crate::watch::StackWatch;
+use crate::{Client, project};
+use rules::{Action, Rule};
+use scan::Scanner;
+
+/// The options of a watch.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The options with which the services have started.
+    pub up: up::Options,
+    /// Removes the image that a rebuild has replaced.
+    pub prune: bool,
+}
+
+/// A step that a service has taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    Synced,
+    Restarted,
+    Ran,
+    Building,
+    Rebuilt,
+    Unchanged,
+    Failed,
+}
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Event<'a> {
+    pub service: &'a str,
+    pub step: Step,
+    pub took: Option<Duration>,
+    pub text: String,
+}
+
+/// The changes that a service has not looked at yet.
+#[derive(Default)]
+struct Inbox {
+    paths: Mutex<BTreeSet<PathBuf>>,
+    arrival: Notify,
+}
+
+impl Inbox {
+    fn add(&self, paths: &BTreeSet<PathBuf>) {
+        self.paths
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .extend(paths.iter().cloned());
+        self.arrival.notify_one();
+    }
+
+    fn take(&self) -> BTreeSet<PathBuf> {
+        std::mem::take(&mut self.paths.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    async fn filled(&self) {
+        self.arrival.notified().await;
+    }
+}
+
+/// The values that the tasks of all services share.
+struct Context<'a> {
+    client: Client,
+    stack: String,
+    directory: PathBuf,
+    to_load: &'a LoadRequest,
+    options: &'a Options,
+    output: &'a dyn Report,
+    show: &'a dyn Fn(&Event<'_>),
+}
+
+impl Context<'_> {
+    async fn open_watch(&self) -> Outcome<StackWatch> {
+        StackWatch::open(&mut self.client.clone(), &self.stack).await
+    }
+
+    /// Names the first file, and counts the others.
+    fn describe(&self, paths: &BTreeSet<PathBuf>) -> String {
+        let Some(first) = paths.iter().find(|path| !path.is_dir()).or(paths.first()) else {
+            return String::new();
+        };
+        let first = first
+            .strip_prefix(&self.directory)
+            .unwrap_or(first)
+            .display();
+        match paths.len() - 1 {
+            0 => first.to_string(),
+            more => format!("{first} and {more} more"),
+        }
+    }
+}
+
+/// Files that are being watched. Changes wait until [`Watched::follow`] acts on them.
+pub struct Watched {
+    rules: Vec<Rule>,
+    stack: String,
+    directory: PathBuf,
+    existing: BTreeSet<PathBuf>,
+    inboxes: Arc<BTreeMap<String, Inbox>>,
+    failure: oneshot::Receiver<Failure>,
+}
+
+impl Watched {
+    /// Checks the rules and starts watching. Call it before the services are built, so that no change is missed.
+    pub fn start(loaded: &Loaded, options: &up::Options, output: &dyn Report) -> Outcome<Self> {
+        let rules = rules::of_project(loaded, &options.services, options.images.build, output)?;
+        let directory = rules::real_path(&loaded.project_directory);
+        let (mut scanner, existing) = Scanner::start(rules.clone(), &directory)?;
+        let inboxes = Arc::new(BTreeMap::from_iter(
+            rules
+                .iter()
+                .map(|rule| (rule.service.clone(), Inbox::default())),
+        ));
+        let ((failed, failure), receivers) = (oneshot::channel(), inboxes.clone());
+        std::thread::spawn(move || {
+            while !failed.is_closed() {
+                match scanner.next() {
+                    Ok(paths) => receivers.values().for_each(|inbox| inbox.add(&paths)),
+                    Err(failure) => return drop(failed.send(failure)),
+                }
+            }
+        });
+        let stack = project::project(loaded)?.name.clone();
+        Ok(Self {
+            rules,
+            stack,
+            directory,
+            existing,
+            inboxes,
+            failure,
+        })
+    }
+
+    /// Returns the names of the services that have rules.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        self.inboxes.keys().map(String::as_str)
+    }
+
+    /// Returns whether a rule builds an image. Its files may have changed while nothing was watching.
+    pub fn builds(&self) -> bool {
+        self.rules.iter().any(|rule| rule.action == Action::Rebuild)
+    }
+
+    /// Acts on changes until the engine or the watch fails. `to_load` is loaded again for each rebuild.
+    pub async fn follow(
+        self,
+        client: Client,
+        to_load: &LoadRequest,
+        options: &Options,
+        output: &dyn Report,
+        show: &dyn Fn(&Event<'_>),
+    ) -> Outcome {
+        let context = Context {
+            client,
+            stack: self.stack,
+            directory: self.directory,
+            to_load,
+            options,
+            output,
+            show,
+        };
+        let workers = self.inboxes.iter().map(|(name, inbox)| {
+            let rules = self
+                .rules
+                .iter()
+                .filter(|rule| rule.service == *name)
+                .collect();
+            service::Worker::run(&context, name, rules, &self.existing, inbox)
+        });
+        tokio::select! {
+            ended = try_join_all(workers) => ended.map(drop),
+            failure = self.failure => Err(failure.unwrap_or(Failure::Exit(1))),
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! `orc watch`: saved files arrive in containers, which restart or are built again.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::Child;
+
+use crate::support::{Cluster, Machine, eventually};
+
+const SYNCED: &str = "services:
+  app:
+    image: orc/demo
+    command: demo sleep
+    user: '7:8'
+    scale: 2
+    develop: {watch: [{action: sync, path: src, target: /app/src, initial_sync: true, ignore: [node_modules/]}]}
+";
+
+/// A running command that watches.
+struct Watch<'a> {
+    machine: &'a Machine,
+    process: Child,
+    line: &'a str,
+}
+
+impl<'a> Watch<'a> {
+    fn start(machine: &'a Machine, line: &'a str) -> Self {
+        // The processes of a machine are found as descendants of its init process, which must inherit the engine.
+        machine.run("ls").ok();
+        let log = File::create(machine.work().with_file_name("watch.log")).unwrap();
+        let mut command = machine.orc_command(&Vec::from_iter(line.split(' ')));
+        let process = command
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn()
+            .unwrap();
+        let watch = Self {
+            machine,
+            process,
+            line,
+        };
+        watch.says("watching the files", 1);
+        watch
+    }
+
+    fn count(&self, text: &str) -> usize {
+        self.log().matches(text).count()
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.machine.work().with_file_name("watch.log")).unwrap()
+    }
+
+    fn says(&self, text: &str, times: usize) {
+        eventually(&format!("it says `{text}`"), || self.count(text) >= times);
+    }
+
+    fn pid(&self) -> u64 {
+        self.machine.pids_of(&format!("/orc {}", self.line))[0]
+    }
+
+    fn interrupt(mut self) -> Option<i32> {
+        self.machine.kill(self.pid(), "INT");
+        self.process.wait().unwrap().code()
+    }
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        assert!(!std::thread::panicking() || writeln!(std::io::stderr(), "{}", self.log()).is_ok());
+    }
+}
+
+/// Runs a script in the root directory of each container of the machine.
+fn inside(machine: &Machine, script: &str) -> String {
+    let pids = Vec::from_iter(machine.pids_of("demo sleep").iter().map(u64::to_string)).join(" ");
+    machine
+        .shell(&format!(
+            "for p in {pids}; do cd /proc/$p/root && {{ {script}; }}; done 2>&1"
+        ))
+        .stdout
+}
+
+fn arrives(machine: &Machine, script: &str, expect: &str, replicas: usize) {
+    eventually(&format!("`{script}` prints `{expect}`"), || {
+        inside(machine, script) == format!("{expect}\n").repeat(replicas)
+    });
+}
+
+#[test]
+fn every_way_of_saving_arrives_in_all_replicas() {
+    let machine = Machine::new("watch-saves");
+    machine.compose(SYNCED).file("src/a", "first\n");
+    machine
+        .shell("mkdir -p src/node_modules; cd src/node_modules; seq 500 | xargs mkdir")
+        .ok();
+    let watch = Watch::start(&machine, "watch");
+    let watches = format!("cat /proc/{}/fdinfo/* | grep -c ^inotify", watch.pid());
+    assert_eq!(machine.shell(&watches).ok(), "2");
+    let listing = "echo $(cd app/src && find . -mindepth 1 | sort) $(cat app/src/a)";
+    let git = "git -c user.name=dev -c user.email=dev@example.org -c safe.directory=*";
+    for (script, expect) in [
+        (":", "./a first"),
+        ("echo second >src/a", "./a second"),
+        (
+            "touch src/.a.swp src/4913; mv src/a src/a~; echo third >src/a",
+            "./a third",
+        ),
+        ("echo fourth >src/new; mv src/new src/a", "./a fourth"),
+        (
+            &format!(
+                "{git} init -q; {git} add src/a; {git} commit -qm one; mkdir -p src/d/e; touch src/d/e/f"
+            ),
+            "./a ./d ./d/e ./d/e/f fourth",
+        ),
+        ("mv src/d src/c", "./a ./c ./c/e ./c/e/f fourth"),
+        (
+            "ln -s f src/c/e/l; rm src/c/e/f",
+            "./a ./c ./c/e ./c/e/l fourth",
+        ),
+        (
+            "rm -r src/c; for n in $(seq 200); do echo $n >src/a; done",
+            "./a 200",
+        ),
+        (&format!("{git} checkout -q src/a"), "./a fourth"),
+    ] {
+        machine.shell(script).ok();
+        arrives(&machine, listing, expect, 2);
+    }
+    let owners = machine.run("cp app:/app - --index 1");
+    fs::write(machine.work().join("app.tar"), &owners.stdout).unwrap();
+    assert_eq!(
+        machine
+            .shell("tar --numeric-owner -tvf app.tar | cut -d' ' -f2 | sort -u")
+            .ok(),
+        "7/8"
+    );
+
+    let mut slow = File::create(machine.work().join("src/a")).unwrap();
+    slow.write_all(b"half").unwrap();
+    machine.file("src/later", "");
+    arrives(&machine, listing, "./a ./later fourth", 2);
+    slow.write_all(b" and whole").unwrap();
+    drop(slow);
+    arrives(&machine, listing, "./a ./later half and whole", 2);
+    assert_eq!((watch.count("failed"), watch.interrupt()), (0, Some(0)));
+    machine.leaves_nothing();
+}
+
+#[test]
+fn nothing_is_missed_by_stopped_or_new_containers_or_when_the_kernel_drops_events() {
+    let machine = Machine::new("watch-gaps");
+    machine
+        .compose(&SYNCED.replace("true", "false"))
+        .file("src/old", "")
+        .file("src/gone", "");
+    machine.run("watch --no-up").exits(1).says("is not running");
+    let watch = Watch::start(&machine, "watch");
+    machine.run("stop -t 0").ok();
+    machine.file("src/a", "while stopped\n");
+    watch.says("synced", 1);
+    machine.run("start").ok();
+    arrives(&machine, "cat app/src/*", "while stopped", 2);
+    machine
+        .run("up -d --force-recreate -t 0 --scale app=3")
+        .ok();
+    arrives(&machine, "cat app/src/*", "while stopped", 3);
+
+    machine.kill(watch.pid(), "STOP");
+    let flood = "cd src; for n in $(seq $(cat /proc/sys/fs/inotify/max_queued_events)); do : >4913; : >x~; done";
+    machine
+        .shell(&format!("{flood}; rm a; mkdir d; echo unseen >d/b"))
+        .ok();
+    machine.kill(watch.pid(), "CONT");
+    // `nsenter` has stopped with its child.
+    std::process::Command::new("sh")
+        .args(["-c", &format!("kill -CONT {}", watch.process.id())])
+        .status()
+        .unwrap();
+    arrives(
+        &machine,
+        "echo $(ls app/src) $(cat app/src/d/b)",
+        "d unseen",
+        3,
+    );
+    watch.interrupt();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_checkout_restarts_rebuilds_and_runs_a_command_once() {
+    let machine = Machine::new("watch-actions");
+    machine
+        .file("Dockerfile", "FROM orc/demo\nCOPY src/f1 /built\n")
+        .file("src/f1", "old");
+    let exec = "{command: demo env WORD, environment: {WORD: reloaded}, user: '7', working_dir: /etc, privileged: false}";
+    machine.compose(&format!(
+        "x-base: &base {{command: demo sleep, stop_grace_period: 0s}}
+services:
+  built: {{<<: *base, build: ., develop: {{watch: [{{action: rebuild, path: ., include: [src, Dockerfile]}}]}}}}
+  plain: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: restart, path: src}}]}}}}
+  again: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+restart, path: src, target: /src}}]}}}}
+  told: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+exec, path: src, target: /src, exec: {exec}}}]}}}}"
+    ));
+    let watch = Watch::start(&machine, "up --watch");
+    machine
+        .shell("cd src; for n in $(seq 2000); do echo new >f$n; done")
+        .ok();
+    let steps = [("rebuilt", 1), ("restarted", 2), ("reloaded", 1)];
+    steps
+        .iter()
+        .for_each(|(text, times)| watch.says(text, *times));
+    machine.run("exec built demo cat /built").says("new");
+    machine.run("exec again demo cat /src/f2000").says("new");
+
+    let running = machine.container("built")["ID"].clone();
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"exit\", \"3\"]\n",
+    );
+    watch.says("exited with code 3; the old container keeps running", 1);
+    assert_eq!(machine.container("built")["ID"], running);
+    assert_eq!(
+        steps.map(|(text, _)| (text, watch.count(text))),
+        steps,
+        "{}",
+        watch.log()
+    );
+    assert_eq!(watch.interrupt(), Some(130));
+    machine.leaves_nothing();
+}
+
+#[test]
+fn mistakes_are_explained_before_anything_starts() {
+    let machine = Machine::new("watch-mistakes");
+    machine
+        .shell("mkdir src; cd src; seq 20 | xargs mkdir")
+        .ok();
+    for (rule, expect) in [
+        ("", "there is nothing to watch"),
+        ("{action: rebuild, path: src}", "`rebuild` needs `build`"),
+        (
+            "{action: sync+exec, path: src, target: /a}",
+            "needs a command",
+        ),
+        (
+            "{action: sync, path: src/1, target: /a}",
+            "the service mounts it",
+        ),
+    ] {
+        machine.compose(&format!("services: {{app: {{image: orc/demo, volumes: [./src/1:/a], develop: {{watch: [{rule}]}}}}}}"));
+        machine.run("watch").exits(1).says(expect);
+    }
+    machine.compose(&SYNCED.replace("7:8", "0:0"));
+    let limited = format!(
+        "ln -s {} orc; unshare -Ur sh -c 'echo 9 >/proc/sys/user/max_inotify_watches; ./orc watch'",
+        env!("CARGO_BIN_EXE_orc")
+    );
+    machine
+        .shell(&format!("chown -R 0:0 . && {limited}"))
+        .exits(1)
+        .says("too many directories")
+        .says("max_user_watches");
+    assert_eq!(machine.engine(), None);
+}
+
+#[test]
+fn files_reach_the_replicas_on_all_nodes() {
+    let cluster = Cluster::new("watch-cluster", 1);
+    let manager = cluster.on(1);
+    manager.compose(SYNCED).file("src/a", "first\n");
+    let watch = Watch::start(manager, "watch");
+    manager.file("src/b", "second\n");
+    (1..=2).for_each(|node| arrives(cluster.on(node), "cat app/src/*", "first\nsecond", 1));
+    watch.interrupt();
+}
