@@ -51,13 +51,10 @@ pub fn user_name() -> String {
     if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
         return user;
     }
-    let id = id.as_raw().to_string();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let mut users = users
-        .lines()
-        .map(|line| line.split(':').collect::<Vec<_>>());
-    let user = users.find(|fields| fields.get(2) == Some(&id.as_str()));
-    user.map_or_else(|| format!("user {id}"), |fields| fields[0].to_owned())
+    // The engine of an ordinary user is root in its namespace.
+    let outside = host_ops::user_namespace::Ids::of_process().filter(|_| id.is_root());
+    let id = outside.map_or(id.as_raw(), |ids| ids.own.0);
+    host_ops::names::field_of(id, 0).unwrap_or_else(|| format!("user {id}"))
 }
 
 /// The services of a stack with their specs, and with the ids of their images if they are known.

@@ -59,6 +59,10 @@ impl Namespaces {
             Some(shim) => join(shim, Kind::USER)
                 .and_then(|()| user_namespace::unshare_mounts())
                 .doing(doing)?,
+            // Root of a user namespace, such as that of `orc unshare`, has its ids already.
+            None if rustix::process::geteuid().is_root() => {
+                user_namespace::unshare_mounts().doing(doing)?
+            }
             None => create()?,
         }
         Ok(Self {
@@ -105,10 +109,7 @@ pub fn relay_main(args: Vec<OsString>) -> i32 {
     agent::leave_unit(std::process::id(), &Abilities::detect());
     privileges::raise_open_files();
     let listener = io::stdin().as_fd().try_clone_to_owned();
-    let served = listener.and_then(|listener| {
-        relay::serve(&run, listener.into(), || {
-            agent::open_any_shim(&run).is_some()
-        })
-    });
+    let served = listener
+        .and_then(|listener| relay::serve(&run, listener.into(), || agent::open_any_shim(&run)));
     i32::from(served.is_err())
 }

@@ -50,7 +50,9 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
     let _unit = ShutdownUnit::start(dirs);
     let namespaces = Namespaces::enter(dirs)?;
     if namespaces.has_stranded_containers {
-        tracing::warn!("the relay was killed while no engine ran; restarting all containers");
+        tracing::warn!(
+            "the relay was killed while no engine ran; the containers continue as after a reboot"
+        );
         crate::shutdown::stop_containers(dirs, &id)?;
     }
     let mut engine = Engine {

@@ -23,7 +23,7 @@ pub fn home_of(uid: u32) -> Option<String> {
 }
 
 /// Returns a field of a user's line in `/etc/passwd`, counted from 0.
-pub(crate) fn field_of(uid: u32, field: usize) -> Option<String> {
+pub fn field_of(uid: u32, field: usize) -> Option<String> {
     let (users, uid) = (
         std::fs::read_to_string("/etc/passwd").ok()?,
         uid.to_string(),

@@ -5,13 +5,13 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::lchown;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use host_ops::user_namespace::Ids;
-use rustix::fs::{Gid, Uid, XattrFlags, fsetxattr, lgetxattr, lremovexattr};
+use rustix::fs::{Gid, Uid, XattrFlags, fsetxattr, getxattr, lremovexattr};
 
 /// Like the user of a process, this is the same for all its stores and volumes.
 static IDS: LazyLock<Option<Ids>> = LazyLock::new(Ids::of_process);
@@ -62,12 +62,17 @@ pub(crate) fn restore(store: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             let found = fs::symlink_metadata(&path)?;
-            if let Some((uid, gid)) =
-                remembered(&path).filter(|(uid, gid)| available(*uid, *gid).is_ok())
+            if let Some((uid, gid)) = remembered(&path)
+                .filter(|(uid, gid)| !found.is_symlink() && available(*uid, *gid).is_ok())
             {
+                let file = fs::File::open(&path)?;
+                let attributes = crate::xattr::portable(&file)?;
                 lchown(&path, Some(uid), Some(gid))?;
-                // A new owner clears the setuid bits.
+                // A new owner clears the setuid bits and the capabilities.
                 fs::set_permissions(&path, found.permissions())?;
+                for (name, value) in attributes {
+                    fsetxattr(&file, name, &value, XattrFlags::empty())?;
+                }
                 lremovexattr(&path, ATTRIBUTE)?;
             }
             directories.extend(found.is_dir().then_some(path));
@@ -76,9 +81,15 @@ pub(crate) fn restore(store: &Path) -> io::Result<()> {
     fs::remove_file(mark)
 }
 
+/// Returns the owner that an open file could not get.
+pub(crate) fn intended(file: &impl AsRawFd) -> Option<(u32, u32)> {
+    IDS.filter(|ids| ids.is_single())?;
+    remembered(format!("/proc/self/fd/{}", file.as_raw_fd()).as_ref())
+}
+
 fn remembered(path: &Path) -> Option<(u32, u32)> {
     let mut value = [0; 24];
-    let length = lgetxattr(path, ATTRIBUTE, &mut value[..]).ok()?;
+    let length = getxattr(path, ATTRIBUTE, &mut value[..]).ok()?;
     let (uid, gid) = str::from_utf8(&value[..length]).ok()?.split_once(':')?;
     uid.parse().ok().zip(gid.parse().ok())
 }

@@ -191,8 +191,8 @@ fn unknown_word<'a>(program: &Command, line: &'a str) -> Option<&'a str> {
         } else if command.has_subcommands() {
             // A word in capitals stands for any command.
             return word.starts_with(char::is_lowercase).then_some(word);
-        } else if matches!(command.get_name(), "exec" | "run") {
-            // The rest belongs to the program in the container.
+        } else if matches!(command.get_name(), "exec" | "run" | "unshare") {
+            // The rest belongs to another program.
             return None;
         }
     }
@@ -232,7 +232,7 @@ fn all_commands_in_documents_exist() {
                 .and_then(|line| unknown_word(&program, line.split(')').next()?));
             // These are named as missing, or are not commands for users.
             let word =
-                word.filter(|word| !["watch", "shim", "init", "compose", "->"].contains(word));
+                word.filter(|word| !["shim", "init", "compose", "->"].contains(word));
             wrong.extend(word.map(|word| format!("{}: `{word}` in `{typed}`", path.display())));
         }
     }

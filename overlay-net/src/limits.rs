@@ -76,8 +76,11 @@ pub const RELAY_CONNECTIONS: usize = 8_192;
 /// UDP flows that the relay carries at a time for one port, and to other hosts; a further one replaces the oldest.
 pub const RELAY_FLOWS: usize = 2_048;
 
-/// The buffer of each direction of a relayed connection, in bytes.
-pub const RELAY_BUFFER: usize = 128 * 1024;
+/// The most bytes of a relayed connection that are on their way in one direction.
+pub const RELAY_BUFFER: usize = 1 << 20;
+
+/// Buffers of that size that the relay keeps for later.
+pub const RELAY_IDLE_PIPES: usize = 4;
 
 /// How long the relay may take to start or to answer.
 pub const RELAY_ANSWER: Duration = Duration::from_secs(30);

@@ -132,6 +132,11 @@ fn ports_outlive_the_engine_and_come_back_after_the_relay_is_killed() {
     machine.run("ps").ok();
     machine.answers("127.0.0.1:8080");
     assert_eq!(machine.pids_of("demo serve").len(), 1);
+    machine.kill_engine();
+    machine.kill(machine.pids_of("demo serve")[0], "KILL");
+    eventually("the relay exits with the last container", || {
+        machine.pids_of("orc relay").is_empty()
+    });
     machine.run("stop -t 1").ok();
     machine.run("engine stop").ok();
     machine.run("start").ok();
@@ -188,6 +193,12 @@ fn a_database_works_once_the_user_has_followed_the_advice() {
         .run("run --rm -u postgres db true")
         .says("containers have only id 0")
         .says("orc engine shutdown");
+    machine.file(
+        "Dockerfile",
+        "FROM scratch\nCOPY --chown=5:6 Dockerfile /\n",
+    );
+    let layers = "orc image build -qt own . >&2; orc image save own | tar -x; for blob in blobs/*/*; do tar -tvf $blob || true; done";
+    machine.as_user(layers).says(" 5/6 ");
     machine.give_subordinate_ids();
     machine.run("engine shutdown").ok();
     machine.run("up -d --wait").never_says("warning").ok();

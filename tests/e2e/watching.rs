@@ -26,13 +26,14 @@ impl<'a> Watch<'a> {
     fn start(machine: &'a Machine, line: &'a str) -> Self {
         // The processes of a machine are found as descendants of its init process, which must inherit the engine.
         machine.run("ls").ok();
-        let log = File::create(machine.work().with_file_name("watch.log")).unwrap();
+        let log = File::create(machine.work().with_file_name("watch.log"))
+            .expect("the command and its log work");
         let mut command = machine.orc_command(&Vec::from_iter(line.split(' ')));
         let process = command
-            .stdout(log.try_clone().unwrap())
+            .stdout(log.try_clone().expect("the command and its log work"))
             .stderr(log)
             .spawn()
-            .unwrap();
+            .expect("the command and its log work");
         let watch = Self {
             machine,
             process,
@@ -47,7 +48,8 @@ impl<'a> Watch<'a> {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.machine.work().with_file_name("watch.log")).unwrap()
+        fs::read_to_string(self.machine.work().with_file_name("watch.log"))
+            .expect("the command and its log work")
     }
 
     fn says(&self, text: &str, times: usize) {
@@ -60,7 +62,10 @@ impl<'a> Watch<'a> {
 
     fn interrupt(mut self) -> Option<i32> {
         self.machine.kill(self.pid(), "INT");
-        self.process.wait().unwrap().code()
+        self.process
+            .wait()
+            .expect("the command and its log work")
+            .code()
     }
 }
 
@@ -116,6 +121,18 @@ fn every_way_of_saving_arrives_in_all_replicas() {
         (
             "ln -s f src/c/e/l; rm src/c/e/f",
             "./a ./c ./c/e ./c/e/l fourth",
+        ),
+        (
+            "mkdir src/c/real; touch src/c/real/x; ln -s real src/c/lib; rm -r src/c/e",
+            "./a ./c ./c/lib ./c/real ./c/real/x fourth",
+        ),
+        (
+            "rm src/c/lib; mkdir src/c/lib; touch src/c/lib/y",
+            "./a ./c ./c/lib ./c/lib/y ./c/real ./c/real/x fourth",
+        ),
+        (
+            "rm -r src/c/lib; ln -s real src/c/lib; touch src/c/real/y",
+            "./a ./c ./c/lib ./c/real ./c/real/x ./c/real/y fourth",
         ),
         (
             "rm -r src/c; for n in $(seq 200); do echo $n >src/a; done",
@@ -182,7 +199,9 @@ fn nothing_is_missed_by_stopped_or_new_containers_or_when_the_kernel_drops_event
         "d unseen",
         3,
     );
-    watch.interrupt();
+    machine.run("down -t 0").ok();
+    watch.says("the stack was removed", 1);
+    assert!({ watch }.process.wait().unwrap().success());
     machine.leaves_nothing();
 }
 
@@ -196,7 +215,7 @@ fn a_checkout_restarts_rebuilds_and_runs_a_command_once() {
     machine.compose(&format!(
         "x-base: &base {{command: demo sleep, stop_grace_period: 0s}}
 services:
-  built: {{<<: *base, build: ., develop: {{watch: [{{action: rebuild, path: ., include: [src, Dockerfile]}}]}}}}
+  built: {{<<: *base, build: ., develop: {{watch: [{{action: rebuild, path: ., include: [src/f1, src/f2000, Dockerfile]}}, {{action: sync, path: src, target: /src}}]}}}}
   plain: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: restart, path: src}}]}}}}
   again: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+restart, path: src, target: /src}}]}}}}
   told: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+exec, path: src, target: /src, exec: {exec}}}]}}}}"
@@ -225,6 +244,12 @@ services:
         "{}",
         watch.log()
     );
+    let first = machine.pids_of("demo sleep");
+    machine.run("scale again=2 told=2").ok();
+    watch.says("restarted", 3);
+    watch.says("reloaded", 2);
+    let later = machine.pids_of("demo sleep");
+    assert!(first.len() == 4 && first.iter().all(|pid| later.contains(pid)));
     assert_eq!(watch.interrupt(), Some(130));
     machine.leaves_nothing();
 }

@@ -33,11 +33,18 @@ struct UserContext {
 impl Dirs {
     /// Returns the default directories of this user, or those of `--data-dir`.
     pub fn new(data_dir: Option<&Path>) -> Outcome<Self> {
+        // `su` keeps the variable of the former user.
+        let is_own = |dir: &PathBuf| {
+            dir.metadata()
+                .is_ok_and(|found| found.uid() == rustix::process::geteuid().as_raw())
+        };
         let context = UserContext {
             root: rustix::process::geteuid().is_root(),
             home: project::variable("HOME").map(PathBuf::from),
             data_home: project::variable("XDG_DATA_HOME").map(PathBuf::from),
-            runtime_dir: project::variable("XDG_RUNTIME_DIR").map(PathBuf::from),
+            runtime_dir: project::variable("XDG_RUNTIME_DIR")
+                .map(PathBuf::from)
+                .filter(is_own),
         };
         let data_dir = data_dir.map(std::path::absolute).transpose();
         let data_dir = data_dir.doing(|| "cannot find the current directory".to_owned())?;
@@ -108,12 +115,7 @@ impl Dirs {
                 .hint("set one with `--data-dir` or `ORC_DATA_DIR`")
         })?;
         let data = data_home.join("orc");
-        // `su` keeps the variable of the former user.
-        let is_usable = |dir: &&PathBuf| {
-            !dir.metadata()
-                .is_ok_and(|found| found.uid() != rustix::process::geteuid().as_raw())
-        };
-        Ok(match context.runtime_dir.as_ref().filter(is_usable) {
+        Ok(match &context.runtime_dir {
             Some(dir) => Self {
                 data,
                 run: dir.join("orc"),

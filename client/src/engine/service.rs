@@ -159,11 +159,7 @@ pub fn is_host_stopping() -> bool {
             .output()
     };
     Init::of_host() == Some(Init::Systemd)
-        && state().is_ok_and(|state| {
-            state.stdout
-                == b"stopping
-"
-        })
+        && state().is_ok_and(|state| state.stdout == b"stopping\n")
 }
 
 /// Detects the service manager by the files that it creates, as sd_booted(3) does.

@@ -49,6 +49,10 @@ impl<W: Write> Packer<'_, W> {
     ) -> io::Result<()> {
         let is_other_mount = self.mount.is_some_and(|mount| mount != stat.stx_mnt_id);
         let mut header = header(stat);
+        if let Some((uid, gid)) = crate::owners::intended(&file) {
+            header.set_uid(uid.into());
+            header.set_gid(gid.into());
+        }
         let kind = FileType::from_raw_mode(stat.stx_mode.into());
         if let Some(adjust) = self.adjust
             && !name.as_os_str().is_empty()

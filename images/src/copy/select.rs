@@ -310,5 +310,14 @@ fn create_directory(
         Some(gid),
         AtFlags::SYMLINK_NOFOLLOW,
     )?;
+    crate::owners::remember(
+        inside::open(
+            parent,
+            name,
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW,
+        )?,
+        owner.0,
+        owner.1,
+    );
     rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())
 }

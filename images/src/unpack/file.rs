@@ -3,10 +3,12 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Mode, OFlags, linkat, openat, renameat, statat, unlinkat,
+};
 
 use super::EntryError;
 use super::holes::copy_with_holes;
@@ -31,44 +33,54 @@ impl Tree {
             return Ok(());
         };
         let parent = self.parent(&parent)?;
+        let flags = OFlags::WRONLY | OFlags::CLOEXEC;
+        let create = |name: &OsStr, more| {
+            openat(&*parent, name, flags | more, Mode::RUSR | Mode::WUSR).map(File::from)
+        };
+        let new = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
         if self.options.replace == Replace::Anything {
             self.remove(&parent, name, path)?;
-            return self.write(&parent, name, path, entry, data);
+            let file = create(name, new).map_err(|e| self.entry_error(path, e))?;
+            return self.write(&file, path, entry, data);
         }
         // Programs that watch files ignore names with these ends.
         let number = PARTS.fetch_add(1, Ordering::Relaxed);
         let part = format!(".orc-{}-{number}~", std::process::id());
-        let written = self.write(&parent, part.as_ref(), path, entry, data);
-        let renamed = written.and_then(|()| {
-            renameat(&*parent, &part, &*parent, name).map_err(|error| self.entry_error(path, error))
+        // A file without a name leaves nothing after a crash. Overlays have had them since Linux 6.10.
+        let unnamed = create(".".as_ref(), OFlags::TMPFILE);
+        let needs_name = unnamed.is_ok();
+        let file = unnamed
+            .or_else(|_| create(part.as_ref(), new))
+            .map_err(|e| self.entry_error(path, e))?;
+        let renamed = self.write(&file, path, entry, data).and_then(|()| {
+            let by_descriptor = format!("/proc/self/fd/{}", file.as_raw_fd());
+            let named = if needs_name {
+                linkat(CWD, by_descriptor, &*parent, &part, AtFlags::SYMLINK_FOLLOW)
+            } else {
+                Ok(())
+            };
+            // Nothing can execute a file that is open for writing.
+            drop(file);
+            named
+                .and_then(|()| renameat(&*parent, &part, &*parent, name))
+                .map_err(|error| self.entry_error(path, error))
         });
         renamed.inspect_err(|_| _ = unlinkat(&*parent, &part, AtFlags::empty()))
     }
 
-    fn write(
-        &self,
-        parent: &OwnedFd,
-        name: &OsStr,
-        path: &LayerPath,
-        entry: &Entry,
-        data: &mut dyn Read,
-    ) -> Outcome {
-        let flags =
-            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = openat(parent, name, flags, Mode::RUSR | Mode::WUSR);
-        let file = File::from(file.map_err(|e| self.entry_error(path, e))?);
+    fn write(&self, file: &File, path: &LayerPath, entry: &Entry, data: &mut dyn Read) -> Outcome {
         let all_data = [(0, entry.size)];
         let parts = entry.sparse.as_deref().unwrap_or(&all_data);
         parts
             .iter()
-            .try_for_each(|(offset, length)| copy_with_holes(data, &file, *offset, *length))
+            .try_for_each(|(offset, length)| copy_with_holes(data, file, *offset, *length))
             .and_then(|()| file.set_len(entry.size))
             .map_err(|source| self.io_error(path, source))?;
         self.set_metadata(file.as_fd(), entry, path)?;
         if self.options.replace == Replace::Files {
             return Ok(());
         }
-        rustix::fs::futimens(&file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
+        rustix::fs::futimens(file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
     }
 
     /// Refuses an entry that may not replace what has its name.

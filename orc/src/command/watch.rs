@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .clone()
         .stack(&request.put.spec.name.0)
         .await?
-        .is_none()
+        .is_none_or(|view| view.services.is_empty())
     {
         return Err(
             Failure::new(format!("stack `{}` is not running", request.put.spec.name))
@@ -125,5 +125,7 @@ pub(super) async fn follow(
     };
     watched
         .follow(client, to_load, options, output, &show)
-        .await
+        .await?;
+    output.note("stopped watching: the stack was removed");
+    Ok(())
 }

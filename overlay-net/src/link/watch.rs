@@ -2,6 +2,7 @@
 //! changes, so there is no polling.
 
 use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -120,8 +121,8 @@ impl Drop for Watch {
 }
 
 #[allow(unsafe_code)]
-fn register(socket: Socket) -> io::Result<AsyncFd<Socket>> {
-    // SAFETY: a `Socket` owns its descriptor, always gives the same one, and closes it only when it is dropped,
+pub(crate) fn register<T: Into<OwnedFd> + AsRawFd>(socket: T) -> io::Result<AsyncFd<T>> {
+    // SAFETY: a type that converts into an `OwnedFd` owns its descriptor, always gives the same one, and closes it only when it is dropped,
     // which `AsyncFd` does after having deregistered it.
     Ok(unsafe { AsyncFd::register(socket) }?)
 }

@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 
 use super::cable::{self, INTERCEPTED, Outer, Way};
 use super::{tcp, udp};
-use crate::limits::PROXY_BACKLOG;
+use crate::limits::{PROXY_BACKLOG, RELAY_RETRY};
 use crate::link::sysctl;
+use crate::link::watch::register;
 use crate::spec::Protocol;
 
 /// The ports of the inner namespace that published ones lead to. The kernel takes its own from above them.
@@ -39,30 +40,57 @@ struct Relay {
     inner_ports: std::iter::Cycle<std::ops::Range<u16>>,
 }
 
-/// Runs the relay until the last engine has left, and `is_needed` returns false. An engine must be waiting at `listener`.
+/// Runs the relay until the last engine has left, and the last container. `any_container` returns a pidfd while there is one.
+/// An engine must be waiting at `listener`.
 pub fn serve(
     run_dir: &Path,
     listener: std::os::unix::net::UnixListener,
-    is_needed: impl Fn() -> bool,
+    any_container: impl Fn() -> Option<OwnedFd>,
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let listener = UnixListener::from_std(listener)?;
-        let (relay, _outward) = match start(run_dir) {
-            Ok((relay, outward)) => (Arc::new(Mutex::new(relay)), outward),
-            Err(reason) => return listener.accept().await?.0.write_all(format!("{reason}\n").as_bytes()).await,
-        };
-        let mut engines = JoinSet::new();
-        loop {
-            tokio::select! {
-                Ok((engine, _)) = listener.accept() => drop(engines.spawn(answer(engine, relay.clone()))),
-                Some(_) = engines.join_next() => if engines.is_empty() && !is_needed() {
-                    return std::fs::remove_file(super::socket_path(run_dir));
-                },
-                else => tokio::task::yield_now().await,
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let listener = UnixListener::from_std(listener)?;
+            let (relay, _outward) = match start(run_dir) {
+                Ok((relay, outward)) => (Arc::new(Mutex::new(relay)), outward),
+                Err(reason) => {
+                    return listener
+                        .accept()
+                        .await?
+                        .0
+                        .write_all(format!("{reason}\n").as_bytes())
+                        .await;
+                }
+            };
+            let (mut engines, mut is_first) = (JoinSet::new(), true);
+            loop {
+                let unused = async {
+                    while engines.join_next().await.is_some() {}
+                    while let Some(container) = any_container() {
+                        drop(register(container)?.readable().await?);
+                    }
+                    std::fs::remove_file(super::socket_path(run_dir))
+                };
+                let (engine, _) = tokio::select! {
+                    biased;
+                    engine = accept(&listener) => engine,
+                    removed = unused, if !std::mem::take(&mut is_first) => return removed,
+                };
+                engines.spawn(answer(engine, relay.clone()));
             }
+        })
+}
+
+async fn accept(listener: &UnixListener) -> (UnixStream, tokio::net::unix::SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(engine) => return engine,
+            // Descriptors or memory have run out, and nothing reports their return.
+            Err(_) => tokio::time::sleep(RELAY_RETRY).await,
         }
-    })
+    }
 }
 
 fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
@@ -76,10 +104,13 @@ fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
         listen(key, &Way::Out, &outer, &mut outward)
             .map_err(|error| format!("cannot listen for containers: {error}"))?;
     }
+    // The rules of a killed relay's ports stay until the engine replaces them, and must not get the connections of others.
+    let mut inner_ports = INNER_PORTS.cycle();
+    inner_ports.nth(std::process::id() as usize * 7_919 % INNER_PORTS.len());
     let relay = Relay {
         outer,
         published: BTreeMap::new(),
-        inner_ports: INNER_PORTS.cycle(),
+        inner_ports,
     };
     Ok((relay, outward))
 }

@@ -1,4 +1,4 @@
-//! The actions that follow a change: rebuilding a service, and running a command in a container.
+//! The actions that follow a change: rebuilding or restarting a service, and running a command in a container.
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
@@ -15,19 +15,20 @@ use crate::failure::{Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::limits::BUILD_LINE_BYTES;
 use crate::ops::build::build_all;
+use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::up::{self, Options, Up};
 use crate::project;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
 
 /// Passes on only mistakes in files. Progress and notes would repeat those of the start.
-pub(super) struct Mistakes<'a> {
+struct Mistakes<'a> {
     output: Option<&'a dyn Report>,
     first: OnceLock<String>,
 }
 
 impl<'a> Mistakes<'a> {
-    pub(super) fn new(context: &Context<'a>) -> Self {
+    fn new(context: &Context<'a>) -> Self {
         Self {
             output: (!context.options.up.images.quiet_build).then_some(context.output),
             first: OnceLock::new(),
@@ -146,6 +147,29 @@ impl Built {
         }
         Ok(())
     }
+}
+
+/// Restarts a service or a replica.
+pub(super) async fn restart(context: &Context<'_>, name: String) -> Outcome {
+    let stack = project::Stack {
+        name: context.stack.clone(),
+        ..Default::default()
+    };
+    let mut target = Target::find(
+        &context.client.dirs,
+        stack,
+        &[name],
+        OneOffs::Excluded,
+        false,
+    )
+    .await?;
+    target
+        .restart(
+            context.options.up.stop.clone(),
+            false,
+            &Mistakes::new(context),
+        )
+        .await
 }
 
 /// Shows what a command prints, line by line.

@@ -15,33 +15,40 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::scan::{open, stamp};
+use super::scan::{is_behind_link, open, stamp};
 use crate::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{WATCH_FILE_IN_MEMORY, WATCH_FILES_AT_ONCE};
 
-/// A path on the host, and its place in the container.
-pub(super) type Pair = (PathBuf, PathBuf);
+/// A changed path.
+#[derive(Clone)]
+pub(super) struct Change {
+    pub(super) path: PathBuf,
+    /// Its place in the container.
+    pub(super) target: PathBuf,
+    /// Whether a rule names it. The container may then have a link to a directory there.
+    pub(super) is_named: bool,
+}
 
 /// Copies or removes files. Returns those that failed, with the first reason. One that fails does not hold up the others.
 pub(super) async fn send(
     client: &mut Client,
     task: TaskId,
-    mut files: Vec<Pair>,
-) -> (Vec<Pair>, Option<Failure>) {
-    let is_gone = |(path, _): &Pair| {
-        fs::symlink_metadata(path).is_err_and(|error| {
-            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
-        })
+    mut files: Vec<Change>,
+) -> (Vec<Change>, Option<Failure>) {
+    let is_missing =
+        |error: io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    let is_gone = |change: &Change| {
+        fs::symlink_metadata(&change.path).is_err_and(is_missing) || is_behind_link(&change.path)
     };
     // A directory is removed after its content, and before a file takes its place.
     let mut steps = Vec::from_iter(
         files
-            .extract_if(.., |pair| is_gone(pair))
-            .map(|pair| (pair, true)),
+            .extract_if(.., |change| is_gone(change))
+            .map(|change| (change, true)),
     );
     steps.reverse();
-    steps.extend(files.into_iter().map(|pair| (pair, false)));
+    steps.extend(files.into_iter().map(|change| (change, false)));
     let (mut failed, mut reason) = (Vec::new(), None);
     let mut parts = Vec::from_iter(steps.chunks(WATCH_FILES_AT_ONCE).rev());
     while let Some(part) = parts.pop() {
@@ -52,16 +59,27 @@ pub(super) async fn send(
             let (first, second) = part.split_at(part.len() / 2);
             parts.extend([second, first]);
         } else {
-            failed.extend(part.iter().map(|(pair, _)| pair.clone()));
+            failed.extend(part.iter().map(|(change, _)| change.clone()));
             reason.get_or_insert(failure);
         }
     }
     (failed, reason)
 }
 
-async fn request(client: &mut Client, task: TaskId, steps: &[(Pair, bool)]) -> Outcome {
-    let (gone, present): (Vec<_>, Vec<_>) =
-        steps.iter().cloned().partition(|(_, is_gone)| *is_gone);
+async fn request(client: &mut Client, task: TaskId, steps: &[(Change, bool)]) -> Outcome {
+    // A new directory must not be filled through a link that had its name.
+    let is_new_directory = |change: &Change| {
+        !change.is_named && fs::symlink_metadata(&change.path).is_ok_and(|found| found.is_dir())
+    };
+    let gone = steps
+        .iter()
+        .filter(|(change, is_gone)| *is_gone || is_new_directory(change));
+    let present = Vec::from_iter(
+        steps
+            .iter()
+            .filter(|(_, is_gone)| !is_gone)
+            .map(|(change, _)| change.clone()),
+    );
     let target = CopyTarget {
         task: task.to_string(),
         path: "/".to_owned(),
@@ -70,8 +88,7 @@ async fn request(client: &mut Client, task: TaskId, steps: &[(Pair, bool)]) -> O
         to_user: true,
         replace: CopyReplace::Files.into(),
         removed: gone
-            .iter()
-            .map(|((_, target), _)| target.as_os_str().as_bytes().to_vec())
+            .map(|(change, _)| change.target.as_os_str().as_bytes().to_vec())
             .collect(),
     };
     let (parts, receiver) = mpsc::channel(2);
@@ -79,7 +96,7 @@ async fn request(client: &mut Client, task: TaskId, steps: &[(Pair, bool)]) -> O
         let mut archive = Builder::new(ChunkWriter::new(parts, |data| CopyPart {
             kind: Some(Kind::Data(data)),
         }));
-        for ((path, target), _) in &present {
+        for Change { path, target, .. } in &present {
             match add(
                 &mut archive,
                 path,

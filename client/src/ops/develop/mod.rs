@@ -164,7 +164,7 @@ impl Watched {
         self.rules.iter().any(|rule| rule.action == Action::Rebuild)
     }
 
-    /// Acts on changes until the engine or the watch fails. `to_load` is loaded again for each rebuild.
+    /// Acts on changes until the stack is removed, or the engine or the watch fails. `to_load` is loaded again for each rebuild.
     pub async fn follow(
         self,
         client: Client,

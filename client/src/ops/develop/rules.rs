@@ -24,6 +24,26 @@ pub(super) enum Action {
     Exec(Hook),
 }
 
+impl Action {
+    /// Returns why the service cannot take this step, with a hint.
+    fn mistake(&self, service: &Service, build: BuildPolicy) -> Option<(&str, &str)> {
+        match self {
+            Self::Rebuild if service.build.is_none() => Some((
+                "`rebuild` needs `build`",
+                "add `build`, or use `sync` or `restart`",
+            )),
+            Self::Rebuild if build == BuildPolicy::Never => Some((
+                "`rebuild` conflicts with `--no-build`",
+                "leave the flag out",
+            )),
+            Self::Exec(hook) if hook.command.is_none() => {
+                Some(("`sync+exec` needs a command", "add `exec: {command: ...}`"))
+            }
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
     pub(super) service: String,
@@ -65,21 +85,7 @@ pub(super) fn of_project(
                 ])
             };
             let rule = Rule::new(name, service, watch, &loaded.project_directory);
-            let mistake = match &rule.action {
-                Action::Rebuild if service.build.is_none() => Some((
-                    "`rebuild` needs `build`",
-                    "add `build`, or use `sync` or `restart`",
-                )),
-                Action::Rebuild if build == BuildPolicy::Never => Some((
-                    "`rebuild` conflicts with `--no-build`",
-                    "leave the flag out",
-                )),
-                Action::Exec(hook) if hook.command.is_none() => {
-                    Some(("`sync+exec` needs a command", "add `exec: {command: ...}`"))
-                }
-                _ => None,
-            };
-            if let Some((problem, hint)) = mistake {
+            if let Some((problem, hint)) = rule.action.mistake(service, build) {
                 findings.push(
                     Diagnostic::error(
                         Code::Value,

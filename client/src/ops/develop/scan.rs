@@ -33,6 +33,12 @@ pub(super) fn open(path: &Path) -> std::io::Result<File> {
         .open(path)
 }
 
+/// Returns whether a link has taken the place of a directory above the path.
+pub(super) fn is_behind_link(path: &Path) -> bool {
+    path.parent()
+        .is_some_and(|parent| parent.canonicalize().is_ok_and(|real| real != parent))
+}
+
 pub(super) struct Scanner {
     rules: Vec<Rule>,
     /// The directories in which the search for the rules' paths starts.
@@ -139,7 +145,8 @@ impl Scanner {
         }
         let found = fs::symlink_metadata(path)
             .ok()
-            .filter(|found| found.is_dir() || found.is_file() || found.is_symlink());
+            .filter(|found| found.is_dir() || found.is_file() || found.is_symlink())
+            .filter(|_| reason == Reason::Search || !is_behind_link(path));
         let (before, now) = (self.known.get(path).copied(), found.as_ref().map(stamp));
         if before == now && (now.is_none() || reason == Reason::Search && now != Some(None)) {
             return Ok(());

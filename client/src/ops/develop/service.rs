@@ -1,19 +1,19 @@
 //! Keeps the containers of one service up to date with its rules.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cluster::view::TaskView;
 use cluster::{ContainerState, TaskId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::actions::{self, Mistakes};
+use super::actions;
 use super::rules::{Action, Rule};
 use super::{Context, Inbox, Step, copy};
 use crate::failure::{Failure, Outcome};
 use crate::limits::{WATCH_MANY, WATCH_PATIENCE, WATCH_QUIET};
-use crate::ops::lifecycle::{OneOffs, Target};
+use crate::pick;
 use crate::watch::StackWatch;
 
 type Paths = BTreeSet<PathBuf>;
@@ -25,6 +25,8 @@ struct Backlog {
     /// Those that could not be copied. They are tried again when the container's state changes.
     failed: Paths,
     state: Option<ContainerState>,
+    /// The container is newer than some changes, whose actions have not run for it.
+    is_behind: bool,
 }
 
 pub(super) struct Worker<'a> {
@@ -34,16 +36,17 @@ pub(super) struct Worker<'a> {
     watch: StackWatch,
     /// All files that a new container needs.
     copied: Paths,
-    /// Those of them that the image lacks. A new container starts without them, so their actions are due again.
-    newer_than_image: Paths,
+    /// Those of them that have changed during the watch. A new container may start without them, so their actions are due for it.
+    changed: Paths,
     containers: BTreeMap<TaskId, Backlog>,
-    /// The changes whose action has not run, by rule.
-    due: BTreeMap<usize, Paths>,
-    /// The times of the first and the last of them.
-    burst: Option<(Instant, Instant)>,
+    /// The changes whose actions have not run, and since when.
+    due: Option<(Paths, Instant)>,
+    /// The time of the last change, and how many have come in a row.
+    burst: (Instant, usize),
 }
 
 impl<'a> Worker<'a> {
+    /// Works until the stack is removed.
     pub(super) async fn run(
         context: &'a Context<'a>,
         name: &'a str,
@@ -59,27 +62,33 @@ impl<'a> Worker<'a> {
         let mut worker = Self {
             watch: context.open_watch().await?,
             copied: existing.iter().filter(is_initial).cloned().collect(),
-            newer_than_image: Paths::new(),
+            changed: Paths::new(),
             containers: BTreeMap::new(),
-            due: BTreeMap::new(),
-            burst: None,
+            due: None,
+            burst: (Instant::now(), 0),
             context,
             name,
             rules,
         };
-        loop {
+        while worker
+            .watch
+            .view()
+            .is_some_and(|view| !view.services.is_empty())
+        {
             worker.follow_containers();
             worker.note(inbox.take());
             worker.copy().await;
+            worker.catch_up().await;
             let due_at = worker.due_at();
             tokio::select! {
                 biased;
                 // A steady writer must not put the actions off for ever.
-                () = inbox.filled(), if worker.burst.is_none_or(|(first, _)| first.elapsed() < WATCH_PATIENCE) => {}
+                () = inbox.filled(), if worker.due.as_ref().is_none_or(|(_, since)| since.elapsed() < WATCH_PATIENCE) => {}
                 changed = worker.watch.changed() => changed?,
                 () = tokio::time::sleep_until(due_at.unwrap_or_else(Instant::now)), if due_at.is_some() => worker.act().await?,
             }
         }
+        Ok(())
     }
 
     fn tasks(&self) -> impl Iterator<Item = &TaskView> {
@@ -101,19 +110,18 @@ impl<'a> Worker<'a> {
             )
         }));
         self.containers.retain(|task, _| states.contains_key(task));
-        if states
-            .keys()
-            .any(|task| !self.containers.contains_key(task))
-        {
-            let paths = self.newer_than_image.clone();
-            self.schedule(&paths, |rule, path| rule.target_of(path).is_some());
-        }
         for (task, state) in states {
-            let new = || Backlog {
-                waiting: self.copied.clone(),
+            let backlog = self.containers.entry(task).or_insert_with(|| Backlog {
+                // Removing such a path would remove the file that the link leads to.
+                waiting: self
+                    .copied
+                    .iter()
+                    .filter(|path| !super::scan::is_behind_link(path))
+                    .cloned()
+                    .collect(),
+                is_behind: !self.changed.is_empty(),
                 ..Backlog::default()
-            };
-            let backlog = self.containers.entry(task).or_insert_with(new);
+            });
             if std::mem::replace(&mut backlog.state, state) != state {
                 backlog.waiting.append(&mut backlog.failed);
             }
@@ -121,36 +129,40 @@ impl<'a> Worker<'a> {
     }
 
     fn note(&mut self, mut paths: Paths) {
-        self.schedule(&paths, Rule::matches);
+        let now = Instant::now();
+        paths.retain(|path| self.rules.iter().any(|rule| rule.matches(path)));
+        if !paths.is_empty() {
+            let before = if self.burst.0.elapsed() < WATCH_QUIET[1] {
+                self.burst.1
+            } else {
+                0
+            };
+            self.burst = (now, before + paths.len());
+        }
+        let has_action = |path: &&PathBuf| {
+            self.rules
+                .iter()
+                .any(|rule| rule.action != Action::Nothing && rule.matches(path))
+        };
+        for path in paths.iter().filter(has_action) {
+            self.due
+                .get_or_insert((Paths::new(), now))
+                .0
+                .insert(path.clone());
+        }
         paths.retain(|path| self.rules.iter().any(|rule| rule.target_of(path).is_some()));
         let backlogs = self
             .containers
             .values_mut()
             .map(|backlog| &mut backlog.waiting);
-        for list in backlogs.chain([&mut self.copied, &mut self.newer_than_image]) {
+        for list in backlogs.chain([&mut self.copied, &mut self.changed]) {
             list.extend(paths.iter().cloned());
         }
     }
 
-    fn schedule(&mut self, paths: &Paths, applies: impl Fn(&Rule, &std::path::Path) -> bool) {
-        let now = Instant::now();
-        for (index, rule) in self
-            .rules
-            .iter()
-            .enumerate()
-            .filter(|(_, rule)| rule.action != Action::Nothing)
-        {
-            for path in paths.iter().filter(|path| applies(rule, path)) {
-                self.due.entry(index).or_default().insert(path.clone());
-                self.burst.get_or_insert((now, now)).1 = now;
-            }
-        }
-    }
-
     fn due_at(&self) -> Option<Instant> {
-        let (first, last) = self.burst?;
-        let is_many = self.due.values().any(|paths| paths.len() >= WATCH_MANY);
-        Some((last + WATCH_QUIET[usize::from(is_many)]).min(first + WATCH_PATIENCE))
+        let ((_, since), (last, count)) = (self.due.as_ref()?, self.burst);
+        Some((last + WATCH_QUIET[usize::from(count >= WATCH_MANY)]).min(*since + WATCH_PATIENCE))
     }
 
     /// Sends all waiting files, to all containers at once.
@@ -164,22 +176,26 @@ impl<'a> Worker<'a> {
         let (rules, client) = (&self.rules, &self.context.client);
         let copies = self.tasks().filter_map(|view| {
             let paths = waiting.get(&view.task.id)?.iter();
-            let pairs = Vec::from_iter(paths.flat_map(|path| {
-                rules
-                    .iter()
-                    .filter_map(|rule| Some((path.clone(), rule.target_of(path)?)))
+            let changes = Vec::from_iter(paths.flat_map(|path| {
+                rules.iter().filter_map(|rule| {
+                    Some(copy::Change {
+                        target: rule.target_of(path)?,
+                        path: path.clone(),
+                        is_named: *path == rule.root,
+                    })
+                })
             }));
             Some(async move {
                 let result = match client.at(view).await {
-                    Ok(mut client) => copy::send(&mut client, view.task.id, pairs).await,
-                    Err(failure) => (pairs, Some(failure)),
+                    Ok(mut client) => copy::send(&mut client, view.task.id, changes).await,
+                    Err(failure) => (changes, Some(failure)),
                 };
                 (view.task.id, view.current, result)
             })
         });
         let (mut synced, mut reason) = (Paths::new(), None);
         for (task, is_current, (failed, failure)) in join_all(copies).await {
-            let failed = Paths::from_iter(failed.into_iter().map(|(path, _)| path));
+            let failed = Paths::from_iter(failed.into_iter().map(|change| change.path));
             synced.extend(waiting[&task].difference(&failed).cloned());
             self.containers
                 .entry(task)
@@ -197,39 +213,78 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Runs each action that is due once. A new container needs no restart.
+    /// Runs each action that is due once. New containers catch up by themselves.
     async fn act(&mut self) -> Outcome {
-        self.burst = None;
-        let due = Vec::from_iter(
-            std::mem::take(&mut self.due)
-                .into_iter()
-                .map(|(index, paths)| (&self.rules[index].action, paths)),
-        );
-        let paths_of = |wanted: Action| {
-            Paths::from_iter(
-                due.iter()
-                    .filter(|(action, _)| **action == wanted)
-                    .flat_map(|(_, paths)| paths.clone()),
-            )
+        let (paths, _) = self.due.take().unwrap_or((Paths::new(), Instant::now()));
+        let is_source = |path: &&PathBuf| {
+            self.rules
+                .iter()
+                .any(|rule| rule.action == Action::Rebuild && rule.matches(path))
         };
-        let (rebuild, restart) = (paths_of(Action::Rebuild), paths_of(Action::Restart));
-        let is_replaced = !rebuild.is_empty() && self.rebuild(&rebuild).await?;
-        if !restart.is_empty() && !is_replaced {
-            let start = Instant::now();
-            match self.restart().await {
+        let sources = Paths::from_iter(paths.iter().filter(is_source).cloned());
+        if sources.is_empty() || !self.rebuild(&sources).await? {
+            self.follow_up(&paths, Rule::matches, None).await;
+            self.watch = self.context.open_watch().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the actions of the copied files in new containers, once these are running.
+    async fn catch_up(&mut self) {
+        let running = Vec::from_iter(self.tasks().filter(|view| view.task.is_running()).cloned());
+        for view in &running {
+            if std::mem::take(&mut self.containers.entry(view.task.id).or_default().is_behind) {
+                self.follow_up(
+                    &self.changed,
+                    |rule, path| rule.target_of(path).is_some(),
+                    Some(view),
+                )
+                .await;
+            }
+        }
+    }
+
+    /// Restarts all containers or one, and runs commands in them, as the rules say that apply to these paths.
+    async fn follow_up(
+        &self,
+        paths: &Paths,
+        applies: impl Fn(&Rule, &Path) -> bool,
+        only: Option<&TaskView>,
+    ) {
+        let needs_restart = |path: &&PathBuf| {
+            self.rules
+                .iter()
+                .any(|rule| rule.action == Action::Restart && applies(rule, path))
+        };
+        let (start, reasons) = (
+            Instant::now(),
+            Paths::from_iter(paths.iter().filter(needs_restart).cloned()),
+        );
+        if !reasons.is_empty() {
+            let name = only.map_or(self.name.to_owned(), |view| {
+                pick::replica_name(self.name, view.task.slot)
+            });
+            match actions::restart(self.context, name).await {
                 Ok(()) => self.show(
                     Step::Restarted,
                     Some(start),
-                    self.context.describe(&restart) + " changed",
+                    self.context.describe(&reasons) + " changed",
                 ),
                 Err(failure) => self.fail(failure),
             }
-            self.watch = self.context.open_watch().await?;
         }
-        for (action, _) in &due {
-            let Action::Exec(hook) = action else { continue };
+        for rule in self
+            .rules
+            .iter()
+            .filter(|rule| paths.iter().any(|path| applies(rule, path)))
+        {
+            let Action::Exec(hook) = &rule.action else {
+                continue;
+            };
             let (start, Context { client, output, .. }) = (Instant::now(), self.context);
-            let running = self.tasks().filter(|view| view.task.is_running());
+            let running = self.tasks().filter(|view| {
+                view.task.is_running() && only.is_none_or(|only| only.task.id == view.task.id)
+            });
             let results =
                 join_all(running.map(|view| actions::exec(client, view, hook, *output))).await;
             let command = hook.command.clone().unwrap_or_default().join(" ");
@@ -242,30 +297,6 @@ impl<'a> Worker<'a> {
                 Err(failure) => self.fail(failure),
             }
         }
-        Ok(())
-    }
-
-    async fn restart(&self) -> Outcome {
-        let (context, names) = (self.context, [self.name.to_owned()]);
-        let stack = crate::project::Stack {
-            name: context.stack.clone(),
-            ..Default::default()
-        };
-        let mut target = Target::find(
-            &context.client.dirs,
-            stack,
-            &names,
-            OneOffs::Excluded,
-            false,
-        )
-        .await?;
-        target
-            .restart(
-                context.options.up.stop.clone(),
-                false,
-                &Mistakes::new(context),
-            )
-            .await
     }
 
     /// Returns whether the containers were replaced.
@@ -302,9 +333,6 @@ impl<'a> Worker<'a> {
             ),
             Err(failure) => self.fail(failure),
         }
-        self.newer_than_image.clear();
-        self.follow_containers();
-        self.copy().await;
         Ok(is_replaced)
     }
 
