@@ -231,8 +231,7 @@ fn all_commands_in_documents_exist() {
                 .strip_prefix("orc ")
                 .and_then(|line| unknown_word(&program, line.split(')').next()?));
             // These are named as missing, or are not commands for users.
-            let word =
-                word.filter(|word| !["shim", "init", "compose", "->"].contains(word));
+            let word = word.filter(|word| !["shim", "init", "compose", "->"].contains(word));
             wrong.extend(word.map(|word| format!("{}: `{word}` in `{typed}`", path.display())));
         }
     }

@@ -222,7 +222,7 @@ services:
     ));
     let watch = Watch::start(&machine, "up --watch");
     machine
-        .shell("cd src; for n in $(seq 2000); do echo new >f$n; done")
+        .shell("cd src; setpriv --reuid $(stat -c %u .) sh -c 'for n in $(seq 2000); do echo new >f$n; done'")
         .ok();
     let steps = [("rebuilt", 1), ("restarted", 2), ("reloaded", 1)];
     steps

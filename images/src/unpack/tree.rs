@@ -28,6 +28,8 @@ pub(super) struct Tree {
     /// Modification times of directories. They are set at the end, because creating a file changes the time of its
     /// directory.
     dir_times: Vec<(LayerPath, (i64, u32))>,
+    /// Directories that are closed to their owner, with their modes. Only root could fill them afterwards.
+    closed: Vec<(LayerPath, u32)>,
     pub(super) bytes: u64,
     pub(super) options: UnpackOptions,
     /// Hard links set owner and mode of their file, as in Docker. Layers are trusted to repeat those of the file.
@@ -62,6 +64,7 @@ impl Tree {
             lower: Vec::new(),
             last_parent: None,
             dir_times: Vec::new(),
+            closed: Vec::new(),
             bytes: 0,
             options: UnpackOptions::default(),
             links_have_metadata: true,
@@ -110,6 +113,11 @@ impl Tree {
                     .map_err(Error::file("cannot set times in", &self.display_path))?;
             }
         }
+        while let Some((path, mode)) = self.closed.pop() {
+            if let Ok(dir) = self.open_in_root(&path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
+                rustix::fs::fchmod(&dir, Mode::from_raw_mode(mode)).map_err(Error::file("cannot set modes in", &self.display_path))?;
+            }
+        }
         Ok(())
     }
 
@@ -122,6 +130,10 @@ impl Tree {
             }
         };
         self.set_metadata(dir.as_fd(), entry, path)?;
+        if entry.mode & 0o700 != 0o700 && !rustix::process::geteuid().is_root() {
+            rustix::fs::fchmod(&*dir, Mode::RWXU).map_err(|e| self.entry_error(path, e))?;
+            self.closed.push((path.clone(), entry.mode));
+        }
         self.dir_times.push((path.clone(), entry.mtime));
         Ok(())
     }

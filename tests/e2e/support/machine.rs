@@ -95,7 +95,7 @@ impl Machine {
             .join("../examples/stacks")
             .join(name);
         machine
-            .shell(&format!("cp -a '{}/.' .", dir.display()))
+            .shell(&format!("cp -a --no-preserve=ownership '{}/.' .", dir.display()))
             .ok();
         machine
     }
