@@ -100,6 +100,8 @@ pub struct MemberConfig {
     pub control: SocketAddr,
     /// The address at which other nodes deliver the packets of containers (UDP).
     pub data: SocketAddr,
+    /// Encrypts those packets.
+    pub wireguard: wireguard::PrivateKey,
 }
 
 /// Why an agent cannot start.
@@ -238,6 +240,10 @@ fn net_config(config: &AgentConfig) -> overlay_net::NetConfig {
         run_dir: config.run_dir.clone(),
         engine_id: config.engine_id.clone(),
         is_relayed: !config.abilities.is_root(),
+        key: config
+            .member
+            .as_ref()
+            .map(|member| member.wireguard.clone()),
     }
 }
 
@@ -337,7 +343,7 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
     machine.describe()
 }
 
-pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device, relay};
+pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device, relay, wireguard};
 pub use runtime::{has_shims, leave_unit, open_any_shim};
 
 pub(crate) use images::chain;

@@ -42,6 +42,7 @@ impl Machine {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             port_problems: Vec::new(),
             provides: Vec::new(),
+            wireguard_key: member.map(|member| member.wireguard.public().to_string()),
         }
     }
 
@@ -52,6 +53,8 @@ impl Machine {
             read("/proc/net/ipv6_route"),
         );
         let mut addresses: BTreeSet<IpAddr> = local_v4(&read("/proc/net/fib_trie"))
+            // The reserved range has the addresses inside WireGuard.
+            .filter(|address| address.octets()[0] < 240)
             .map(IpAddr::V4)
             .collect();
         addresses.extend(local_v6(&v6).map(IpAddr::V6));

@@ -101,12 +101,10 @@ impl Peers {
         self.members.subscribe()
     }
 
-    /// Returns the names of the nodes whose engines answer, but whose containers cannot be reached.
-    pub(crate) async fn blocked(&self) -> Vec<String> {
+    /// Returns the problems of the ways to all other nodes.
+    pub(crate) async fn path_problems(&self, net: &overlay_net::Net) -> Vec<String> {
         let nodes = self.nodes().clone();
-        let check = |node: NodeAddresses| async move {
-            reach::is_blocked(&node).await.then_some(node.name)
-        };
+        let check = |node: NodeAddresses| async move { reach::path_problem(net, &node).await };
         let checked = stream::iter(nodes.into_values())
             .map(check)
             .buffered(PEERS_AT_ONCE);

@@ -2,45 +2,34 @@
 //! of the engines (TCP).
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::view::NodeAddresses;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use overlay_net::{Net, PathProblem};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::limits::{PEER_ANSWER_MS, PORT_PROBE_ATTEMPTS, PORT_PROBE_MS};
 
-/// The time for each attempt, in milliseconds. The first ones may fail because the nodes have just learned each other's
-/// addresses.
-const ATTEMPTS_MS: [u64; 9] = [2, 4, 8, 20, 40, 80, 200, 400, 800];
-/// Any port: a node accepts no connections at this address.
-const PORT: u16 = 9;
-
-/// Returns whether the engine of a node answers, but its containers cannot be reached.
-pub(crate) async fn is_blocked(node: &NodeAddresses) -> bool {
-    if answers(node.overlay).await {
-        return false;
-    }
+/// Returns why packets of containers do not reach a node whose engine answers: `cannot reach n2 on UDP port 4790`.
+pub(crate) async fn path_problem(net: &Net, node: &NodeAddresses) -> Option<String> {
+    let PathProblem { port, mtu, largest } = net.check_path(node.overlay, node.data.port()).await?;
     let limit = Duration::from_millis(PEER_ANSWER_MS);
-    let connected = timeout(limit, TcpStream::connect(node.control)).await;
-    matches!(connected, Ok(Ok(_)))
-}
-
-/// Returns whether a node answers at its address in the overlay network. It refuses the connection, which proves that
-/// packets arrive in both directions.
-async fn answers(node: Ipv4Addr) -> bool {
-    for time in ATTEMPTS_MS {
-        let end = Instant::now() + Duration::from_millis(time);
-        match timeout_at(end, TcpStream::connect((node, PORT))).await {
-            Ok(Ok(_)) => return true,
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
-            _ => sleep_until(end).await,
-        }
-    }
-    false
+    timeout(limit, TcpStream::connect(node.control))
+        .await
+        .ok()?
+        .ok()?;
+    let name = &node.name;
+    Some(match largest {
+        0 => format!("cannot reach {name} on UDP port {port}"),
+        _ => format!(
+            "loses large packets to {name} on UDP port {port}; lower the MTU of its network interface by {}, and restart its engine",
+            mtu - largest
+        ),
+    })
 }
 
 /// Returns whether a machine is alive. A refused connection proves that, too.

@@ -76,3 +76,6 @@ pub(crate) const WATCH_EVENTS: usize = 16_384;
 pub(crate) const WATCH_FILE_IN_MEMORY: usize = 8 << 20;
 /// Files that one request sends to a container.
 pub(crate) const WATCH_FILES_AT_ONCE: usize = 500;
+
+/// The most nodes of a cluster in which `cluster status` checks the ways between all pairs.
+pub(crate) const CHECKED_NODES: usize = 16;

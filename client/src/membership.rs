@@ -88,6 +88,36 @@ impl Client {
         Ok(reply.into_inner().warnings)
     }
 
+    /// Does the same for all nodes of a small cluster.
+    pub async fn blocked_links_of_all(&mut self) -> Outcome<Vec<String>> {
+        let nodes = self.cluster().await?.nodes;
+        let is_able = |view: &&NodeView| view.node.state == NodeState::Ready;
+        if nodes.len() > limits::CHECKED_NODES
+            || nodes
+                .iter()
+                .any(|view| view.node.description.wireguard_key.is_none())
+        {
+            return self.blocked_links().await;
+        }
+        let checks = nodes.iter().filter(is_able).map(async |view| {
+            let mut client = self.on(view.node.id);
+            let reply = client
+                .node
+                .check_paths(client.request(api::node::Done {}))
+                .await;
+            // A node that does not answer is reported as such.
+            let problems = reply
+                .map(|reply| reply.into_inner().problems)
+                .unwrap_or_default();
+            Vec::from_iter(
+                problems
+                    .iter()
+                    .map(|problem| format!("{} {problem}", view.node.name())),
+            )
+        });
+        Ok(futures_util::future::join_all(checks).await.concat())
+    }
+
     /// Returns whether the engine belongs to a worker, which shows only its own tasks.
     pub async fn is_worker(&mut self) -> bool {
         let this = self.describe().await;
@@ -303,6 +333,7 @@ pub(crate) mod tests {
     pub(crate) fn cluster(nodes: Vec<NodeView>) -> ClusterView {
         ClusterView {
             shortages: Vec::new(),
+            is_encrypted: false,
             id: "7c1f".into(),
             authority: String::new(),
             created_at: Timestamp(0),

@@ -69,6 +69,13 @@ impl Import {
         {
             return ClusterVersion::DOCKER_API;
         }
+        if self
+            .networks
+            .values()
+            .any(|network| network.spec.is_encrypted())
+        {
+            return ClusterVersion::ENCRYPTION;
+        }
         match self
             .homes
             .values()

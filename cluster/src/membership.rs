@@ -30,6 +30,9 @@ pub struct Cluster {
     /// The managers.
     #[serde(default)]
     pub managers: Managers,
+    /// Whether all traffic of containers between nodes is encrypted.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_encrypted: bool,
     /// When the cluster was created.
     pub created_at: Timestamp,
 }
@@ -191,6 +194,8 @@ pub enum MembershipAction {
         /// Whether the node itself leaves, so that it need not be down.
         leaving: bool,
     },
+    /// `orc cluster set --encrypted`.
+    SetEncrypted(bool),
     /// The last node leaves: the machine is a single one again, and keeps its stacks.
     Dissolve,
 }

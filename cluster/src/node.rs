@@ -64,6 +64,9 @@ pub struct NodeDescription {
     /// The needs of the cluster's services, and whether the machine meets each of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub provides: Vec<(HostNeed, bool)>,
+    /// The node's public key for WireGuard, in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wireguard_key: Option<String>,
 }
 
 /// Whether a node can be used.

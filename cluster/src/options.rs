@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use crate::{NetworkSpec, VolumeSpec};
 
+const ENCRYPTED: &str = "encrypted";
 const MTU: &str = "com.docker.network.driver.mtu";
 const ICC: &str = "com.docker.network.bridge.enable_icc";
 const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
@@ -66,6 +67,13 @@ pub(crate) struct EndpointOptions {
 }
 
 impl NetworkSpec {
+    /// Returns whether the network's traffic between nodes is encrypted. As in Swarm, the option needs no value.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        let value = self.compose.driver_opts.get(ENCRYPTED);
+        value.is_some_and(|value| !matches!(value.as_str(), "false" | "0"))
+    }
+
     /// Parses the network's driver options.
     ///
     /// # Errors
@@ -84,6 +92,9 @@ impl NetworkSpec {
             Some("false" | "0") => Ok(false),
             Some(_) => Err(invalid(name, "`true` or `false`")),
         };
+        if get(ENCRYPTED) != Some("") {
+            switch(ENCRYPTED)?;
+        }
         let mtu = get(MTU).map(|text| text.parse().ok().filter(|mtu| MTU_RANGE.contains(mtu)));
         let size = format!(
             "a number of bytes from {} to {}",

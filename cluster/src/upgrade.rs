@@ -23,6 +23,8 @@ impl ClusterVersion {
     pub const DATA: Self = Self(0, 2);
     /// Adds standalone containers, and the use of Docker's API by services.
     pub const DOCKER_API: Self = Self(0, 2);
+    /// Adds the keys of nodes for WireGuard, encrypted networks, and clients' addresses behind published ports.
+    pub const ENCRYPTION: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
 
@@ -105,6 +107,19 @@ impl ChangeKind {
         match self {
             Self::Once(_, kind) => kind.needed_version(),
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
+            Self::Membership(MembershipAction::SetEncrypted(_)) => ClusterVersion::ENCRYPTION,
+            Self::SetResource(ResourceAction::CreateNetwork(spec)) if spec.is_encrypted() => {
+                ClusterVersion::ENCRYPTION
+            }
+            Self::ApplyStack(request)
+                if request
+                    .spec
+                    .networks
+                    .values()
+                    .any(crate::NetworkSpec::is_encrypted) =>
+            {
+                ClusterVersion::ENCRYPTION
+            }
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(
                 ResourceAction::Container(..) | ResourceAction::GrantDockerApi(..),

@@ -4,6 +4,7 @@
 //! `client::engine`.
 
 mod forward;
+pub mod helpers;
 mod id_lock;
 mod idle;
 mod image_access;
@@ -18,4 +19,5 @@ pub mod serve;
 mod services;
 pub mod shutdown;
 mod uplink;
+mod wireguard_key;
 mod worker;

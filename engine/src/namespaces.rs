@@ -1,13 +1,10 @@
 //! Gives the engine of an ordinary user the namespaces in which that user is root. The relay keeps them between engines.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
 
-use agent::relay::{self, Connection};
+use agent::relay::Connection;
 use client::engine::dirs::Dirs;
-use client::engine::privileges;
 use client::failure::{Context, Failure, Outcome};
 use host_ops::abilities::Abilities;
 use host_ops::user_namespace;
@@ -98,18 +95,4 @@ fn check_data_directory(dirs: &Dirs) -> Outcome {
         dirs.data.display()
     ))
     .hint("choose a directory on a local disk with `ORC_DATA_DIR` or `--data-dir`"))
-}
-
-/// Runs the relay, and returns its exit code. The argument is the engine's run directory, and standard input its socket.
-pub fn relay_main(args: Vec<OsString>) -> i32 {
-    let run = PathBuf::from(args.into_iter().next().unwrap_or_default());
-    // Signals for the engine, its login or its unit must not reach the relay.
-    let _ = rustix::process::setsid();
-    let _ = rustix::thread::set_name(c"orc-relay");
-    agent::leave_unit(std::process::id(), &Abilities::detect());
-    privileges::raise_open_files();
-    let listener = io::stdin().as_fd().try_clone_to_owned();
-    let served = listener
-        .and_then(|listener| relay::serve(&run, listener.into(), || agent::open_any_shim(&run)));
-    i32::from(served.is_err())
 }

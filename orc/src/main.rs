@@ -2,7 +2,8 @@
 //!
 //! The same executable is also the engine (`orc engine run`), the process beside each container
 //! (`orc shim`), the init process inside a container (`orc init`), the link of an ordinary
-//! user's containers to the host's network (`orc relay`) and the tools of the built-in image (`demo`).
+//! user's containers to the host's network (`orc relay`), WireGuard where the kernel has none (`orc wireguard`)
+//! and the tools of the built-in image (`demo`).
 //! `main` decides which one to be before it starts a thread.
 
 mod attach;
@@ -34,7 +35,8 @@ fn main() -> ExitCode {
     match rest.first().map(OsString::as_os_str).map(OsStr::as_bytes) {
         Some(b"shim") => exit_code(runtime::shim_main(words())),
         Some(b"init") => exit_code(runtime::init_main(words())),
-        Some(b"relay") => exit_code(engine::namespaces::relay_main(words())),
+        Some(b"relay") => exit_code(engine::helpers::relay_main(words())),
+        Some(b"wireguard") => exit_code(engine::helpers::wireguard_main(words())),
         Some(b"demo") => demo::main(words()),
         _ => command_line(&program, rest),
     }

@@ -179,7 +179,7 @@ impl Host {
 
     fn add_port(&mut self, name: &str, network: &str, netns: &str, interface: &str) -> Result<()> {
         let bridge = self.bridge_index(network)?;
-        let mtu = self.wanted.networks[network].mtu.or(self.overlay_mtu());
+        let mtu = self.member_mtu(&self.wanted.networks[network]);
         let mac = plan::endpoint_mac(self.endpoint(netns, interface)?);
         let namespace = self.namespaces.open(netns)?;
         let peer = Peer {

@@ -127,6 +127,7 @@ mod tests {
             v6: None,
             internal: false,
             mtu: None,
+            is_encrypted: false,
             enable_icc: true,
             masquerade: true,
             reach4: Default::default(),

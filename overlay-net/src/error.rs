@@ -27,6 +27,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the message together with the system's.
+    pub(crate) fn with_cause(&self) -> String {
+        match std::error::Error::source(self) {
+            Some(source) => format!("{self}: {source}"),
+            None => self.to_string(),
+        }
+    }
+
     /// Creates an error from the failed action and the error of the kernel.
     pub(crate) fn system(action: impl Into<String>, source: impl Into<io::Error>) -> Error {
         Error::System {

@@ -91,6 +91,7 @@ impl Host {
         if !self.observed.bridges().is_empty() || self.overlay_mtu().is_some() {
             return Ok(());
         }
+        self.remove_overlay_remains()?;
         self.balancer.clear();
         self.relay_ports(&Default::default())?;
         self.refresh_observed()?;

@@ -20,6 +20,7 @@ use crate::plan::{self, NetOp, Observed, Wanted};
 use crate::relay::{self, Uplink};
 use crate::spec::{BalancerSpec, Conflict, EndpointSpec, Inventory, NetConfig, NetworkSpec};
 use crate::tables::{Changes, Tables};
+use crate::wireguard::WireGuard;
 use crate::{Error, Result, check};
 
 /// The networks of one engine on this host.
@@ -34,6 +35,7 @@ pub(crate) struct Host {
     pub(crate) journal: Journal,
     pub(crate) balancer: Balancer,
     pub(crate) overlay: Overlay,
+    pub(crate) wireguard: WireGuard,
     /// The relay, with the balancer that was last asked for.
     pub(crate) uplink: Option<(Uplink, Option<BalancerSpec>)>,
 }
@@ -62,6 +64,7 @@ impl Host {
             journal: Journal::new(&config.run_dir),
             balancer: Balancer::new(runtime),
             overlay: Overlay::default(),
+            wireguard: WireGuard::new(config),
             uplink: uplink.map(|uplink| (uplink, None)),
             names,
         };
@@ -235,7 +238,8 @@ impl Host {
     ) -> Result<(Vec<Conflict>, Vec<IpAddr>)> {
         let (relayed, mut conflicts) = self.relay_ports(wanted)?;
         let wanted = relayed.as_ref().unwrap_or(wanted);
-        let transition = self.begin_overlay(wanted)?;
+        let mut transition = self.begin_overlay(wanted)?;
+        conflicts.extend(transition.conflict.take());
         let outcome = self.balancer.change(wanted, &self.observed.bridges())?;
         let mut changes = self.overlay_changes(&transition);
         changes.extend(outcome.changes);

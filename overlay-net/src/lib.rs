@@ -28,6 +28,7 @@ mod spec;
 mod tables;
 #[cfg(test)]
 mod tests;
+pub mod wireguard;
 mod worker;
 
 pub use dns::hold_dns_queries;
@@ -35,8 +36,9 @@ pub use error::{Error, Result};
 pub use link::tunnel::has_vxlan;
 pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};
+pub use overlay::probe::PathProblem;
 pub use spec::{
     BalancerSpec, Conflict, DnsView, EndpointSpec, GatewayMode, Inventory, NetConfig, NetnsId,
     NetworkId, NetworkSpec, NetworkV4, NetworkV6, OverlaySpec, PortForward, PortOwner, Protocol,
-    RemoteTask, Vip, Zone,
+    RemoteNode, RemoteTask, Vip, Zone,
 };

@@ -90,3 +90,17 @@ pub const RELAY_RETRY: Duration = Duration::from_millis(100);
 
 /// How long a relayed connection may be silent before it is probed, and a UDP flow before it is forgotten.
 pub const RELAY_SILENCE: Duration = Duration::from_secs(120);
+
+/// The most other nodes with which tasks see the addresses of their clients. Each node adds routing rules, which the kernel
+/// reads one by one for each packet.
+pub const ANSWERED_NODES: usize = 256;
+
+/// The most new peers with which WireGuard shakes hands before there is traffic.
+pub const GREETED_PEERS: usize = 256;
+
+/// How long the process for WireGuard may take to start or to answer.
+pub const WIREGUARD_ANSWER: Duration = Duration::from_secs(10);
+
+/// The milliseconds for each attempt to reach another node. The first ones may fail because the nodes have just learned each
+/// other's addresses.
+pub const PATH_ATTEMPTS_MS: [u64; 9] = [2, 4, 8, 20, 40, 80, 200, 400, 800];

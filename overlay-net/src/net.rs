@@ -216,6 +216,15 @@ impl Net {
         self.worker.run(|host| Ok(host.forwarding_blocker())).await
     }
 
+    /// Checks that packets of all sizes reach the node with this address in the overlay. `port` is the overlay's.
+    pub async fn check_path(
+        &self,
+        node: std::net::Ipv4Addr,
+        port: u16,
+    ) -> Option<crate::PathProblem> {
+        crate::overlay::probe::check(&self.worker, node, port).await
+    }
+
     /// Returns a receiver that changes whenever the host's routes change.
     #[must_use]
     pub fn route_changes(&self) -> watch::Receiver<()> {

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 
+use crate::wireguard::{PrivateKey, PublicKey};
+
 /// The id of a network, chosen by the caller; at most [`crate::limits::MAX_ID`] bytes.
 pub type NetworkId = String;
 
@@ -23,6 +25,8 @@ pub struct NetConfig {
     pub engine_id: String,
     /// Keeps the networks behind the [relay](crate::relay), because this process may not change those of the host.
     pub is_relayed: bool,
+    /// The key of this node for encrypted traffic; `None` on a single machine.
+    pub key: Option<PrivateKey>,
 }
 
 /// A network on this host: a routed bridge with a gateway address.
@@ -40,6 +44,8 @@ pub struct NetworkSpec {
     pub internal: bool,
     /// Maximum packet size in bytes; `None` keeps the kernel's default of 1,500.
     pub mtu: Option<u32>,
+    /// Whether packets must leave room for encryption. [`OverlaySpec::encrypted`] decides which are encrypted.
+    pub is_encrypted: bool,
     /// Whether members can reach each other directly. Otherwise they only reach published ports and virtual addresses.
     pub enable_icc: bool,
     /// Whether outgoing packets get the address of the host.
@@ -150,24 +156,38 @@ pub struct BalancerSpec {
 /// The connection of this host to the other nodes of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OverlaySpec {
-    /// The address of this node inside the overlay. Connections that leave for other nodes' published backends come from
-    /// it.
+    /// The address of this node inside the overlay. Its own connections to other nodes come from it.
     pub address: Ipv4Addr,
     /// The address of this host that carries the traffic between nodes.
     pub underlay: IpAddr,
-    /// The UDP port of all nodes.
+    /// The UDP port of all nodes. Encrypted packets use the next one.
     pub port: u16,
-    /// The other nodes: overlay address to underlay address.
-    pub nodes: BTreeMap<Ipv4Addr, IpAddr>,
+    /// The other nodes, by their addresses inside the overlay.
+    pub nodes: BTreeMap<Ipv4Addr, RemoteNode>,
     /// The addresses of tasks on other nodes.
     pub tasks: BTreeMap<IpAddr, RemoteTask>,
+    /// The addresses of tasks, on any node, whose packets never travel in the clear.
+    pub encrypted: BTreeSet<IpAddr>,
+    /// Whether that holds for all packets.
+    pub encrypts_all: bool,
+}
+
+/// Another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteNode {
+    /// The address that carries its traffic.
+    pub underlay: IpAddr,
+    /// `None` if its release can neither encrypt, nor send answers back through the node that has accepted a connection.
+    pub key: Option<PublicKey>,
+    /// All addresses of its host.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// A task on another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteTask {
-    /// The underlay address of its node.
-    pub node: IpAddr,
+    /// The address of its node inside the overlay.
+    pub node: Ipv4Addr,
     /// The network whose members on this host can reach it directly; `None` if this host has no such network: then it is
     /// only a backend of published ports.
     pub network: Option<NetworkId>,

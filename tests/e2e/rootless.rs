@@ -172,9 +172,22 @@ fn files_in_a_mounted_project_belong_to_the_user() {
             .ok(),
         "1000\n1000:1000"
     );
-    machine.orc(&["exec", "own", "sh", "-c", "cd /home/app; mkdir d; touch d/f; chmod 555 d"]).ok();
+    machine
+        .orc(&[
+            "exec",
+            "own",
+            "sh",
+            "-c",
+            "cd /home/app; mkdir d; touch d/f; chmod 555 d",
+        ])
+        .ok();
     machine.run("cp own:/home/app/d closed").ok();
-    assert_eq!(machine.shell("stat -c %a closed; ls closed; chmod u+w closed").ok(), "555\nf");
+    assert_eq!(
+        machine
+            .shell("stat -c %a closed; ls closed; chmod u+w closed")
+            .ok(),
+        "555\nf"
+    );
     machine.as_user("cat pg/PG_VERSION").exits(1);
     assert_eq!(machine.run("unshare cat pg/PG_VERSION").ok(), "15");
     machine.leaves_nothing();

@@ -233,6 +233,7 @@ fn spec(addresses: NetworkV4) -> NetworkSpec {
         v6: None,
         internal: false,
         mtu: None,
+        is_encrypted: false,
         enable_icc: false,
         masquerade: true,
         reach4: GatewayMode::default(),

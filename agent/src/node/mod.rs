@@ -71,9 +71,9 @@ impl std::fmt::Debug for NodeService {
 }
 
 impl NodeService {
-    /// Returns the names of the nodes whose engines answer, but whose containers cannot be reached.
-    pub async fn blocked_nodes(&self) -> Vec<String> {
-        self.peers.blocked().await
+    /// Returns the problems of the ways to all other nodes, as sentences without their subject.
+    pub async fn path_problems(&self) -> Vec<String> {
+        self.peers.path_problems(&self.net).await
     }
 
     /// Returns the tasks, networks and volumes of this node with their current status. Returns nothing if the agent has
@@ -337,6 +337,11 @@ impl Node for NodeService {
         images::remove(images, request.into_inner())
             .await
             .map(Response::new)
+    }
+
+    async fn check_paths(&self, _: Request<Done>) -> Answer<api::node::CheckPathsReply> {
+        let problems = self.path_problems().await;
+        Ok(Response::new(api::node::CheckPathsReply { problems }))
     }
 
     async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {

@@ -751,6 +751,11 @@ pub struct CheckPortsReply {
     pub firewall_warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckPathsReply {
+    #[prost(string, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSendRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -1701,6 +1706,31 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "CheckPorts"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends packets of full size to all other nodes, on the ways that those of containers take.
+        pub async fn check_paths(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Done>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckPathsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/CheckPaths",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "CheckPaths"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1986,6 +2016,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::CheckPortsRequest>,
         ) -> std::result::Result<tonic::Response<super::CheckPortsReply>, tonic::Status>;
+        /// Sends packets of full size to all other nodes, on the ways that those of containers take.
+        async fn check_paths(
+            &self,
+            request: tonic::Request<super::Done>,
+        ) -> std::result::Result<tonic::Response<super::CheckPathsReply>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct NodeServer<T> {
@@ -3597,6 +3632,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckPortsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/CheckPaths" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckPathsSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::Done>
+                    for CheckPathsSvc<T> {
+                        type Response = super::CheckPathsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Done>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::check_paths(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckPathsSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

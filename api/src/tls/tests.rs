@@ -220,6 +220,7 @@ async fn a_replaced_authority_is_trusted_until_its_rotation_ends() {
         node_subnet: Default::default(),
         pool: None,
         tokens: Default::default(),
+        is_encrypted: false,
         former_nodes: Default::default(),
         managers: Default::default(),
         created_at: Default::default(),

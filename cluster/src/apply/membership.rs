@@ -68,6 +68,7 @@ impl Step<'_> {
                 force,
                 leaving,
             } => self.remove_node(node, lose_volumes, force, leaving),
+            MembershipAction::SetEncrypted(is_encrypted) => self.set_encrypted(is_encrypted),
             MembershipAction::Dissolve => self.dissolve(),
         }
     }

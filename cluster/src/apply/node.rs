@@ -111,6 +111,15 @@ impl Step<'_> {
         Ok(())
     }
 
+    pub(super) fn set_encrypted(&mut self, is_encrypted: bool) -> Result<(), Refusal> {
+        if std::mem::replace(&mut self.cluster()?.is_encrypted, is_encrypted) != is_encrypted {
+            Vec::from_iter(self.state.nodes.keys().copied())
+                .into_iter()
+                .for_each(|node| self.touch_member(node));
+        }
+        Ok(())
+    }
+
     pub(super) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {
         let member = &mut self.node(node)?.member;
         member.availability = Availability::Drained;

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::view::{Assignments, AssignmentsDelta, NodeAddresses, ServiceEndpoints, TaskEndpoint};
+use crate::view::{
+    Assignments, AssignmentsDelta, NodeAddresses, NodeLink, ServiceEndpoints, TaskEndpoint,
+};
 use crate::{
     DesiredState, Endpoint, Network, NetworkName, NodeId, NodeState, Service, ServiceKey,
     ServiceSpec, State, Task, Tracking, Version, Volume,
@@ -133,12 +135,18 @@ impl State {
 
     /// Returns the addresses of a node of the cluster. Nodes that have never had a session have none.
     pub(crate) fn node_addresses(&self, id: NodeId) -> Option<NodeAddresses> {
-        let node = self.cluster.as_ref().and(self.nodes.get(&id))?;
+        let (cluster, node) = self.cluster.as_ref().zip(self.nodes.get(&id))?;
+        let link = NodeLink {
+            key: node.description.wireguard_key.clone(),
+            encrypts_all: cluster.is_encrypted,
+            addresses: node.description.addresses.clone(),
+        };
         Some(NodeAddresses {
             name: node.name().to_owned(),
             overlay: node.member.overlay?,
             control: node.description.control?,
             data: node.description.data?,
+            link: Some(link).filter(|link| link.key.is_some() || link.encrypts_all),
         })
     }
 
@@ -155,6 +163,17 @@ impl State {
             if task.is_successor() || is_leaving && is_down {
                 endpoint.addresses.clear();
             }
+            let is_encrypted = |name: &&NetworkName| {
+                self.networks
+                    .get(*name)
+                    .is_some_and(|network| network.spec.is_encrypted())
+            };
+            endpoint.encrypted = endpoint
+                .addresses
+                .keys()
+                .filter(is_encrypted)
+                .cloned()
+                .collect();
         }
         endpoint
     }
@@ -211,6 +230,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
             .iter()
             .map(|e| (e.network.clone(), e.addresses()))
             .collect(),
+        encrypted: Vec::new(),
         running: task.is_serving(),
         ready: task.is_ready(),
     }

@@ -28,6 +28,9 @@ pub struct ClusterView {
     /// The settings of its certificates.
     #[serde(default)]
     pub certificates: CertificatesView,
+    /// See [`crate::Cluster::is_encrypted`].
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_encrypted: bool,
     /// The services that have fewer replicas than they should: `shop/web runs 1 of 3 replicas`.
     #[serde(default)]
     pub shortages: Vec<String>,
@@ -196,6 +199,7 @@ impl State {
             nodes,
             group: GroupView::default(),
             version: self.cluster_version,
+            is_encrypted: cluster.is_encrypted,
             shortages: self
                 .services()
                 .filter_map(|(key, service)| self.shortage(&key, service))

@@ -55,6 +55,20 @@ pub struct NodeAddresses {
     pub control: SocketAddr,
     /// The address for the packets of containers (UDP).
     pub data: SocketAddr,
+    /// `None` until the cluster has [`crate::ClusterVersion::ENCRYPTION`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<NodeLink>,
+}
+
+/// What nodes need to know of each other to encrypt, and to keep the addresses of clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeLink {
+    /// See [`crate::NodeDescription::wireguard_key`].
+    pub key: Option<String>,
+    /// See [`crate::Cluster::is_encrypted`].
+    pub encrypts_all: bool,
+    /// All addresses of the node's host.
+    pub addresses: Vec<std::net::IpAddr>,
 }
 
 /// The difference between two [`Assignments`] of a node.
@@ -129,6 +143,9 @@ pub struct TaskEndpoint {
     pub host_names: Vec<String>,
     /// The container's addresses.
     pub addresses: BTreeMap<NetworkName, Addresses>,
+    /// Those of its networks that are encrypted. Nodes that only publish its ports do not know them otherwise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub encrypted: Vec<NetworkName>,
     /// Whether the container runs.
     pub running: bool,
     /// Whether the container can receive new connections.

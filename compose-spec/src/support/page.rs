@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::values::{ALLOWED, KEYS, REFUSED_KEYS, VALUES};
+use super::values::{ALLOWED, KEYS, VALUES};
 use super::{Support, Target, entry_rule, status};
 use crate::format::{Object, PROJECT, Shape};
 use Support::{Planned, Refused, Requires, Supported};
@@ -93,9 +93,6 @@ fn values() -> String {
             ),
             *support,
         );
-    }
-    for (path, key, support) in REFUSED_KEYS {
-        row(&format!("{path}.{key}"), "any", *support);
     }
     for (path, _, support) in KEYS {
         row(&format!("{path}.*"), "other names", *support);

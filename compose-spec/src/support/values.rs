@@ -152,6 +152,7 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
     (
         "networks.*.driver_opts",
         &[
+            "encrypted",
             "com.docker.network.driver.mtu",
             "com.docker.network.bridge.enable_icc",
             "com.docker.network.bridge.enable_ip_masquerade",
@@ -160,7 +161,7 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
             "com.docker.network.bridge.host_binding_ipv4",
         ],
         Refused(
-            "a bridge takes `com.docker.network.driver.mtu` and, behind `com.docker.network.bridge.`, `enable_icc`, \
+            "a network takes `encrypted`, `com.docker.network.driver.mtu` and, behind `com.docker.network.bridge.`, `enable_icc`, \
              `enable_ip_masquerade`, `gateway_mode_ipv4`, `gateway_mode_ipv6` and `host_binding_ipv4`; its name \
              cannot be changed",
         ),
@@ -205,13 +206,6 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
         Refused("the driver `local` takes `type`, `o` and `device`"),
     ),
 ];
-
-/// Keys that are rejected for a reason of their own.
-pub(super) const REFUSED_KEYS: &[(&str, &str, Support)] = &[(
-    "networks.*.driver_opts",
-    "encrypted",
-    Planned("networks between nodes are not encrypted"),
-)];
 
 /// Values of rejected attributes that are accepted, because they are the default.
 pub(super) const SAME_AS_UNSET: &[(&str, &str)] = &[

@@ -1,6 +1,6 @@
 //! Finds the attributes of a canonical tree that are rejected or have requirements.
 
-use super::values::{ALLOWED, KEYS, REFUSED_KEYS, SAME_AS_UNSET, VALUES};
+use super::values::{ALLOWED, KEYS, SAME_AS_UNSET, VALUES};
 use super::{Requirement, Support, Target, listed};
 use crate::diagnostic::source::Span;
 use crate::format::attribute_path::AttributePath;
@@ -121,11 +121,6 @@ impl Walk {
 
 /// Returns the status of a key that the parent does not know.
 fn key_support(key: &str, pattern: &str) -> Option<Support> {
-    let refused = REFUSED_KEYS.iter();
-    let mut refused = refused.filter(|(path, refused, _)| *path == pattern && *refused == key);
-    if let Some((.., support)) = refused.next() {
-        return Some(*support);
-    }
     let (_, known, otherwise) = KEYS.iter().find(|(path, ..)| *path == pattern)?;
     (!known.contains(&key)).then_some(*otherwise)
 }

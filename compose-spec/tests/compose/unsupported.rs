@@ -87,7 +87,7 @@ fn an_overlay_network_is_a_bridge_without_encryption() {
     };
     assert_eq!(check("driver: overlay, attachable: true"), "");
     assert!(check("driver: macvlan").contains("not supported yet"));
-    assert!(check("driver: overlay, driver_opts: {encrypted: ''}").contains("not encrypted"));
+    assert_eq!(check("driver: overlay, driver_opts: {encrypted: ''}"), "");
 }
 
 #[test]

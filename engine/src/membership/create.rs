@@ -37,6 +37,7 @@ impl MembershipService {
             .as_ref()
             .map_or(self.node.0, |state| state.number);
         let mut cluster = Cluster {
+            is_encrypted: false,
             id: authority.id(),
             authority: (&authority).into(),
             node_subnet,

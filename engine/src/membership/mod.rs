@@ -118,10 +118,10 @@ impl MembershipService {
 
     /// Returns a warning for each node whose containers cannot be reached from this node.
     async fn warnings(&self, file: &NodeFile) -> Vec<String> {
-        let blocked = self.agent.blocked_nodes().await.into_iter();
-        let port = file.data.port();
-        let warning = |name| format!("{} cannot reach {name} on UDP port {port}", file.name);
-        blocked.map(warning).collect()
+        let problems = self.agent.path_problems().await.into_iter();
+        problems
+            .map(|problem| format!("{} {problem}", file.name))
+            .collect()
     }
 
     fn manager_directory(&self) -> PathBuf {

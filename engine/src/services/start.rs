@@ -241,12 +241,16 @@ fn agent_config(
     member: Member<'_>,
 ) -> Outcome<(AgentConfig, mpsc::UnboundedReceiver<TaskSocket>)> {
     let (api_sockets, receiver) = mpsc::unbounded_channel();
-    let member = member.map(|(file, identity)| MemberConfig {
-        identity: identity.clone(),
-        name: file.name.clone(),
-        control: file.control,
-        data: file.data,
-    });
+    let key = crate::wireguard_key::load(&dirs.data, member.is_some())?;
+    let member = member
+        .zip(key)
+        .map(|((file, identity), wireguard)| MemberConfig {
+            wireguard,
+            identity: identity.clone(),
+            name: file.name.clone(),
+            control: file.control,
+            data: file.data,
+        });
     let config = AgentConfig {
         data_dir: dirs.data.clone(),
         run_dir: dirs.run.clone(),

@@ -114,8 +114,11 @@ impl Tree {
             }
         }
         while let Some((path, mode)) = self.closed.pop() {
-            if let Ok(dir) = self.open_in_root(&path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
-                rustix::fs::fchmod(&dir, Mode::from_raw_mode(mode)).map_err(Error::file("cannot set modes in", &self.display_path))?;
+            if let Ok(dir) =
+                self.open_in_root(&path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW)
+            {
+                rustix::fs::fchmod(&dir, Mode::from_raw_mode(mode))
+                    .map_err(Error::file("cannot set modes in", &self.display_path))?;
             }
         }
         Ok(())

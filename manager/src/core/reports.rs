@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::StackView;
-use cluster::{ChangeKind, CheckResult, Event, NodeId, NodeState, TaskId, TaskStatus, Timestamp};
+use cluster::{
+    ChangeKind, CheckResult, ClusterVersion, Event, Node, NodeDescription, NodeId, NodeState,
+    TaskId, TaskStatus, Timestamp,
+};
 
 use super::batch::Origin;
 use super::{ManagerCore, Output, Report, SessionId};
@@ -118,6 +121,18 @@ impl ManagerCore {
         self.sessions.acknowledge(session, sequence);
     }
 
+    /// Drops a key that older managers would not store, or that another node has. A copy would cut that node off.
+    fn with_usable_key(&self, node: NodeId, mut description: NodeDescription) -> NodeDescription {
+        let has_key = |node: &Node| node.description.wireguard_key == description.wireguard_key;
+        let is_new = !self.state.nodes.get(&node).is_some_and(has_key);
+        if self.state.cluster_version < ClusterVersion::ENCRYPTION
+            || is_new && self.state.nodes.values().any(has_key)
+        {
+            description.wireguard_key = None;
+        }
+        description
+    }
+
     /// Returns the changes for the log. A report that repeats the state has none, so new sessions write nothing.
     fn changes_in(&mut self, node: NodeId, report: Report) -> Vec<ChangeKind> {
         let Report {
@@ -144,8 +159,9 @@ impl ManagerCore {
                         ..status.clone()
                     }
         });
-        let description =
-            description.filter(|new| known.is_none_or(|known| known.description != *new));
+        let description = description
+            .map(|new| self.with_usable_key(node, new))
+            .filter(|new| known.is_none_or(|known| known.description != *new));
         let mut kinds = Vec::from_iter(
             description.map(|description| ChangeKind::PutNode { node, description }),
         );

@@ -3,6 +3,7 @@
 mod recovery;
 mod settings;
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,6 +80,9 @@ pub(crate) struct InitArgs {
     /// UDP port for the traffic of containers
     #[arg(long, value_name = "PORT", default_value_t = membership::PORT)]
     data_port: u16,
+    /// Encrypt all traffic of containers between nodes, on the UDP port after `--data-port`
+    #[arg(long)]
+    encrypted: bool,
     /// Range in which networks get their subnets [default: free ones]
     #[arg(
         long,
@@ -159,6 +163,17 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     let text = format!("{} created", created.cluster);
     let note = format!("{} is its manager, at {address}", created.name);
     join::show_done("cluster", &text, &note, output);
+    if args.encrypted {
+        settings::set_encrypted(client, true, output).await?;
+    } else if created
+        .address
+        .parse::<SocketAddr>()
+        .is_ok_and(|address| is_public(address.ip()))
+    {
+        output.warning(&format!(
+            "{address} is a public address, and others may read the traffic between containers; encrypt it with `orc cluster set --encrypted`"
+        ));
+    }
     join::show_stacks(&stacks, &[], output);
     join::show_warnings(&created, output);
     args.node.install_service(client, global, output).await?;
@@ -166,6 +181,19 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     let token = client.add_token(Role::Worker, ttl, 1).await?;
     print_join(&address, &token.to_string(), ttl, 1, output);
     Ok(())
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        // Providers and VPN programs use 100.64.0.0/10 as a private range (RFC 6598).
+        IpAddr::V4(ip) => {
+            !(ip.is_private()
+                || ip.is_loopback()
+                || ip.is_link_local()
+                || ip.to_bits() >> 22 == 0x191)
+        }
+        IpAddr::V6(ip) => ip.segments()[0] >> 13 == 1,
+    }
 }
 
 async fn token(client: &mut Client, command: &TokenCommand, output: &Output) -> Outcome {
@@ -269,7 +297,7 @@ fn expiry(token: &Token, now: Timestamp) -> String {
 
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
     // This takes time, in which the states of nodes may change.
-    let mut problems = client.blocked_links().await?;
+    let mut problems = client.blocked_links_of_all().await?;
     let cluster = client.cluster().await?;
     let now = Timestamp(now_ms());
     problems.extend(cluster.group.problem_texts());
@@ -287,7 +315,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
             "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms.map(|ms| ms / 1_000),
-            "RootRotationInProgress": cluster.certificates.is_rotating,
+            "RootRotationInProgress": cluster.certificates.is_rotating, "Encrypted": cluster.is_encrypted,
         });
         return format.listing(&[object], &Table::new(&[]), output);
     }
@@ -312,8 +340,14 @@ fn headline(cluster: &ClusterView, now: Timestamp) -> String {
     let ready = group.voters().filter(|node| group.is_ready(*node)).count();
     let voters = group.voters().count();
     format!(
-        "cluster {}   {leader}   {quorum}: {ready} of {voters} voters ready   version {}",
-        cluster.id, cluster.version
+        "cluster {}   {leader}   {quorum}: {ready} of {voters} voters ready   version {}{}",
+        cluster.id,
+        cluster.version,
+        if cluster.is_encrypted {
+            "   encrypted"
+        } else {
+            ""
+        }
     )
 }
 
@@ -357,6 +391,21 @@ mod tests {
         check("90m", "90 minutes");
         check("1h30s", "3630 seconds");
         assert!(parse_duration("0s").is_err() && parse_duration("soon").is_err());
+    }
+
+    #[test]
+    fn only_addresses_on_the_internet_are_public() {
+        let public = |text: &&str| is_public(text.parse().unwrap());
+        assert!(
+            ["203.0.113.7", "100.128.0.1", "2001:db8::1"]
+                .iter()
+                .all(public)
+        );
+        assert!(
+            !["10.0.0.1", "100.64.0.1", "127.0.0.1", "fd00::1", "fe80::1"]
+                .iter()
+                .any(public)
+        );
     }
 
     #[test]

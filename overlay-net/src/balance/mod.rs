@@ -96,7 +96,7 @@ impl Entry {
             Value::Goto(chain),
         ));
         for (slot, backend) in (0..).zip(backends) {
-            let key = [key.backends.clone(), vec![Datum::BackendIndex(slot)]].concat();
+            let key = [key.backends.clone(), vec![Datum::Number(slot)]].concat();
             let value = [Some(Datum::ip(*backend)), port.map(Datum::Port)];
             let value = Value::Data(value.into_iter().flatten().collect());
             self.inet.insert(Element::new(maps.backends, key, value));

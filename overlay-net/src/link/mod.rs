@@ -7,6 +7,7 @@
 //! that crate rejects a whole message if a newer kernel has changed any attribute.
 
 pub(crate) mod netns;
+pub(crate) mod policy;
 pub(crate) mod requests;
 pub(crate) mod sysctl;
 pub(crate) mod tunnel;

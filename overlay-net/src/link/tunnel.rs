@@ -4,12 +4,14 @@
 //! database.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_packet_core::DefaultNla;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, GetAddress, GetRoute, NewRoute};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkInfo};
-use netlink_packet_route::route::{RouteAttribute, RouteLwEnCapType, RouteLwTunnelEncap};
+use netlink_packet_route::route::{
+    RouteAttribute, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
+};
 
 use super::requests::{CREATE_OR_REPLACE, Requests, octets, route_message};
 use super::{Links, link_info, link_message, named};
@@ -18,6 +20,7 @@ use crate::{Error, Result};
 
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
+const RTA_TABLE: u16 = 15;
 const RTA_ENCAP: u16 = 22;
 /// `LWTUNNEL_IP_DST` and `LWTUNNEL_IP_SRC`, which have the same numbers for IPv6.
 const TUNNEL_TO: u16 = 2;
@@ -30,6 +33,37 @@ const ROUTE_BODY: usize = 12;
 pub(crate) struct Tunnel {
     pub(crate) from: IpAddr,
     pub(crate) to: IpAddr,
+}
+
+/// The packets that a route is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Destination {
+    Address(IpAddr),
+    /// Answers to any client, in the table with the number of their mark.
+    Answer {
+        v6: bool,
+        mark: u32,
+    },
+}
+
+impl Destination {
+    /// Returns an address of the same family.
+    pub(crate) fn example(self) -> IpAddr {
+        match self {
+            Destination::Address(address) => address,
+            Destination::Answer { v6: true, .. } => Ipv6Addr::UNSPECIFIED.into(),
+            Destination::Answer { v6: false, .. } => Ipv4Addr::UNSPECIFIED.into(),
+        }
+    }
+
+    fn message(self, index: u32) -> RouteMessage {
+        let Destination::Answer { mark, .. } = self else {
+            return route_message(self.example().into(), index);
+        };
+        let mut message = route_message(crate::apply::everywhere(self.example()), index);
+        message.attributes.push(RouteAttribute::Table(mark));
+        message
+    }
 }
 
 /// Returns whether the kernel has VXLAN devices.
@@ -61,8 +95,21 @@ impl Links {
         self.create(named(name, [info]), format!("create the device {name}"))
     }
 
+    /// Creates a device of the kernel's WireGuard. Returns whether the kernel has that.
+    pub(crate) fn add_wireguard(&mut self, name: &str) -> Result<bool> {
+        let info = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Wireguard)]);
+        match self.create(named(name, [info]), format!("create the device {name}")) {
+            Err(Error::System { source, .. })
+                if source.kind() == std::io::ErrorKind::Unsupported =>
+            {
+                Ok(false)
+            }
+            created => created.map(|()| true),
+        }
+    }
+
     /// Returns the routes of a VXLAN device to other nodes, by destination.
-    pub(crate) fn tunnel_routes(&mut self, index: u32) -> Result<BTreeMap<IpAddr, Tunnel>> {
+    pub(crate) fn tunnel_routes(&mut self, index: u32) -> Result<BTreeMap<Destination, Tunnel>> {
         let mut routes = BTreeMap::new();
         self.socket
             .dump(
@@ -107,11 +154,11 @@ impl Requests {
         );
     }
 
-    /// Adds a route to one address through another node, or moves it there. `source` is the address for connections of
+    /// Adds a route through another node, or moves it there. `source` is the address for connections of
     /// this host.
     pub(crate) fn tunnel_route(
         &mut self,
-        destination: IpAddr,
+        destination: Destination,
         tunnel: Tunnel,
         index: u32,
         source: IpAddr,
@@ -122,7 +169,7 @@ impl Requests {
             RouteLwEnCapType::Ip6
         };
         let end = |kind, ip| RouteLwTunnelEncap::Other(DefaultNla::new(kind, octets(ip)));
-        let mut message = route_message(destination.into(), index);
+        let mut message = destination.message(index);
         message.attributes.extend([
             RouteAttribute::PrefSource(source.into()),
             RouteAttribute::EncapType(kind),
@@ -131,14 +178,20 @@ impl Requests {
                 end(TUNNEL_FROM, tunnel.from),
             ]),
         ]);
-        let purpose = format!("route {destination} through the node at {}", tunnel.to);
+        let purpose = format!(
+            "route {} through the node at {}",
+            destination.example(),
+            tunnel.to
+        );
         self.push(&NewRoute(message), CREATE_OR_REPLACE, purpose);
     }
 
-    /// Removes the route to one address.
-    pub(crate) fn remove_tunnel_route(&mut self, destination: IpAddr, index: u32) {
-        let message = DelRoute(route_message(destination.into(), index));
-        self.push(&message, 0, format!("remove the route to {destination}"));
+    pub(crate) fn remove_tunnel_route(&mut self, destination: Destination, index: u32) {
+        self.push(
+            &DelRoute(destination.message(index)),
+            0,
+            format!("remove the route to {}", destination.example()),
+        );
     }
 }
 
@@ -150,7 +203,7 @@ pub(crate) fn is_tunnel_route(payload: &[u8]) -> bool {
 }
 
 /// Parses a route through this device.
-fn parse_route(payload: &[u8], index: u32) -> Option<(IpAddr, Tunnel)> {
+fn parse_route(payload: &[u8], index: u32) -> Option<(Destination, Tunnel)> {
     let route = attrs(payload.get(ROUTE_BODY..)?);
     (route.u32(RTA_OIF) == Some(index)).then_some(())?;
     let encap = attrs(route.get(RTA_ENCAP)?);
@@ -158,7 +211,14 @@ fn parse_route(payload: &[u8], index: u32) -> Option<(IpAddr, Tunnel)> {
         from: address(encap.get(TUNNEL_FROM)?)?,
         to: address(encap.get(TUNNEL_TO)?)?,
     };
-    Some((address(route.get(RTA_DST)?)?, tunnel))
+    let destination = match route.get(RTA_DST) {
+        Some(bytes) => Destination::Address(address(bytes)?),
+        None => Destination::Answer {
+            v6: i32::from(payload[0]) == libc::AF_INET6,
+            mark: route.u32(RTA_TABLE)?,
+        },
+    };
+    Some((destination, tunnel))
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

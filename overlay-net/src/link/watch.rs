@@ -30,12 +30,15 @@ const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 const NFTABLES_GROUP: u32 = 1 << 6;
 /// `RTMGRP_IPV4_ROUTE`, `RTMGRP_IPV6_ROUTE`.
 const ROUTE_GROUPS: u32 = 0x40 | 0x400;
+/// `RTMGRP_IPV4_RULE`, and `RTNLGRP_IPV6_RULE` as a bit.
+const RULE_GROUPS: u32 = 0x80 | 1 << 18;
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR`, `RTMGRP_IPV6_IFADDR`.
 const LINK_GROUPS: u32 = 0x1 | 0x10 | 0x100;
 const NEW_LINK: u16 = 16;
 const DEL_LINK: u16 = 17;
 const DEL_ADDRESS: u16 = 21;
 const DEL_ROUTE: u16 = 25;
+const DEL_RULE: u16 = 33;
 
 /// The ports of the sockets with which the engine itself changes the kernel's state. Their changes are ignored.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +62,7 @@ impl Sources {
         let failed = |source: io::Error| Error::system("watch the network for changes", source);
         Ok(Sources {
             filter: open(Family::Netfilter, NFTABLES_GROUP).map_err(failed)?,
-            links: open(Family::Route, LINK_GROUPS | ROUTE_GROUPS).map_err(failed)?,
+            links: open(Family::Route, LINK_GROUPS | ROUTE_GROUPS | RULE_GROUPS).map_err(failed)?,
             names: names.clone(),
             own,
         })
@@ -218,6 +221,7 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
     let foreign = |link: &Link| link.is_bridge && !is_bridge_of_an_engine(&link.name);
     let damages = messages(bytes).map(|message| match message.kind {
         DEL_ADDRESS => Damage::Perhaps,
+        DEL_RULE if message.sender != own.links => Damage::Perhaps,
         DEL_ROUTE if message.sender != own.links && is_tunnel_route(message.payload) => {
             Damage::Perhaps
         }

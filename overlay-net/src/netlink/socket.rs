@@ -32,6 +32,8 @@ pub(crate) enum Family {
     Route,
     /// nftables and connection tracking.
     Netfilter,
+    /// WireGuard, among others.
+    Generic,
 }
 
 /// One netlink socket and its sequence numbers.
@@ -50,6 +52,7 @@ impl Socket {
             // NETLINK_ROUTE is protocol 0, which is the default.
             Family::Route => None,
             Family::Netfilter => Some(netlink::NETFILTER),
+            Family::Generic => Some(netlink::GENERIC),
         };
         let fd = rustix::net::socket_with(
             AddressFamily::NETLINK,

@@ -17,7 +17,7 @@ use Field::{
 pub(super) fn base_chains(names: &Names) -> Vec<Chain> {
     let mut chains = host_chains(names);
     chains.extend(forward_chains(names));
-    chains.extend(overlay::chains());
+    chains.extend(overlay::chains(names));
     chains
 }
 
@@ -79,6 +79,7 @@ fn forward_chains(names: &Names) -> Vec<Chain> {
         chain(
             "from-network",
             vec![
+                overlay::answer(names),
                 rule([Established, Accept]),
                 rule([in_set(&[Iifname], OPEN), goto("from-open-network")]),
                 rule([in_set(&[Iifname, Oifname], WITHIN), goto("to-network")]),

@@ -18,8 +18,8 @@ pub(crate) enum Datum {
     NfProto(u8),
     Proto(Protocol),
     Port(u16),
-    /// The number of a backend; compared with the random number the kernel draws, in the machine's byte order.
-    BackendIndex(u32),
+    /// A mark, or the number of a backend, in the machine's byte order.
+    Number(u32),
 }
 
 impl Datum {
@@ -40,7 +40,7 @@ impl Datum {
             Datum::NfProto(number) => out.push(*number),
             Datum::Proto(protocol) => out.push(protocol_number(*protocol)),
             Datum::Port(port) => out.extend_from_slice(&port.to_be_bytes()),
-            Datum::BackendIndex(slot) => out.extend_from_slice(&slot.to_ne_bytes()),
+            Datum::Number(slot) => out.extend_from_slice(&slot.to_ne_bytes()),
         }
         while !out.len().is_multiple_of(4) {
             out.push(0);
@@ -59,7 +59,7 @@ impl fmt::Display for Datum {
             Datum::NfProto(_) => f.write_str("ipv6"),
             Datum::Proto(protocol) => protocol.fmt(f),
             Datum::Port(port) => port.fmt(f),
-            Datum::BackendIndex(slot) => slot.fmt(f),
+            Datum::Number(slot) => slot.fmt(f),
         }
     }
 }

@@ -7,7 +7,9 @@ mod redirect;
 
 use crate::netlink::Message;
 
+use super::container::End;
 use super::data::{Element, Value};
+use super::mark::Mark;
 use super::rule::{Field, Rule, Statement};
 use redirect::{dnat, dnat_to, intercept, is_address, rewrite, to_port};
 
@@ -21,6 +23,8 @@ const CMP_EQ: u32 = 0;
 const CMP_NEQ: u32 = 1;
 
 const META_PROTOCOL: u32 = 1;
+/// `NFT_META_MARK`, and `NFT_CT_MARK`.
+const MARK: u32 = 3;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_NFPROTO: u32 = 15;
@@ -94,7 +98,9 @@ fn encode_statement(m: &mut Message, statement: &Statement) {
             load(m, Field::Daddr6, FIRST_REGISTER);
             compare(m, CMP_EQ, &std::net::Ipv6Addr::LOCALHOST.octets());
         }
-        Statement::ToLocal { not } => to_local(m, *not),
+        Statement::ToLocal { not } => is_local(m, End::Destination, *not),
+        Statement::FromLocal => is_local(m, End::Source, false),
+        Statement::Mark(statement) => mark(m, *statement),
         Statement::Established => connection(m, 0, CT_ESTABLISHED_RELATED),
         Statement::Translated => connection(m, 2, CT_STATUS_DNAT),
         Statement::In { fields, set } => {
@@ -139,13 +145,43 @@ fn in_group(m: &mut Message, field: Field, group: u32) {
     compare(m, CMP_EQ, &group.to_ne_bytes());
 }
 
-/// Matches packets to an address of this host.
-fn to_local(m: &mut Message, not: bool) {
-    // NFTA_FIB_DREG, NFTA_FIB_RESULT = address type, NFTA_FIB_FLAGS = destination address
+fn mark(m: &mut Message, statement: Mark) {
+    // `NFTA_META_SREG` and `NFTA_CT_SREG`.
+    let store = |m: &mut Message, name, source| {
+        expression(m, name, |m| {
+            m.attr_be32(2, MARK).attr_be32(source, FIRST_REGISTER);
+        });
+    };
+    match statement {
+        Mark::Is { .. } | Mark::Save => meta(m, MARK, FIRST_REGISTER),
+        Mark::ConnectionIs { .. } | Mark::Restore => load_connection(m, MARK),
+        Mark::LookUp(field, map) => {
+            load(m, field, FIRST_REGISTER);
+            lookup(m, map, Some(FIRST_REGISTER));
+        }
+        Mark::Clear => expression(m, "immediate", |m| {
+            m.attr_be32(1, FIRST_REGISTER).nest(2, |m| {
+                m.attr(1, &[0; 4]);
+            });
+        }),
+    }
+    match statement {
+        Mark::Is { mask, value } | Mark::ConnectionIs { mask, value } => {
+            keep_bits(m, mask);
+            compare(m, CMP_EQ, &value.to_ne_bytes());
+        }
+        Mark::Save => store(m, "ct", 4),
+        Mark::LookUp(..) | Mark::Restore | Mark::Clear => store(m, "meta", 3),
+    }
+}
+
+/// Matches packets from or to an address of this host.
+fn is_local(m: &mut Message, end: End, not: bool) {
+    // NFTA_FIB_DREG, NFTA_FIB_RESULT = address type, NFTA_FIB_FLAGS
     expression(m, "fib", |m| {
         m.attr_be32(1, FIRST_REGISTER)
             .attr_be32(2, 3)
-            .attr_be32(3, 2);
+            .attr_be32(3, if end == End::Source { 1 } else { 2 });
     });
     let comparison = if not { CMP_NEQ } else { CMP_EQ };
     compare(m, comparison, &ROUTE_LOCAL.to_ne_bytes());
@@ -246,9 +282,18 @@ fn between(m: &mut Message, from: u8, to: u8) {
 
 /// A bit of the connection's state or status is set.
 fn connection(m: &mut Message, key: u32, bits: u32) {
+    load_connection(m, key);
+    keep_bits(m, bits);
+    compare(m, CMP_NEQ, &[0; 4]);
+}
+
+fn load_connection(m: &mut Message, key: u32) {
     expression(m, "ct", |m| {
         m.attr_be32(1, FIRST_REGISTER).attr_be32(2, key);
     });
+}
+
+fn keep_bits(m: &mut Message, bits: u32) {
     expression(m, "bitwise", |m| {
         m.attr_be32(1, FIRST_REGISTER)
             .attr_be32(2, FIRST_REGISTER)
@@ -260,7 +305,6 @@ fn connection(m: &mut Message, key: u32, bits: u32) {
             m.attr(1, &[0; 4]);
         });
     });
-    compare(m, CMP_NEQ, &[0; 4]);
 }
 
 fn lookup(m: &mut Message, set: &str, destination: Option<u32>) {

@@ -7,6 +7,11 @@ use Field::{Daddr4, Daddr6, OriginalDaddr4, OriginalDaddr6, Saddr4, Saddr6};
 /// How the names of engines' tables begin.
 pub(super) const TABLE_PREFIX: &str = "orc-";
 
+/// The bits of a mark that belong to [`Names::marks`]. The others name the node that a packet came from, and its way.
+pub(crate) const ENGINE_BITS: u32 = 0xffff_0000;
+/// The bit of a mark which says that the packet was encrypted.
+pub(crate) const ENCRYPTED_BIT: u32 = 1;
+
 /// The names that keep engines apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Names {
@@ -77,6 +82,16 @@ impl Names {
     pub(crate) fn overlay(&self) -> String {
         format!("{}0", self.overlay_prefix())
     }
+
+    /// The name of the device that encrypts its packets.
+    pub(crate) fn wireguard(&self) -> String {
+        format!("{}1", self.overlay_prefix())
+    }
+
+    /// The upper half of this engine's packet marks and of the numbers of its routing tables.
+    pub(crate) fn marks(&self) -> u32 {
+        self.group() << 16 | 1 << 31
+    }
 }
 
 /// The maps and chains of one address family.
@@ -114,6 +129,14 @@ pub(crate) struct FamilyNames {
     pub(crate) virtual_ip: &'static str,
     /// Addresses from which other nodes send to this host.
     pub(crate) underlay: &'static str,
+    /// Addresses from which packets of containers are accepted, each with the mark for them.
+    pub(crate) origin: &'static str,
+    /// All addresses of the hosts of other nodes.
+    pub(crate) host: &'static str,
+    /// Backends on other nodes that see the addresses of their clients.
+    pub(crate) direct: &'static str,
+    /// Tasks whose packets never travel in the clear.
+    pub(crate) encrypted: &'static str,
     /// In the bridge table: who may send what.
     pub(crate) allowed_sources: &'static str,
     /// The same of link-local addresses: their members find one another without this machine.
@@ -144,6 +167,10 @@ pub(crate) const V4: FamilyNames = FamilyNames {
     target: "target4",
     virtual_ip: "virtual4",
     underlay: "underlay4",
+    origin: "origin4",
+    host: "host4",
+    direct: "direct4",
+    encrypted: "encrypted4",
     allowed_sources: "own4",
     link: "link4",
     chains: [
@@ -180,6 +207,10 @@ pub(crate) const V6: FamilyNames = FamilyNames {
     target: "target6",
     virtual_ip: "virtual6",
     underlay: "underlay6",
+    origin: "origin6",
+    host: "host6",
+    direct: "direct6",
+    encrypted: "encrypted6",
     allowed_sources: "own6",
     link: "link6",
     chains: [

@@ -1,17 +1,21 @@
 //! The rules for traffic between the nodes of a cluster. Pure.
 //!
 //! The node of a connection's client decides whether the client may reach the task. The node of the task accepts members
-//! of the task's network, and for published ports also the overlay addresses of other nodes.
+//! of the task's network, and anyone for published ports.
+//!
+//! A packet from another node gets a mark that names the node, and says whether it was encrypted. The mark survives when the
+//! kernel unwraps the packet. A connection to a published port keeps it, so that the answers are routed back to that node.
 
 use super::chains::{by_family, in_set};
-use super::names::{DATA_PORT, FamilyNames, Names, SAME, V4, V6};
+use super::mark::Mark;
+use super::names::{DATA_PORT, ENCRYPTED_BIT, ENGINE_BITS, FamilyNames, Names, SAME, V4, V6};
 use super::rule::{Field, Rule, Statement};
-use super::table::{Chain, bridge_name, chain, goto, rule};
+use super::table::{Chain, Hook, base, bridge_name, chain, goto, rule};
 
 use Field::{DestPort, Iifname, L4Proto, Oifname};
 use Statement::{
-    Accept, Drop, Established, IsFamily, IsL4Proto, Masquerade, RejectProhibited, Return,
-    Translated,
+    Accept, Drop, Established, FromLocal, IsFamily, IsL4Proto, Masquerade, RejectProhibited,
+    Return, Translated,
 };
 
 const UDP: u8 = 17;
@@ -75,15 +79,99 @@ pub(super) fn leaving(names: &Names, family: &FamilyNames) -> Rule {
     rule([name(names, Oifname), goto(family.chains[OVERLAY_NAT])])
 }
 
+/// Returns the rule for answers to clients that have connected to another node.
+pub(super) fn answer(names: &Names) -> Rule {
+    rule([has_mark(ENGINE_BITS, names.marks()), goto("to-origin")])
+}
+
+fn has_mark(mask: u32, value: u32) -> Statement {
+    Statement::Mark(Mark::Is { mask, value })
+}
+
+fn is_not(field: Field, prefix: String) -> Statement {
+    Statement::NameBegins {
+        field,
+        prefix,
+        not: true,
+    }
+}
+
+/// Returns the chains that carry marks from packets to their answers, and keep encrypted traffic from the clear.
+fn mark_chains(names: &Names) -> Vec<Chain> {
+    let restore = Mark::ConnectionIs {
+        mask: ENGINE_BITS,
+        value: names.marks(),
+    };
+    let (mut arrive, mut leave) = (Vec::new(), Vec::new());
+    for family in [V4, V6] {
+        let (is_family, encrypted) = (
+            || IsFamily(family.family),
+            |end| in_set(&[end], family.encrypted),
+        );
+        arrive.extend([family.saddr, family.daddr].map(|end| {
+            rule([
+                has_mark(ENCRYPTED_BIT, 0),
+                is_family(),
+                encrypted(end),
+                Drop,
+            ])
+        }));
+        arrive.push(rule([
+            is_family(),
+            in_set(&[family.daddr, L4Proto, DestPort], family.target),
+            Statement::Mark(Mark::Save),
+        ]));
+        // Without its route, a packet would follow the default one.
+        leave.push(rule([
+            is_family(),
+            encrypted(family.daddr),
+            is_not(Oifname, names.prefix()),
+            Drop,
+        ]));
+    }
+    vec![
+        // VPN programs overwrite marks at the priority -150, between these two.
+        base(
+            "arrive",
+            ("filter", Hook::Prerouting, -190),
+            vec![rule([name(names, Iifname), goto("from-node")])],
+        ),
+        base(
+            "answer",
+            ("filter", Hook::Prerouting, -90),
+            vec![rule([
+                Statement::Mark(restore),
+                bridge_name(names, Iifname, false),
+                Statement::Mark(Mark::Restore),
+            ])],
+        ),
+        base("leave", ("filter", Hook::Postrouting, 0), leave),
+        chain("from-node", arrive),
+        // With the mark, the wrapped packet would be routed into the device again.
+        chain(
+            "to-origin",
+            vec![
+                rule([name(names, Oifname), Statement::Mark(Mark::Clear), Accept]),
+                rule([Drop]),
+            ],
+        ),
+    ]
+}
+
 /// Returns the chains of both address families.
-pub(super) fn chains() -> [Chain; 3] {
+pub(super) fn chains(names: &Names) -> Vec<Chain> {
     let from = |family: &FamilyNames| {
         rule([
             IsFamily(family.family),
-            in_set(&[family.saddr], family.underlay),
-            Accept,
+            Statement::Mark(Mark::LookUp(family.saddr, family.origin)),
+            goto("from-origin"),
         ])
     };
+    let forged = rule([
+        has_mark(ENCRYPTED_BIT, ENCRYPTED_BIT),
+        is_not(Iifname, names.wireguard()),
+        Drop,
+    ]);
     let answer = || rule([Established, Accept]);
     // Other nodes find out from the refusal that their packets arrive.
     let from_node = rule([
@@ -91,14 +179,16 @@ pub(super) fn chains() -> [Chain; 3] {
         in_set(&[V4.saddr], V4.node),
         goto("refuse"),
     ]);
-    [
+    let chains = vec![
         chain("from-underlay", vec![from(&V4), from(&V6), rule([Drop])]),
+        chain("from-origin", vec![forged, rule([Accept])]),
         chain("overlay-to-host", vec![answer(), from_node, rule([Drop])]),
         chain(
             "from-overlay",
             [vec![answer()], by_family(FROM_OVERLAY)].concat(),
         ),
-    ]
+    ];
+    [chains, mark_chains(names)].concat()
 }
 
 /// Returns the chains of one address family.
@@ -111,19 +201,26 @@ pub(super) fn family_chains(names: &Names, family: &FamilyNames) -> [Chain; 2] {
                 rule([in_set(&[Oifname, family.saddr], family.remote), Accept]),
                 rule([
                     bridge_name(names, Oifname, false),
-                    in_set(&[family.saddr], family.node),
                     in_set(&target, family.target),
                     Accept,
                 ]),
                 rule([Drop]),
             ],
         ),
-        // A client of a published port can be any host, so the answers must return through this node. Clients of virtual
-        // addresses are members of the network, which the task's node knows.
+        // Clients of virtual addresses are members of the network, which the task's node knows. Hosts and containers of the
+        // cluster get this node's address, because theirs may belong to the task's node, too.
         chain(
             family.chains[OVERLAY_NAT],
             vec![
                 rule([in_set(&[family.original_daddr], family.virtual_ip), Return]),
+                rule([Translated, FromLocal, Masquerade]),
+                rule([
+                    Translated,
+                    in_set(&[family.saddr, family.saddr], family.hairpin),
+                    Masquerade,
+                ]),
+                rule([Translated, in_set(&[family.saddr], family.host), Masquerade]),
+                rule([in_set(&[family.daddr], family.direct), Return]),
                 rule([Translated, Masquerade]),
             ],
         ),

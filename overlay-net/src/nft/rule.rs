@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use super::container::{End, Rewrite};
+use super::mark::Mark;
 
 /// The protocol family of a table, or of an address translation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +158,10 @@ pub(crate) enum Statement {
     ToLocal {
         not: bool,
     },
+    /// The source is an address of this machine.
+    FromLocal,
+    /// Tests or sets a mark.
+    Mark(Mark),
     /// The packet belongs, or relates, to a connection that exists.
     Established,
     /// The connection's destination was translated.
@@ -233,6 +238,8 @@ impl fmt::Display for Statement {
             Statement::ToLocal { not } => {
                 write!(f, "fib daddr type {}local", if *not { "!= " } else { "" })
             }
+            Statement::FromLocal => f.write_str("fib saddr type local"),
+            Statement::Mark(mark) => mark.fmt(f),
             Statement::Established => f.write_str("ct state established,related"),
             Statement::Translated => f.write_str("ct status dnat"),
             Statement::In { fields, set } => write!(f, "{} @{set}", Concat(fields)),
@@ -247,19 +254,7 @@ impl fmt::Display for Statement {
             }
             Statement::Masquerade => f.write_str("masquerade"),
             Statement::Rewrite(rewrite) => rewrite.fmt(f),
-            Statement::IsAddress { end, address } => {
-                let family = if address.is_ipv4() {
-                    Family::V4
-                } else {
-                    Family::V6
-                };
-                let end = if *end == End::Source {
-                    "saddr"
-                } else {
-                    "daddr"
-                };
-                write!(f, "{family} {end} {address}")
-            }
+            Statement::IsAddress { end, address } => write_address(f, *end, *address),
             Statement::ToPort(port) => write!(f, "th dport {port}"),
             Statement::DnatTo(to) if to.port() == 0 => write!(f, "dnat to {}", to.ip()),
             Statement::DnatTo(to) => write!(f, "dnat to {to}"),
@@ -273,6 +268,12 @@ impl fmt::Display for Statement {
             Statement::Goto(chain) => write!(f, "goto {chain}"),
         }
     }
+}
+
+fn write_address(f: &mut fmt::Formatter<'_>, end: End, address: IpAddr) -> fmt::Result {
+    let family = if address.is_ipv4() { "ip" } else { "ip6" };
+    let end = if end == End::Source { "saddr" } else { "daddr" };
+    write!(f, "{family} {end} {address}")
 }
 
 struct Concat<'a>(&'a [Field]);

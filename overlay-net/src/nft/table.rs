@@ -50,6 +50,7 @@ pub(crate) enum Gives {
     /// It is a set.
     Nothing,
     Verdict,
+    Mark,
     Address(Family),
     AddressAndPort(Family),
 }
@@ -158,6 +159,10 @@ fn family_sets(names: &FamilyNames) -> Vec<Set> {
         set(names.target, addr),
         set(names.virtual_ip, vec![names.daddr]),
         set(names.underlay, vec![names.saddr]),
+        map(names.origin, vec![names.saddr], Gives::Mark),
+        set(names.host, vec![names.saddr]),
+        set(names.direct, vec![names.daddr]),
+        set(names.encrypted, vec![names.daddr]),
     ]
 }
 
@@ -224,6 +229,7 @@ impl fmt::Display for Table {
             let (kind, gives) = match set.gives {
                 Gives::Nothing => ("set", ""),
                 Gives::Verdict => ("map", " : verdict"),
+                Gives::Mark => ("map", " : mark"),
                 Gives::Address(Family::V6) => ("map", " : ipv6_addr"),
                 Gives::Address(_) => ("map", " : ipv4_addr"),
                 Gives::AddressAndPort(Family::V6) => ("map", " : ipv6_addr . inet_service"),

@@ -205,6 +205,7 @@ impl Transaction {
         let data = match set.gives {
             Gives::Nothing => None,
             Gives::Verdict => Some((TYPE_VERDICT, 16)),
+            Gives::Mark => Some((19, 4)),
             Gives::Address(family) => Some(address(family)),
             Gives::AddressAndPort(family) => {
                 Some((address(family).0 << 6 | 13, address(family).1 + 4))

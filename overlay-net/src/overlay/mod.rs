@@ -3,7 +3,9 @@
 //!
 //! New routes exist before the load balancers use them, and old ones until the load balancers do not use them.
 
+mod facts;
 pub(crate) mod plan;
+pub(crate) mod probe;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,14 +13,17 @@ use std::net::IpAddr;
 use rustix::io::Errno;
 
 use crate::host::Host;
+use crate::link::policy::Policy;
 use crate::link::requests::Requests;
+use crate::link::tunnel::Destination;
 use crate::link::{Link, sysctl};
 use crate::nft::routing::BRIDGE_GROUP;
 use crate::plan::NetOp;
-use crate::spec::BalancerSpec;
+use crate::spec::{BalancerSpec, Conflict, NetworkSpec, Protocol};
 use crate::tables::Changes;
 use crate::{Error, Result};
-use plan::{Device, Fact, Tunnels};
+use facts::Fact;
+use plan::{Device, Tunnels};
 
 /// The last applied connection to other nodes.
 #[derive(Debug, Default)]
@@ -40,19 +45,28 @@ impl Overlay {
 #[derive(Debug)]
 pub(crate) struct Transition {
     tunnels: Option<Tunnels>,
-    /// Destinations whose routes are not needed afterwards.
-    stale: Vec<IpAddr>,
+    stale: Stale,
     facts: BTreeSet<Fact>,
+    /// The reason why encrypted traffic has stopped.
+    pub(crate) conflict: Option<Conflict>,
+}
+
+/// Routes and rules that are not needed after a change.
+#[derive(Debug, Default)]
+struct Stale {
+    routes: Vec<Destination>,
+    policies: Vec<Policy>,
 }
 
 impl Host {
     /// Creates the device and the new routes.
     pub(crate) fn begin_overlay(&mut self, wanted: &BalancerSpec) -> Result<Transition> {
-        let spec = wanted.overlay.as_ref();
+        let marks = self.names.marks();
         let mut transition = Transition {
-            tunnels: spec.map(|spec| Tunnels::new(spec, sysctl::has_ipv6)),
-            stale: Vec::new(),
-            facts: Fact::all(wanted, &self.observed.bridges()),
+            tunnels: Tunnels::new(wanted, marks, sysctl::has_ipv6),
+            stale: Stale::default(),
+            conflict: None,
+            facts: Fact::all(wanted, marks, &self.observed.bridges()),
         };
         if let Some(tunnels) = &transition.tunnels {
             if self.overlay_device(&tunnels.device).is_none() {
@@ -61,6 +75,18 @@ impl Host {
                 self.tables.update(changes)?;
             }
             transition.stale = self.raise_tunnels(tunnels)?;
+            // All other traffic goes on.
+            let failure = self
+                .raise_encryption(tunnels)
+                .err()
+                .zip(tunnels.wireguard.as_ref());
+            transition.conflict = failure.map(|(error, config)| Conflict {
+                protocol: Protocol::Udp,
+                host_ip: None,
+                host_port: config.port,
+                owner: None,
+                reason: error.with_cause(),
+            });
         }
         Ok(transition)
     }
@@ -71,7 +97,7 @@ impl Host {
     }
 
     fn change_facts(&mut self, wanted: &BTreeSet<Fact>) -> Changes {
-        let changes = plan::changes(&self.overlay.facts, wanted, &self.observed.bridges());
+        let changes = facts::changes(&self.overlay.facts, wanted, &self.observed.bridges());
         if !changes.is_empty() {
             self.overlay.facts.clone_from(wanted);
         }
@@ -86,18 +112,32 @@ impl Host {
         let Some(device) = self.observed.links.get(&name) else {
             return Ok(());
         };
-        if self.overlay.tunnels.is_some() {
+        if let Some(tunnels) = &self.overlay.tunnels {
             let mut requests = Requests::default();
-            for destination in transition.stale {
+            for destination in transition.stale.routes {
                 requests.remove_tunnel_route(destination, device.index);
             }
-            return self.links.apply_unless(Errno::SRCH, requests);
+            self.links.apply_unless(Errno::SRCH, requests)?;
+            if tunnels.wireguard.is_none() {
+                self.remove_wireguard()?;
+            }
+            return self
+                .links
+                .remove_policies(&self.names, &transition.stale.policies);
         }
         self.run(&[NetOp::RemoveLink { name }])?;
+        self.remove_overlay_remains()?;
         if self.balancer.is_empty() {
             self.clean_up_if_empty()?;
         }
         Ok(())
+    }
+
+    /// Removes what does not end with the VXLAN device.
+    pub(crate) fn remove_overlay_remains(&mut self) -> Result<()> {
+        self.remove_wireguard()?;
+        let policies = self.links.policies(&self.names)?;
+        self.links.remove_policies(&self.names, &policies)
     }
 
     /// Restores the device and the routes after other programs changed them.
@@ -105,15 +145,17 @@ impl Host {
         let Some(tunnels) = self.overlay.tunnels.take() else {
             return Ok(());
         };
-        let result = self.raise_tunnels(&tunnels);
+        let result = self
+            .raise_tunnels(&tunnels)
+            .and_then(|_| self.raise_encryption(&tunnels));
         self.overlay.tunnels = Some(tunnels);
         self.overlay.is_complete = result.is_ok();
-        result.map(|_| ())
+        result
     }
 
     /// Returns the elements of the packet filter.
     pub(crate) fn overlay_entries(&self) -> Changes {
-        plan::entries(&self.overlay.facts, &self.observed.bridges())
+        facts::entries(&self.overlay.facts, &self.observed.bridges())
     }
 
     /// Returns the largest packet that fits through the device, if there is one.
@@ -122,37 +164,75 @@ impl Host {
         device.map(|link| link.mtu)
     }
 
+    /// Returns the largest packet for new members of a network, unless the kernel's default fits.
+    pub(crate) fn member_mtu(&self, network: &NetworkSpec) -> Option<u32> {
+        let plain = self.overlay_mtu();
+        let wireguard = self
+            .observed
+            .links
+            .get(&self.names.wireguard())
+            .map(|link| link.mtu);
+        // The first member comes before the device.
+        let wireguard =
+            wireguard.or(plain.map(|mtu| crate::wireguard::mtu(mtu + plan::OVERHEAD.0)));
+        let encrypted = wireguard
+            .filter(|_| network.is_encrypted)
+            .map(plan::encrypted_mtu);
+        network.mtu.or(encrypted).or(plain)
+    }
+
+    fn raise_encryption(&mut self, tunnels: &Tunnels) -> Result<()> {
+        match &tunnels.wireguard {
+            Some(config) => self.raise_wireguard(config, tunnels.device.underlay),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the device if it is complete and has these settings.
     fn overlay_device(&self, device: &Device) -> Option<&Link> {
         let link = self.observed.links.get(&self.names.overlay());
         link.filter(|link| link.alias == Some(device.alias()))
     }
 
-    /// Creates or completes the device and its routes. Returns the destinations of routes that are not wanted.
-    fn raise_tunnels(&mut self, wanted: &Tunnels) -> Result<Vec<IpAddr>> {
+    /// Creates or completes the device and its routes.
+    fn raise_tunnels(&mut self, wanted: &Tunnels) -> Result<Stale> {
         // If this fails, the next call reads the kernel's state.
         let is_complete = std::mem::take(&mut self.overlay.is_complete);
         let known = self.overlay.tunnels.take();
         let known = known.filter(|known| is_complete && known.device == wanted.device);
-        let (index, former) = match (self.overlay_device(&wanted.device), known) {
-            (Some(link), Some(known)) => (link.index, known.routes),
+        let (index, former, policies) = match (self.overlay_device(&wanted.device), known) {
+            (Some(link), Some(known)) => (link.index, known.routes, known.policies),
             _ => {
                 let index = self.raise_device(&wanted.device)?;
-                (index, self.links.tunnel_routes(index)?)
+                (
+                    index,
+                    self.links.tunnel_routes(index)?,
+                    self.links.policies(&self.names)?,
+                )
             }
         };
         let mut requests = Requests::default();
+        // The rule that blocks unencrypted packets comes before all others, and before the routes.
+        for policy in Vec::from_iter(wanted.policies.difference(&policies))
+            .into_iter()
+            .rev()
+        {
+            requests.policy(&self.names, *policy);
+        }
         for (destination, tunnel) in &wanted.routes {
             if former.get(destination) != Some(tunnel) {
-                let source = wanted.device.source(*destination);
+                let source = wanted.device.source(destination.example());
                 requests.tunnel_route(*destination, *tunnel, index, source);
             }
         }
         self.links.apply(requests)?;
-        let stale = former.into_keys();
-        Ok(stale
-            .filter(|destination| !wanted.routes.contains_key(destination))
-            .collect())
+        Ok(Stale {
+            routes: former
+                .into_keys()
+                .filter(|destination| !wanted.routes.contains_key(destination))
+                .collect(),
+            policies: policies.difference(&wanted.policies).copied().collect(),
+        })
     }
 
     /// Creates the device, or adopts the one of a previous engine, and sets its addresses and MTU.
@@ -165,8 +245,8 @@ impl Host {
             self.links
                 .add_tunnel_device(&name, device.port)
                 .map_err(|error| explain(error, device.port))?;
-            set_sysctls(&name)?;
         }
+        set_sysctls(&name)?;
         let index = self.links.get(&name)?.index;
         let mut requests = Requests::default();
         requests.mtu(index, mtu);
@@ -190,7 +270,7 @@ impl Host {
     }
 
     /// Returns the MTU of the link that has this address.
-    fn underlay_mtu(&mut self, address: IpAddr) -> Result<u32> {
+    pub(crate) fn underlay_mtu(&mut self, address: IpAddr) -> Result<u32> {
         let index = self.links.with_address(address)?;
         let links = self.links.list()?;
         let link = links.iter().find(|link| Some(link.index) == index);
@@ -202,11 +282,13 @@ impl Host {
     }
 }
 
-fn set_sysctls(name: &str) -> Result<()> {
+pub(crate) fn set_sysctls(name: &str) -> Result<()> {
     for (setting, value) in [
         // Allows connections from 127.0.0.1 of the host to containers; the guard chain blocks other hosts.
         (format!("net/ipv4/conf/{name}/route_localnet"), "1"),
         (format!("net/ipv4/conf/{name}/send_redirects"), "0"),
+        // The route back to a client depends on the mark, and `rp_filter` looks for it.
+        (format!("net/ipv4/conf/{name}/src_valid_mark"), "1"),
         (format!("net/ipv6/conf/{name}/addr_gen_mode"), "1"),
         (format!("net/ipv6/conf/{name}/accept_ra"), "0"),
     ] {

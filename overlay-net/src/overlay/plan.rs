@@ -1,19 +1,17 @@
-//! Computes the routes to other nodes, and the elements of the packet filter that allow traffic between nodes. Pure
-//! functions.
+//! Computes the routes to other nodes. Pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::Arc;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::balance::balancer::Bridges;
-use crate::link::tunnel::Tunnel;
-use crate::nft::names::{DATA_PORT, FamilyNames, V4, V6};
-use crate::nft::{Datum, Element, Value};
-use crate::spec::{BalancerSpec, NetworkId, OverlaySpec, Protocol};
-use crate::tables::{Changes, Entry};
+use crate::limits::ANSWERED_NODES;
+use crate::link::policy::Policy;
+use crate::link::tunnel::{Destination, Tunnel};
+use crate::nft::names::ENCRYPTED_BIT;
+use crate::spec::{BalancerSpec, OverlaySpec};
+use crate::wireguard::{self, inner_address};
 
 /// Bytes that the outer headers add to a packet: IP, UDP (8) and VXLAN (8).
-const OVERHEAD: (u32, u32) = (36, 56);
+pub(super) const OVERHEAD: (u32, u32) = (36, 56);
 /// The first 96 bits of a node's IPv6 address in the overlay. The others are its IPv4 address. The range is for private
 /// networks (RFC 4193), and contains the letters "orc".
 const PREFIX6: [u16; 6] = [0xfd6f, 0x7263, 0, 0, 0, 0];
@@ -25,8 +23,9 @@ pub(crate) struct Device {
     /// The address of this node inside the overlay.
     pub(crate) address: Ipv4Addr,
     pub(crate) underlay: IpAddr,
-    /// Whether the device also has an IPv6 address, because tasks on other nodes have one.
+    /// Whether the device also has an IPv6 address, because tasks have one.
     pub(crate) v6: bool,
+    pub(crate) encrypts_all: bool,
 }
 
 impl Device {
@@ -52,166 +51,176 @@ impl Device {
 
     /// Returns the largest packet for the device, if the link below has this limit.
     pub(crate) fn mtu(&self, link: u32) -> u32 {
+        if self.encrypts_all {
+            return encrypted_mtu(wireguard::mtu(link));
+        }
         let (v4, v6) = OVERHEAD;
         link.saturating_sub(if self.underlay.is_ipv4() { v4 } else { v6 })
     }
 }
 
-/// The device and its routes.
+/// Returns the largest packet of a container that fits through a WireGuard device with this limit. IPv6 needs 1,280 bytes.
+pub(crate) fn encrypted_mtu(wireguard: u32) -> u32 {
+    wireguard.saturating_sub(OVERHEAD.0).max(1_280)
+}
+
+/// The devices and their routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tunnels {
     pub(crate) device: Device,
-    /// A route to each node and to each task on another node.
-    pub(crate) routes: BTreeMap<IpAddr, Tunnel>,
+    /// A route to each node, to each task on another node, and for the answers through each node.
+    pub(crate) routes: BTreeMap<Destination, Tunnel>,
+    pub(crate) policies: BTreeSet<Policy>,
+    /// `None` while nothing is encrypted.
+    pub(crate) wireguard: Option<wireguard::Config>,
 }
 
 impl Tunnels {
-    /// Returns the device and routes for a specification. IPv6 tasks are left out if this host does not support IPv6.
-    pub(crate) fn new(spec: &OverlaySpec, has_ipv6: impl FnOnce() -> bool) -> Tunnels {
-        let v6 = spec.tasks.keys().any(IpAddr::is_ipv6) && has_ipv6();
-        let to = |node: IpAddr| Tunnel {
-            from: spec.underlay,
-            to: node,
-        };
-        let tasks = spec.tasks.iter().map(|(ip, task)| (*ip, to(task.node)));
-        let mut routes: BTreeMap<_, _> = tasks.filter(|(ip, _)| ip.is_ipv4() || v6).collect();
-        for (address, node) in &spec.nodes {
-            routes.insert((*address).into(), to(*node));
-            if v6 {
-                routes.insert(node_v6(*address).into(), to(*node));
+    /// Returns the devices and routes for a specification, if it has other nodes. `marks` are those of the engine. IPv6 tasks are left
+    /// out if this host does not support IPv6.
+    pub(crate) fn new(
+        wanted: &BalancerSpec,
+        marks: u32,
+        has_ipv6: impl FnOnce() -> bool,
+    ) -> Option<Tunnels> {
+        let spec = wanted.overlay.as_ref()?;
+        let backends = wanted.published.iter().flat_map(|port| &port.backends);
+        let v6 = spec.tasks.keys().chain(backends).any(IpAddr::is_ipv6) && has_ipv6();
+        let families = || [false].into_iter().chain(v6.then_some(true));
+        let mut routes = BTreeMap::new();
+        for (ip, task) in spec.tasks.iter().filter(|(ip, _)| ip.is_ipv4() || v6) {
+            let tunnel = spec.tunnel(task.node, spec.encrypted.contains(ip));
+            routes.extend(tunnel.map(|tunnel| (Destination::Address(*ip), tunnel)));
+        }
+        let mut policies = BTreeSet::from_iter(families().map(|v6| Policy::Arriving { v6 }));
+        for (node, v6) in spec
+            .nodes
+            .keys()
+            .flat_map(|node| families().map(|v6| (*node, v6)))
+        {
+            let address = if v6 {
+                node_v6(node).into()
+            } else {
+                node.into()
+            };
+            routes.extend(
+                spec.tunnel(node, false)
+                    .map(|tunnel| (Destination::Address(address), tunnel)),
+            );
+            for is_encrypted in [false, true]
+                .into_iter()
+                .filter(|is_encrypted| spec.routes_answers(*is_encrypted))
+            {
+                let mark = mark(marks, node, is_encrypted);
+                policies.insert(Policy::Answer { v6, mark });
+                routes.extend(
+                    spec.tunnel(node, is_encrypted)
+                        .map(|tunnel| (Destination::Answer { v6, mark }, tunnel)),
+                );
             }
         }
+        let wireguard = spec.wireguard();
+        policies.extend(
+            wireguard
+                .iter()
+                .flat_map(|own| [Policy::Encrypt(own.address), Policy::Block(own.address)]),
+        );
         let device = Device {
             port: spec.port,
             address: spec.address,
             underlay: spec.underlay,
             v6,
+            encrypts_all: spec.encrypts_all,
         };
-        Tunnels { device, routes }
+        Some(Tunnels {
+            device,
+            routes,
+            policies,
+            wireguard,
+        })
     }
 }
 
+impl OverlaySpec {
+    /// Returns the UDP port for encrypted packets.
+    #[must_use]
+    pub fn encrypted_port(&self) -> u16 {
+        self.port.checked_add(1).unwrap_or(self.port - 1)
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        self.encrypts_all || !self.encrypted.is_empty()
+    }
+
+    /// Returns whether tasks can see the addresses of their clients.
+    pub(crate) fn keeps_addresses(&self) -> bool {
+        self.nodes.len() <= ANSWERED_NODES
+    }
+
+    /// Returns whether answers have routes of their own. Otherwise they follow those to the nodes' addresses, which are in the clear
+    /// unless all are encrypted.
+    fn routes_answers(&self, is_encrypted: bool) -> bool {
+        match is_encrypted {
+            true => self.encrypts() && (self.keeps_addresses() || !self.encrypts_all),
+            false => self.keeps_addresses(),
+        }
+    }
+
+    /// Returns the way to a node. One without a key gets no encrypted packets, because WireGuard has no peer for them.
+    fn tunnel(&self, node: Ipv4Addr, is_encrypted: bool) -> Option<Tunnel> {
+        let to = self.nodes.get(&node)?.underlay;
+        Some(match is_encrypted || self.encrypts_all {
+            true => Tunnel {
+                from: inner_address(self.address).into(),
+                to: inner_address(node).into(),
+            },
+            false => Tunnel {
+                from: self.underlay,
+                to,
+            },
+        })
+    }
+
+    fn wireguard(&self) -> Option<wireguard::Config> {
+        let port = self.encrypted_port();
+        let peers = self.nodes.iter().filter_map(|(address, node)| {
+            let (address, endpoint) = (
+                inner_address(*address),
+                SocketAddr::new(node.underlay, port),
+            );
+            Some((node.key?, wireguard::Peer { address, endpoint }))
+        });
+        self.encrypts().then(|| wireguard::Config {
+            address: inner_address(self.address),
+            port,
+            peers: peers.collect(),
+        })
+    }
+}
+
+/// Returns the mark of packets from a node. The subnet of the nodes has at most 14 bits.
+pub(crate) fn mark(marks: u32, node: Ipv4Addr, is_encrypted: bool) -> u32 {
+    marks | (node.to_bits() & 0x3fff) << 1 | if is_encrypted { ENCRYPTED_BIT } else { 0 }
+}
+
 /// Returns the IPv6 address of a node inside the overlay.
-fn node_v6(address: Ipv4Addr) -> Ipv6Addr {
+pub(super) fn node_v6(address: Ipv4Addr) -> Ipv6Addr {
     let [a, b, c, d, e, f] = PREFIX6;
     let [g, h, i, j] = address.octets();
     let last = [[g, h], [i, j]].map(u16::from_be_bytes);
     Ipv6Addr::new(a, b, c, d, e, f, last[0], last[1])
 }
 
-/// Something that the packet filter must know about the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fact {
-    /// The UDP port for traffic between nodes.
-    DataPort(u16),
-    /// Another node sends from this address.
-    Underlay(IpAddr),
-    /// The address of another node inside the overlay.
-    Node(IpAddr),
-    /// A task on another node is a member of this network.
-    Member(Arc<str>, IpAddr),
-    /// A container on this host is a backend of a published port.
-    Target(IpAddr, Protocol, u16),
-    /// A virtual address. Its clients keep their addresses.
-    Virtual(IpAddr),
-}
-
-impl Fact {
-    /// Returns all facts; none without an overlay.
-    pub(crate) fn all(wanted: &BalancerSpec, bridges: &Bridges) -> BTreeSet<Fact> {
-        let Some(spec) = &wanted.overlay else {
-            return BTreeSet::new();
-        };
-        let networks: BTreeMap<&NetworkId, Arc<str>> =
-            bridges.keys().map(|id| (id, id.as_str().into())).collect();
-        let nodes = spec.nodes.iter().flat_map(|(address, node)| {
-            let v6 = IpAddr::V6(node_v6(*address));
-            [
-                Fact::Underlay(*node),
-                Fact::Node((*address).into()),
-                Fact::Node(v6),
-            ]
-        });
-        let members = spec.tasks.iter().filter_map(|(ip, task)| {
-            let network = networks.get(task.network.as_ref()?)?;
-            Some(Fact::Member(network.clone(), *ip))
-        });
-        let targets = wanted.published.iter().flat_map(|port| {
-            let local = port
-                .backends
-                .iter()
-                .filter(|ip| !spec.tasks.contains_key(ip));
-            local.map(|ip| Fact::Target(*ip, port.protocol, port.target_port))
-        });
-        [Fact::DataPort(spec.port)]
-            .into_iter()
-            .chain(nodes)
-            .chain(members)
-            .chain(targets)
-            .chain(wanted.vips.keys().copied().map(Fact::Virtual))
-            .collect()
-    }
-
-    /// Returns the element for the packet filter, or `None` if the network has no bridge.
-    fn element(&self, bridges: &Bridges) -> Option<Element> {
-        let names = |ip: &IpAddr| -> &FamilyNames { if ip.is_ipv4() { &V4 } else { &V6 } };
-        let (set, key) = match self {
-            Fact::DataPort(port) => {
-                let key = vec![Datum::Proto(Protocol::Udp), Datum::Port(*port)];
-                (DATA_PORT, key)
-            }
-            Fact::Underlay(ip) => (names(ip).underlay, vec![Datum::ip(*ip)]),
-            Fact::Node(ip) => (names(ip).node, vec![Datum::ip(*ip)]),
-            Fact::Member(network, ip) => {
-                let bridge = Datum::Ifname(bridges.get(&**network)?.clone());
-                (names(ip).remote, vec![bridge, Datum::ip(*ip)])
-            }
-            Fact::Target(ip, protocol, port) => {
-                let key = vec![Datum::ip(*ip), Datum::Proto(*protocol), Datum::Port(*port)];
-                (names(ip).target, key)
-            }
-            Fact::Virtual(ip) => (names(ip).virtual_ip, vec![Datum::ip(*ip)]),
-        };
-        Some(Element::new(set, key, Value::None))
-    }
-
-    fn owner(&self) -> String {
-        format!("overlay {self:?}")
-    }
-}
-
-/// Returns the table entries of these facts.
-pub(crate) fn entries<'a>(facts: impl IntoIterator<Item = &'a Fact>, bridges: &Bridges) -> Changes {
-    let entry = |fact: &Fact| Entry {
-        inet: fact.element(bridges).into_iter().collect(),
-        ..Entry::default()
-    };
-    facts
-        .into_iter()
-        .map(|fact| (fact.owner(), Some(entry(fact))))
-        .collect()
-}
-
-/// Returns the changed table entries.
-pub(crate) fn changes(
-    former: &BTreeSet<Fact>,
-    wanted: &BTreeSet<Fact>,
-    bridges: &Bridges,
-) -> Changes {
-    let mut changes = entries(wanted.difference(former), bridges);
-    changes.extend(former.difference(wanted).map(|fact| (fact.owner(), None)));
-    changes
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use crate::spec::{PortForward, RemoteTask, Vip};
+    use crate::spec::{PortForward, Protocol, RemoteNode, RemoteTask, Vip};
+    use crate::wireguard::PublicKey;
 
-    fn wanted() -> BalancerSpec {
+    pub(crate) fn wanted() -> BalancerSpec {
         let [here, there] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let task = |network: &str| RemoteTask {
-            node: there,
+            node: [10, 255, 0, 2].into(),
             network: Some(network.into()),
         };
         let backends = ["10.1.0.10", "10.1.0.11"].map(|ip| ip.parse().unwrap());
@@ -235,7 +244,17 @@ mod tests {
                 address: [10, 255, 0, 1].into(),
                 underlay: here,
                 port: 4790,
-                nodes: [([10, 255, 0, 2].into(), there)].into(),
+                nodes: [(
+                    [10, 255, 0, 2].into(),
+                    RemoteNode {
+                        underlay: there,
+                        key: Some(PublicKey([2; 32])),
+                        addresses: vec![there],
+                    },
+                )]
+                .into(),
+                encrypted: BTreeSet::new(),
+                encrypts_all: false,
                 tasks: [
                     (backends[1], task("front")),
                     ("fd10:2::12".parse().unwrap(), task("missing")),
@@ -245,48 +264,49 @@ mod tests {
         }
     }
 
-    fn text(changes: &Changes) -> Vec<String> {
-        let entries = changes.values().flatten();
-        let elements = entries.flat_map(|entry| &entry.inet);
-        let mut text: Vec<_> = elements.map(ToString::to_string).collect();
-        text.sort();
-        text
-    }
-
     #[test]
-    fn the_packet_filter_knows_nodes_and_tasks() {
-        let bridges = [("front".to_owned(), "o1b".to_owned())].into();
-        let mut wanted = wanted();
-        let former = Fact::all(&wanted, &bridges);
-        let expect = [
-            "data_port { udp . 4790 }",
-            "node4 { 10.255.0.2 }",
-            "node6 { fd6f:7263::aff:2 }",
-            "remote4 { \"o1b\" . 10.1.0.11 }",
-            "target4 { 10.1.0.10 . tcp . 80 }",
-            "underlay4 { 192.0.2.2 }",
-            "virtual4 { 10.1.0.200 }",
-        ];
-        assert_eq!(text(&changes(&BTreeSet::new(), &former, &bridges)), expect);
-        // The task moves to this host.
-        wanted.overlay.as_mut().unwrap().tasks.clear();
-        let changed = changes(&former, &Fact::all(&wanted, &bridges), &bridges);
-        assert_eq!(text(&changed), ["target4 { 10.1.0.11 . tcp . 80 }"]);
-        assert_eq!(changed.values().filter(|entry| entry.is_none()).count(), 1);
-    }
-
-    #[test]
-    fn each_node_and_task_has_a_route() {
-        let spec = wanted().overlay.unwrap();
-        let destinations = |has_ipv6: bool| {
-            let tunnels = Tunnels::new(&spec, || has_ipv6);
-            let routes = tunnels.routes.keys().map(ToString::to_string);
-            routes.collect::<Vec<_>>().join(" ")
+    fn each_node_and_task_has_a_route_and_answers_take_the_way_of_their_question() {
+        type Change = fn(&mut OverlaySpec);
+        let task: Change = |spec| _ = spec.encrypted.insert([10, 1, 0, 11].into());
+        let large: Change = |spec| {
+            let node = spec.nodes.values().next().unwrap().clone();
+            spec.nodes
+                .extend((0..=255).map(|last| ([10, 255, 1, last].into(), node.clone())));
         };
-        assert_eq!(destinations(false), "10.1.0.11 10.255.0.2");
-        assert_eq!(
-            destinations(true),
-            "10.1.0.11 10.255.0.2 fd10:2::12 fd6f:7263::aff:2"
-        );
+        let all: Change = |spec| spec.encrypts_all = true;
+        for (changes, has_ipv6, expect) in [
+            (&[][..], false, "10.1.0.11 10.255.0.2 #4"),
+            (
+                &[],
+                true,
+                "10.1.0.11 10.255.0.2 fd10:2::12 fd6f:7263::aff:2 #4 #4",
+            ),
+            (&[task], false, "10.1.0.11* 10.255.0.2 #4 #5*"),
+            (&[all], false, "10.1.0.11* 10.255.0.2* #4* #5*"),
+            (&[large], false, "10.1.0.11 10.255.0.2"),
+            (&[large, task], false, "10.1.0.11* 10.255.0.2 #5*"),
+            (&[large, all], false, "10.1.0.11* 10.255.0.2*"),
+        ] {
+            let mut wanted = wanted();
+            changes
+                .iter()
+                .for_each(|change| change(wanted.overlay.as_mut().unwrap()));
+            let routes = Tunnels::new(&wanted, 0, || has_ipv6).unwrap().routes;
+            let texts = routes.iter().map(|(destination, tunnel)| {
+                let star = if tunnel.to == IpAddr::from([192, 0, 2, 2]) {
+                    ""
+                } else {
+                    "*"
+                };
+                match destination {
+                    Destination::Address(ip) => format!("{ip}{star}"),
+                    Destination::Answer { mark, .. } => format!("#{mark}{star}"),
+                }
+            });
+            let of_second = |text: &String| {
+                !text.starts_with("10.255.1.") && (text.len() < 4 || !text.starts_with('#'))
+            };
+            assert_eq!(Vec::from_iter(texts.filter(of_second)).join(" "), expect);
+        }
     }
 }

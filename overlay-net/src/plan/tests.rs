@@ -19,6 +19,7 @@ fn network(id: &str) -> NetworkSpec {
         v6: None,
         internal: false,
         mtu: None,
+        is_encrypted: false,
         enable_icc: true,
         masquerade: true,
         reach4: GatewayMode::Nat,

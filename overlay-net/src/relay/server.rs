@@ -94,10 +94,7 @@ async fn accept(listener: &UnixListener) -> (UnixStream, tokio::net::unix::Socke
 }
 
 fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
-    cable::lay(run_dir).map_err(|error| match std::error::Error::source(&error) {
-        Some(source) => format!("{error}: {source}"),
-        None => error.to_string(),
-    })?;
+    cable::lay(run_dir).map_err(|error| error.with_cause())?;
     let (outer, mut outward) = (Outer::start(run_dir), JoinSet::new());
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         let key = (protocol, None, INTERCEPTED);

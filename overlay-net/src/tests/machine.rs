@@ -80,6 +80,7 @@ impl Machine {
     async fn new(run_dir: PathBuf) -> Machine {
         let config = NetConfig {
             is_relayed: false,
+            key: None,
             run_dir: run_dir.clone(),
             engine_id: ENGINE.into(),
         };
@@ -177,6 +178,7 @@ impl Machine {
         std::fs::create_dir(&run_dir).unwrap();
         let config = NetConfig {
             is_relayed: false,
+            key: None,
             run_dir: run_dir.clone(),
             engine_id: format!("{number:08x}"),
         };
@@ -271,6 +273,7 @@ impl Machine {
     pub(super) async fn reopen(&self) -> Net {
         Net::open(NetConfig {
             is_relayed: false,
+            key: None,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),
         })
@@ -282,6 +285,7 @@ impl Machine {
     pub(super) fn host(&self) -> Host {
         let config = NetConfig {
             is_relayed: false,
+            key: None,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),
         };
@@ -509,6 +513,7 @@ pub(super) fn network(number: u8) -> NetworkSpec {
         }),
         internal: false,
         mtu: None,
+        is_encrypted: false,
         enable_icc: true,
         masquerade: true,
         reach4: GatewayMode::Nat,

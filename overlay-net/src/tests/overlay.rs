@@ -11,6 +11,7 @@ use super::repair::{flush_ruleset, forward_drop, take_down};
 use crate::Protocol::{Tcp, Udp};
 use crate::link::netns::Namespaces;
 use crate::link::requests::Requests;
+use crate::link::tunnel::Destination;
 use crate::link::{Links, sysctl};
 use crate::{NetworkSpec, OverlaySpec, RemoteTask};
 
@@ -62,13 +63,24 @@ impl Cluster<'_> {
             address: Ipv4Addr::new(10, 255, 0, host),
             underlay: self.underlay(host),
             port: PORT,
+            encrypted: Default::default(),
+            encrypts_all: false,
             nodes: others
-                .map(|other| (Ipv4Addr::new(10, 255, 0, other), self.underlay(other)))
+                .map(|other| {
+                    (
+                        Ipv4Addr::new(10, 255, 0, other),
+                        crate::RemoteNode {
+                            underlay: self.underlay(other),
+                            key: None,
+                            addresses: Vec::new(),
+                        },
+                    )
+                })
                 .collect(),
             tasks: remote
                 .map(|(ip, at, network)| {
                     let task = RemoteTask {
-                        node: self.underlay(*at),
+                        node: Ipv4Addr::new(10, 255, 0, *at),
                         network: Some(format!("net{network}")),
                     };
                     (ip.parse().unwrap(), task)
@@ -332,8 +344,8 @@ fn another_engine_adopts_the_connection() {
         let mut links = Links::open().unwrap();
         let device = links.get(DEVICE).unwrap().index;
         let routes = links.tunnel_routes(device).unwrap();
-        assert!(routes.contains_key(&"10.1.0.11".parse().unwrap()));
-        assert!(!routes.contains_key(&"10.2.0.12".parse().unwrap()));
+        assert!(routes.contains_key(&Destination::Address("10.1.0.11".parse().unwrap())));
+        assert!(!routes.contains_key(&Destination::Address("10.2.0.12".parse().unwrap())));
         stream.write_all(b"still there?").await.unwrap();
         assert_eq!(hear(&mut stream).await, "still there?");
         check(two, "b", "10.1.0.10:80", "a 10.1.0.11").await;
@@ -353,7 +365,7 @@ fn damage_by_other_programs_is_repaired() {
         let mut links = Links::open().unwrap();
         let device = links.get(DEVICE).unwrap().index;
         let mut requests = Requests::default();
-        requests.remove_tunnel_route("10.1.0.11".parse().unwrap(), device);
+        requests.remove_tunnel_route(Destination::Address("10.1.0.11".parse().unwrap()), device);
         links.apply(requests).unwrap();
         recovers().await;
         links.remove(&[DEVICE], 0).unwrap();

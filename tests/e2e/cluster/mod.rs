@@ -2,8 +2,10 @@
 
 mod attacks;
 mod certificates;
+mod clients;
 mod commands;
 mod disasters;
+mod encryption;
 mod examples;
 mod failures;
 mod first_stack;

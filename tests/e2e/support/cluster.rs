@@ -75,6 +75,16 @@ impl Cluster {
         self.machines.iter().for_each(Machine::serve_images);
     }
 
+    /// Runs `work` on a thread in the network namespace of the switch.
+    pub(crate) fn in_switch<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        link::inside(&self.switch, work)
+    }
+
+    /// Lets the switch drop larger packets to a machine.
+    pub(crate) fn limit_packets(&self, number: usize, mtu: u32) {
+        link::set_mtu(&self.switch, &node(number), mtu);
+    }
+
     /// Takes the link of a machine down.
     pub(crate) fn cut(&self, number: usize) {
         link::set_link(&self.switch, &node(number), false);

@@ -324,3 +324,18 @@ pub(crate) fn set_blackhole(namespace: &File, to: Ipv4Addr, exists: bool) {
         changed.expect("root may change routes");
     });
 }
+
+/// Returns the priorities of the routing rules for IPv4.
+pub(crate) fn routing_rules(namespace: &File) -> Vec<u32> {
+    let mut priorities = Vec::new();
+    netlink(namespace, async |handle| {
+        let mut rules = handle.rule().get(rtnetlink::IpVersion::V4).execute();
+        while let Some(rule) = rules.try_next().await.expect("rules can be listed") {
+            priorities.extend(rule.attributes.iter().filter_map(|attribute| match attribute {
+                rtnetlink::packet_route::rule::RuleAttribute::Priority(priority) => Some(*priority),
+                _ => None,
+            }));
+        }
+    });
+    priorities
+}

@@ -95,7 +95,10 @@ impl Machine {
             .join("../examples/stacks")
             .join(name);
         machine
-            .shell(&format!("cp -a --no-preserve=ownership '{}/.' .", dir.display()))
+            .shell(&format!(
+                "cp -a --no-preserve=ownership '{}/.' .",
+                dir.display()
+            ))
             .ok();
         machine
     }
@@ -424,6 +427,11 @@ impl Machine {
 }
 
 impl Outside {
+    /// Runs `work` on a thread in its network namespace.
+    pub(crate) fn in_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        link::inside(&self.network, work)
+    }
+
     /// Routes 127.0.0.0/8 to the first machine.
     pub(crate) fn route_loopback_to_its_gateway(&self) {
         link::route_loopback(&self.network, ADDRESS);

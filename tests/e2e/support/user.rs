@@ -129,7 +129,11 @@ impl Machine {
             .map_or(u32::MAX, |ids| ids.highest.0.min(ids.highest.1) - first)
             .min(1 << 16);
         // Images use the id 65534. In a user namespace, that takes the ids below the user's, too.
-        let low = if count < 1 << 16 { format!("echo tester:1:{};", USER - 1) } else { String::new() };
+        let low = if count < 1 << 16 {
+            format!("echo tester:1:{};", USER - 1)
+        } else {
+            String::new()
+        };
         self.shell(&format!(
             "{{ echo tester:{first}:{count}; {low} }} | tee /etc/subuid >/etc/subgid"
         ))

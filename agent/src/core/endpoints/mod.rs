@@ -287,10 +287,14 @@ impl NodeView<'_> {
         })
     }
 
-    /// Returns a task's addresses in its first network that is not `internal`.
+    /// Returns a task's addresses in its first network that is not `internal`. Encrypted ones come first.
     fn public_addresses(&self, endpoint: &TaskEndpoint) -> Vec<IpAddr> {
         let is_external = |network: &&NetworkName| !self.network(network).is_some_and(is_internal);
-        let network = endpoint.addresses.keys().find(is_external);
+        let encrypted = endpoint
+            .encrypted
+            .iter()
+            .filter(|network| endpoint.addresses.contains_key(*network));
+        let network = encrypted.chain(endpoint.addresses.keys()).find(is_external);
         network
             .map(|network| addresses(endpoint, network))
             .unwrap_or_default()

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ::core::net::IpAddr;
+use ::core::net::{IpAddr, Ipv4Addr};
+use cluster::view::NodeAddresses;
 use cluster::{NetworkName, TaskId};
-use overlay_net::{OverlaySpec, RemoteTask};
+use overlay_net::wireguard::PublicKey;
+use overlay_net::{OverlaySpec, RemoteNode, RemoteTask};
 
 use super::{NodeView, addresses};
 
@@ -15,8 +17,9 @@ struct Claim<'a> {
     is_local: bool,
     id: TaskId,
     network: &'a NetworkName,
-    /// The address of the task's node for packets of containers.
-    node: IpAddr,
+    /// The address of the task's node inside the overlay.
+    node: Ipv4Addr,
+    is_encrypted: bool,
 }
 
 impl Claim<'_> {
@@ -34,18 +37,25 @@ impl NodeView<'_> {
         let own = nodes.get(&self.node)?;
         let others = nodes.iter().filter(|(id, _)| **id != self.node);
         let others: BTreeMap<_, _> = others
-            .map(|(_, node)| (node.overlay, node.data.ip()))
+            .map(|(_, node)| (node.overlay, remote_node(node)))
             .collect();
         if others.is_empty() {
             return None;
         }
-        let tasks = self.claims().into_iter();
-        let remote = tasks.filter(|(_, claim)| !claim.is_local);
+        let claims = self.claims();
+        let encrypted = claims
+            .iter()
+            .filter(|(_, claim)| claim.is_encrypted)
+            .map(|(address, _)| *address)
+            .collect();
+        let remote = claims.into_iter().filter(|(_, claim)| !claim.is_local);
         Some(OverlaySpec {
             address: own.overlay,
             underlay: own.data.ip(),
             port: own.data.port(),
             nodes: others,
+            encrypted,
+            encrypts_all: own.link.as_ref().is_some_and(|link| link.encrypts_all),
             tasks: remote
                 .map(|(address, claim)| (address, self.remote_task(&claim)))
                 .collect(),
@@ -74,7 +84,8 @@ impl NodeView<'_> {
                     is_local: endpoint.node == self.node,
                     id: *id,
                     network,
-                    node: node.data.ip(),
+                    node: node.overlay,
+                    is_encrypted: endpoint.encrypted.contains(network),
                 };
                 for address in addresses(endpoint, network) {
                     let best = claims.entry(address).or_insert(claim);
@@ -85,5 +96,14 @@ impl NodeView<'_> {
             }
         }
         claims
+    }
+}
+
+fn remote_node(node: &NodeAddresses) -> RemoteNode {
+    let link = node.link.clone().unwrap_or_default();
+    RemoteNode {
+        underlay: node.data.ip(),
+        key: link.key.as_deref().and_then(PublicKey::parse),
+        addresses: link.addresses,
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::PublishedPort;
 use cluster::{NetworkName, Problem, ServiceKey, Timestamp};
-use overlay_net::{BalancerSpec, Conflict, Zone};
+use overlay_net::{BalancerSpec, Conflict, Protocol, Zone};
 
 use super::NodeView;
 use crate::core::action::{ActionId, Failure, Outcome};
@@ -152,10 +152,24 @@ impl EndpointSync {
         // An address without an owner does not exist on this node. Another node may have it.
         let is_missing =
             |conflict: &&Conflict| conflict.host_ip.is_some() && conflict.owner.is_none();
+        let overlay = self
+            .balancer
+            .as_ref()
+            .and_then(|balancer| balancer.overlay.as_ref());
+        let encrypted = overlay.map(|overlay| (Protocol::Udp, overlay.encrypted_port()));
+        let text = |conflict: &Conflict| match Some((conflict.protocol, conflict.host_port))
+            == encrypted
+        {
+            true => format!(
+                "has stopped its encrypted traffic on UDP port {}: {}",
+                conflict.host_port, conflict.reason
+            ),
+            false => message(conflict),
+        };
         let conflicts = self.conflicts.iter();
         conflicts
             .filter(|conflict| !is_missing(conflict))
-            .map(message)
+            .map(text)
             .collect()
     }
 

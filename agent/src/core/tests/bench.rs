@@ -483,6 +483,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
 fn task_endpoint(task: &Task) -> TaskEndpoint {
     let v4 = task.endpoints.first().and_then(|endpoint| endpoint.v4);
     TaskEndpoint {
+        encrypted: Vec::new(),
         slot: task.slot,
         node: NODE,
         container_name: task.container_name(),

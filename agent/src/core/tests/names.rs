@@ -43,6 +43,7 @@ pub(super) fn scene(tasks: &str) -> Scene {
             scene.local.insert(id, local);
         }
         let endpoint = TaskEndpoint {
+            encrypted: Vec::new(),
             slot: u32::try_from(number).unwrap(),
             node: if elsewhere { NodeId(2) } else { NODE },
             container_name: format!("shop-web-{number}"),

@@ -19,6 +19,7 @@ fn node(number: u8) -> NodeAddresses {
         overlay: [10, 255, 0, number].into(),
         control: ([192, 0, 2, number], 4790).into(),
         data: ([192, 0, 2, number], 4791).into(),
+        link: None,
     }
 }
 
@@ -49,7 +50,11 @@ fn remote(scene: &Scene) -> String {
 fn tasks_on_other_nodes_have_routes() {
     let scene = cluster("1R (2R) (3-)");
     let overlay = overlay(&scene).expect("a connection to the other node");
-    let nodes: Vec<_> = overlay.nodes.iter().collect();
+    let nodes: Vec<_> = overlay
+        .nodes
+        .iter()
+        .map(|(address, node)| (address, &node.underlay))
+        .collect();
     let other: IpAddr = [192, 0, 2, 2].into();
     assert_eq!(nodes, [(&[10, 255, 0, 2].into(), &other)]);
     let own: IpAddr = [192, 0, 2, 1].into();
@@ -113,7 +118,11 @@ fn the_address_of_a_moving_slot_leads_to_the_running_task() {
         }
         let seen = match overlay(&scene).unwrap().tasks.first_key_value() {
             Some((_, task)) if moves_elsewhere => {
-                format!("{} at {}", remote(&scene), list(&[task.node]))
+                format!(
+                    "{} at {}",
+                    remote(&scene),
+                    list(&[overlay(&scene).unwrap().nodes[&task.node].underlay])
+                )
             }
             _ => remote(&scene),
         };

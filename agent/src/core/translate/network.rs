@@ -21,6 +21,7 @@ pub(crate) fn network_spec(network: &Network) -> NetworkSpec {
         further_subnets: network.further_subnets.clone(),
         internal: network.spec.compose.internal,
         mtu: options.and_then(|options| options.mtu),
+        is_encrypted: network.spec.is_encrypted(),
         enable_icc: options.is_none_or(|options| options.enable_icc),
         masquerade: options.is_none_or(|options| options.masquerade),
         reach4: options.map_or(GatewayMode::Nat, |options| gateway_mode(options.gateway4)),

@@ -46,6 +46,7 @@ fn cluster() -> State {
         key: "00".into(),
     };
     let cluster = Cluster {
+        is_encrypted: false,
         id: "7c1f".into(),
         authority,
         node_subnet: "10.255.0.0/29".parse().unwrap(),

@@ -188,6 +188,7 @@ fn cluster() -> crate::Cluster {
         node_subnet: "10.255.0.0/18".parse().unwrap(),
         pool: None,
         tokens: BTreeMap::new(),
+        is_encrypted: false,
         former_nodes: Default::default(),
         managers: Default::default(),
         created_at: Timestamp(1),

@@ -31,6 +31,7 @@ impl Bench {
             key: String::new(),
         };
         let cluster = Cluster {
+            is_encrypted: false,
             id: "7c1f".into(),
             authority,
             node_subnet: "10.255.0.0/24".parse().unwrap(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::cluster::{ManagersAction, Timestamp};
+use client::cluster::{ManagersAction, MembershipAction, Timestamp};
 use client::failure::Outcome;
 use client::{Client, certificates, now_ms};
 
@@ -20,6 +20,9 @@ pub(crate) struct SetArgs {
     /// Life of the nodes' certificates, which are renewed after half of it; 365d in a new cluster
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     cert_expiry: Option<Duration>,
+    /// Encrypt all traffic of containers between nodes; with `false`, only that of encrypted networks
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypted: Option<bool>,
 }
 
 /// The subcommands of `orc cluster ca`.
@@ -35,6 +38,9 @@ pub(super) async fn set(client: &mut Client, args: &SetArgs, output: &Output) ->
         let note = format!("certificates are valid for {}", in_words(life));
         show_done("cluster", "changed", &note, output);
     }
+    if let Some(is_encrypted) = args.encrypted {
+        set_encrypted(client, is_encrypted, output).await?;
+    }
     if let Some(election) = args.election {
         let ms = u64::try_from(election.as_millis()).unwrap_or(u64::MAX);
         client
@@ -46,6 +52,34 @@ pub(super) async fn set(client: &mut Client, args: &SetArgs, output: &Output) ->
         let note = format!("elections start after {:?} to {election:?}", election / 2);
         show_done("cluster", "changed", &note, output);
     }
+    Ok(())
+}
+
+pub(super) async fn set_encrypted(
+    client: &mut Client,
+    is_encrypted: bool,
+    output: &Output,
+) -> Outcome {
+    client
+        .set_membership(
+            &MembershipAction::SetEncrypted(is_encrypted),
+            "cannot change the cluster",
+        )
+        .await?;
+    let (state, note) = match is_encrypted {
+        true => ("encrypted", "all packets of containers between nodes"),
+        false => (
+            "in the clear",
+            "except for networks with the option `encrypted`",
+        ),
+    };
+    show_done("traffic", state, note, output);
+    // A firewall may allow only the other port.
+    client
+        .blocked_links_of_all()
+        .await?
+        .iter()
+        .for_each(|problem| output.warning(problem));
     Ok(())
 }
 

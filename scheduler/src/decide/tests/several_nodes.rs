@@ -253,6 +253,7 @@ pub(super) fn found_cluster(bench: &mut Bench) {
         node_subnet: "10.255.0.0/18".parse().unwrap(),
         pool: None,
         tokens: BTreeMap::new(),
+        is_encrypted: false,
         former_nodes: BTreeMap::new(),
         managers: Default::default(),
         created_at: bench.now,

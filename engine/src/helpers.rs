@@ -1,0 +1,35 @@
+//! The processes that carry the traffic of containers, and outlive the engine. Each gets its listening socket as standard input.
+
+use std::ffi::{CStr, OsString};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+
+use host_ops::abilities::Abilities;
+
+/// Runs the relay, and returns its exit code. The argument is the engine's run directory.
+pub fn relay_main(args: Vec<OsString>) -> i32 {
+    let run = PathBuf::from(args.into_iter().next().unwrap_or_default());
+    client::engine::privileges::raise_open_files();
+    let serve = |listener| agent::relay::serve(&run, listener, || agent::open_any_shim(&run));
+    detach(c"orc-relay").and_then(serve).is_err().into()
+}
+
+/// Runs WireGuard, and returns its exit code. The argument is the name of its device.
+pub fn wireguard_main(args: Vec<OsString>) -> i32 {
+    let name = args.into_iter().next().unwrap_or_default();
+    let serve = |listener| agent::wireguard::serve(&name.to_string_lossy(), &listener);
+    detach(c"orc-wireguard").and_then(serve).is_err().into()
+}
+
+/// Gets out of reach of signals for the engine, its login or its unit. Returns the socket.
+fn detach(name: &CStr) -> io::Result<UnixListener> {
+    let _ = rustix::process::setsid();
+    let _ = rustix::thread::set_name(name);
+    agent::leave_unit(std::process::id(), &Abilities::detect());
+    io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .map(UnixListener::from)
+}
