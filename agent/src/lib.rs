@@ -48,7 +48,8 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
 pub use execute::TaskSocket;
-pub use node::NodeService;
+pub use images::{Credentials, export_logins};
+pub use node::{NodeService, log_in};
 
 use execute::Executor;
 use heartbeat::Heartbeats;

@@ -132,3 +132,6 @@ pub const DOCKER_ANSWER_MS: u64 = 5_000;
 pub const DOCKER_SILENCE_SECONDS: u64 = 600;
 /// Milliseconds between two attempts to reach a Docker daemon.
 pub const DOCKER_RETRY_MS: u64 = 500;
+
+/// The build contexts of clients on other hosts that a node keeps, so that they send only changed files.
+pub const RECEIVED_CONTEXTS: usize = 32;

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
@@ -54,12 +54,23 @@ pub enum ConnectError {
 /// # Errors
 /// No process listens there, or it belongs to neither this process's user nor root.
 pub async fn connect(path: &Path) -> Result<Channel, ConnectError> {
-    let first = open(path).await?;
-    let connector = Connector {
-        path: path.into(),
-        first: Arc::new(Mutex::new(Some(first))),
-    };
-    Ok(endpoint().connect_with_connector_lazy(connector))
+    let (first, path) = (open(path).await?, Arc::<Path>::from(path));
+    Ok(connect_over(first, move || {
+        let path = path.clone();
+        async move { open(&path).await.map_err(io::Error::other) }
+    }))
+}
+
+/// Returns a channel over a connection. `reopen` replaces it after it is lost.
+pub fn connect_over<F>(first: UnixStream, reopen: impl Fn() -> F + Send + 'static) -> Channel
+where
+    F: Future<Output = io::Result<UnixStream>> + Send + 'static,
+{
+    let reopen = Box::new(move || -> Opening { Box::pin(reopen()) });
+    endpoint().connect_with_connector_lazy(Connector {
+        first: Some(first),
+        reopen,
+    })
 }
 
 /// Serves requests until `shutdown` is done, then waits for running requests. Only processes of this process's user
@@ -147,37 +158,29 @@ async fn open(path: &Path) -> Result<UnixStream, ConnectError> {
     }
 }
 
+type Opening<T = UnixStream> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
+
 /// Opens connections for a channel. The first one exists already.
-#[derive(Clone)]
 struct Connector {
-    path: Arc<Path>,
-    first: Arc<Mutex<Option<UnixStream>>>,
+    first: Option<UnixStream>,
+    reopen: Box<dyn Fn() -> Opening + Send>,
 }
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<UnixStream>;
-    type Error = ConnectError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, ConnectError>> + Send>>;
+    type Error = io::Error;
+    type Future = Opening<Self::Response>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectError>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        // The stream is usable even if another thread panicked while it held the lock.
-        let first = self
-            .first
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .take();
-        let path = self.path.clone();
-        Box::pin(async move {
-            let stream = match first {
-                Some(stream) => stream,
-                None => open(&path).await?,
-            };
-            Ok(TokioIo::new(stream))
-        })
+        let stream: Opening = match self.first.take() {
+            Some(stream) => Box::pin(std::future::ready(Ok(stream))),
+            None => (self.reopen)(),
+        };
+        Box::pin(async { stream.await.map(TokioIo::new) })
     }
 }
 

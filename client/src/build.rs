@@ -10,11 +10,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use api::node::build_progress::Kind;
-use api::node::{
-    BuildFinding, BuildLimit, BuildResult, BuildStep, ImageBuildRequest, OpenedContext, RunningPull,
-};
+use api::node::{BuildFinding, BuildLimit, BuildResult, BuildStep, ImageBuildRequest, RunningPull};
 use compose_spec::{Code, Diagnostic, FileId, Files, Loaded, Sources, Span};
-use tonic::Streaming;
 
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
@@ -131,12 +128,18 @@ impl BuildOptions {
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
         // The engine keeps the files of remote contexts as long as the streams are open.
-        let (local, _contexts) = self.with_local_contexts(client).await?;
-        let (file, text) = local.read_dockerfile(files(), report)?;
+        let (local, mut held) = self.with_local_contexts(client).await?;
+        let fetched = local.fetch_files(client, &held).await?;
+        let (file, text) = local.read_dockerfile(&fetched.or(files()), report)?;
         let shown = self.display_path(&local.context, &file);
         let mut sources = self.own_sources();
         let id = sources.sources.add(&file, shown.clone(), text.clone());
-        let request = local.request(shown, text, &file, files());
+        let mut request = local.request(shown, text, &file, &fetched.or(files()));
+        if let Some(remote) = crate::remote::current() {
+            client
+                .send_directories(remote, &mut request, &mut held)
+                .await?;
+        }
         let mut stream = client.build(request).await?;
         let (mut findings, mut tails) = (Vec::new(), BTreeMap::new());
         let failed = || format!("cannot build `{}`", self.name);
@@ -211,26 +214,6 @@ impl BuildOptions {
 true => "`--progress plain` prints all output".to_owned(),
 false => format!("`orc build --shell {name}` opens a shell in the state before this step; `orc logs --build {name}` prints all output"),
 });
-    }
-
-    /// Returns the options with directories instead of URLs.
-    async fn with_local_contexts(
-        &self,
-        client: &mut Client,
-    ) -> Outcome<(BuildOptions, Vec<Streaming<OpenedContext>>)> {
-        let (mut local, mut streams) = (self.clone(), Vec::new());
-        let context = self.context.to_string_lossy().into_owned();
-        if is_remote(&context) || self.context.is_file() {
-            let (directory, stream) = client.open_context(context, self.ssh.clone()).await?;
-            local.context = directory;
-            streams.push(stream);
-        }
-        for value in local.contexts.values_mut().filter(|value| is_remote(value)) {
-            let (directory, stream) = client.open_context(value.clone(), self.ssh.clone()).await?;
-            *value = directory.display().to_string();
-            streams.push(stream);
-        }
-        Ok((local, streams))
     }
 
     fn request(

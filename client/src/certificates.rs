@@ -99,7 +99,7 @@ fn problem(cluster: &ClusterView, node: &Node, now: Timestamp) -> Option<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::tests::{cluster, node};
+    use crate::membership::nodes::tests::{cluster, node};
 
     #[test]
     fn a_certificate_is_a_problem_in_the_last_quarter_of_its_life() {

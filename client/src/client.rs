@@ -24,6 +24,7 @@ use crate::engine::service::Service;
 use crate::engine::{identity, start};
 use crate::failure::{Context, Failure, Outcome};
 pub use crate::refusal::{incompatible_reply, refusal};
+use crate::remote;
 use crate::report::Report;
 
 /// A connection to an engine. Cloning it is cheap and shares the connection.
@@ -53,7 +54,7 @@ impl Client {
     /// Connects to the engine with these directories, and starts it if needed. Refuses an engine of a later release.
     pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
         if let Some(mut client) = Self::running(dirs).await? {
-            if !dirs.has_format_1() {
+            if remote::current().is_some() || !dirs.has_format_1() {
                 return client.refuse_newer_engine().await.map(|()| client);
             }
             // This program cannot read the answers of that engine.
@@ -66,6 +67,9 @@ impl Client {
 
     /// Connects to the engine with these directories, if it is running.
     pub async fn running(dirs: &Dirs) -> Outcome<Option<Self>> {
+        if let Some(remote) = remote::current() {
+            return Ok(Some(Self::over(remote.channel(), dirs)));
+        }
         check_socket_owner(&dirs.socket())?;
         match api::unix::connect(&dirs.socket()).await {
             Ok(channel) => Ok(Some(Self::over(channel, dirs))),
@@ -101,6 +105,10 @@ impl Client {
 
     /// Restarts the engine if it is another build. Containers keep running.
     pub async fn restart_if_outdated(&mut self, output: &dyn Report) -> Outcome {
+        // The program of another host is not ours to replace.
+        if remote::current().is_some() {
+            return Ok(());
+        }
         let version = self.version().await?;
         if version.build_id == identity::build_id() && version.protocol == api::PROTOCOL {
             return Ok(());

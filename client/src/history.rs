@@ -45,8 +45,19 @@ pub fn note(origin: RevisionOrigin, message: Option<&str>) -> RevisionNote {
     }
 }
 
-/// Returns the name of the user who runs this process, also below `sudo`.
+/// Returns the name of the user who runs this process, also below `sudo`. For an engine on another host, it includes this one's.
 pub fn user_name() -> String {
+    match crate::remote::current() {
+        Some(_) => format!(
+            "{}@{}",
+            local_user_name(),
+            rustix::system::uname().nodename().to_string_lossy()
+        ),
+        None => local_user_name(),
+    }
+}
+
+fn local_user_name() -> String {
     let id = rustix::process::getuid();
     if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
         return user;

@@ -18,6 +18,7 @@ impl Client {
         mut request: ImagePushRequest,
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
+        crate::remote::send_logins(&request.reference, &mut request.docker_config).await;
         let doing = format!("cannot push `{}`", request.reference);
         let reply = self.node.image_push(self.request(request)).await;
         reply.or_refused(&doing)

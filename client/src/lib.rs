@@ -5,6 +5,7 @@
 
 pub mod activity;
 pub mod build;
+pub mod bundle;
 pub mod certificates;
 mod client;
 
@@ -37,6 +38,7 @@ mod references;
 mod refusal;
 #[cfg(test)]
 mod released_tests;
+pub mod remote;
 pub mod report;
 pub mod source;
 pub mod stack_request;

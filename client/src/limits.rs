@@ -79,3 +79,21 @@ pub(crate) const WATCH_FILES_AT_ONCE: usize = 500;
 
 /// The most nodes of a cluster in which `cluster status` checks the ways between all pairs.
 pub(crate) const CHECKED_NODES: usize = 16;
+
+/// Bytes of all files that a stack mounts from a commit, or from another host than its engine's.
+pub const MOUNTED_BYTES: u64 = 64 << 20;
+
+/// The files and directories of one mount or build context that go to another host.
+pub(crate) const SENT_FILES: usize = 1_000_000;
+
+/// The hosts in the address of a remote engine.
+pub(crate) const REMOTE_HOSTS: usize = 16;
+
+/// Seconds in which a host must answer `ssh`, if there are others to try.
+pub(crate) const SSH_CONNECT_SECONDS: u32 = 4;
+
+/// How long a login may take, with its questions to the user.
+pub(crate) const SSH_LOGIN: Duration = Duration::from_secs(120);
+
+/// Bytes that `ssh` and the login may print before the engine's greeting.
+pub(crate) const SSH_TEXT_BYTES: u64 = 64 << 10;

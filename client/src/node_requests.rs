@@ -14,6 +14,7 @@ use crate::Reply;
 use crate::client::{Client, refusal};
 use crate::failure::Outcome;
 use crate::pulls::Pulls;
+use crate::remote;
 
 /// The header with the id of the node that a request is for. The engine forwards the request to that node.
 const NODE_HEADER: &str = "orc-node";
@@ -32,7 +33,9 @@ impl Client {
     /// Returns the variables that credential helpers get. They can hold secrets, so they stay on this host.
     pub(crate) fn environment<T: FromIterator<(String, String)>>(&self) -> T {
         let variables = crate::project::environment().into_iter();
-        variables.filter(|_| self.target.is_none()).collect()
+        variables
+            .filter(|_| self.target.is_none() && remote::current().is_none())
+            .collect()
     }
 
     /// Returns a small file of the node, unless it does not exist.
@@ -164,6 +167,13 @@ impl Client {
     ) -> Outcome<Streaming<BuildProgress>> {
         request.environment = self.environment();
         request.docker_config = self.logins.clone().unwrap_or(request.docker_config);
+        let values = request
+            .args
+            .values()
+            .chain(request.contexts.values())
+            .chain([&request.dockerfile]);
+        let text = Vec::from_iter(values.map(String::as_str)).join("\n");
+        remote::send_logins(&text, &mut request.docker_config).await;
         let reply = self.node.image_build(self.request(request)).await;
         reply.or_refused("cannot build the image")
     }
@@ -174,6 +184,7 @@ impl Client {
         mut request: ImagePullRequest,
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
+        remote::send_logins(&request.reference, &mut request.docker_config).await;
         let doing = format!("cannot pull `{}`", request.reference);
         let reply = self.node.image_pull(self.request(request)).await;
         reply.or_refused(&doing)
@@ -200,6 +211,7 @@ impl Client {
     /// Returns the full name of an image with its current digest from the registry.
     pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
         request.environment = self.environment();
+        remote::send_logins(&request.reference, &mut request.docker_config).await;
         let doing = format!("cannot find the digest of `{}`", request.reference);
         let reply = self.node.image_resolve(self.request(request)).await;
         Ok(reply.or_refused(&doing)?.pinned)

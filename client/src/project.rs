@@ -11,6 +11,7 @@ use crate::failure::{Context, Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::host;
 use crate::provider::Providers;
+use crate::remote;
 use crate::report::Report;
 
 /// Adds the working directory and the environment of this process to a request.
@@ -37,7 +38,11 @@ pub fn for_engine(mut request: LoadRequest, dirs: &Dirs) -> Outcome<LoadRequest>
         Target::Node
     };
     // In a cluster, each node has its own back end, and refuses for itself.
-    if !dirs.is_node() && crate::engine::backend::docker_socket(dirs)?.is_some() {
+    let has_docker = || match remote::current() {
+        Some(remote) => Ok(remote.greeting().has_docker),
+        None => crate::engine::backend::docker_socket(dirs).map(|socket| socket.is_some()),
+    };
+    if !dirs.is_node() && has_docker()? {
         request.env.insert(DOCKER_BACKEND.to_owned(), String::new());
     }
     Ok(request)
@@ -72,9 +77,11 @@ pub fn load_runnable(
 ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
     let loaded = compose_spec::load(request, files);
     let mut findings = findings(&loaded, request);
+    let stranded = remote::mounts::check(&loaded);
+    findings.extend(stranded.iter().cloned());
     findings.retain(|finding| shown.iter().all(|known| known.message != finding.message));
     show(&loaded, &findings, output);
-    let Some(project) = &loaded.project else {
+    let Some(project) = loaded.project.as_ref().filter(|_| stranded.is_empty()) else {
         return Err(Failure::Exit(1));
     };
     if project.services.is_empty() {
@@ -113,12 +120,16 @@ pub(crate) fn findings(loaded: &Loaded, request: &LoadRequest) -> Vec<Diagnostic
         }
     }
     findings.extend(refusals);
-    if request.target == Target::Node {
-        findings.extend(host::check(loaded));
-        findings.extend(host::abilities::check(
-            loaded,
-            &host_ops::abilities::Abilities::detect(),
-        ));
+    if let Some(project) = loaded
+        .project
+        .as_ref()
+        .filter(|_| request.target == Target::Node)
+    {
+        let found = match remote::current() {
+            Some(remote) => remote.check_host(project, &loaded.project_directory),
+            None => host::check_all(project),
+        };
+        findings.extend(found.place(loaded));
     }
     if request.env.contains_key(DOCKER_BACKEND) {
         host::docker::adjust(loaded, &mut findings);
@@ -236,7 +247,7 @@ fn working_dir() -> Outcome<PathBuf> {
 }
 
 /// Returns the environment of this process, without names and values that are not UTF-8.
-pub(crate) fn environment() -> BTreeMap<String, String> {
+pub fn environment() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect()

@@ -12,12 +12,15 @@ use sha2::{Digest, Sha256};
 use crate::client::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::references;
+use crate::remote::mounts::Packed;
 use crate::report::Report;
 
 /// A request to apply a stack, with the contents to upload before it.
 pub struct StackRequest {
     pub put: ApplyStack,
     blobs: Vec<Vec<u8>>,
+    /// The files that the services mount from this host, for an engine on another one.
+    mounts: Packed,
     pub(crate) unset: Vec<Unset>,
 }
 
@@ -26,6 +29,7 @@ impl StackRequest {
     pub fn new(loaded: &Loaded, project: &Project, files: &dyn Files) -> Outcome<Self> {
         let mut project = project.clone();
         crate::build::name_images(&mut project);
+        let mounts = Packed::take_from(&mut project, loaded)?;
         let project = &project;
         let mut contents = Contents {
             loaded,
@@ -35,7 +39,7 @@ impl StackRequest {
         };
         let digests = contents.digests(project);
         let mut wrong = contents.missing;
-        let spec = match StackSpec::from_project(project, &digests) {
+        let mut spec = match StackSpec::from_project(project, &digests) {
             Ok(spec) if wrong.is_empty() => spec,
             result => {
                 let errors = result.err().into_iter().flat_map(|errors| errors.0);
@@ -45,6 +49,7 @@ impl StackRequest {
                 );
             }
         };
+        mounts.add_to(&mut spec);
         let config_files = loaded
             .files
             .iter()
@@ -58,6 +63,7 @@ impl StackRequest {
         Ok(Self {
             put,
             blobs: contents.blobs,
+            mounts,
             unset: loaded.unset.clone(),
         })
     }
@@ -67,6 +73,7 @@ impl StackRequest {
         Self {
             put,
             blobs: Vec::new(),
+            mounts: Packed::default(),
             unset: Vec::new(),
         }
     }
@@ -215,7 +222,7 @@ impl StackRequest {
         for blob in &self.blobs {
             client.put_blob(blob).await?;
         }
-        Ok(())
+        self.mounts.upload(client, &self.put.spec.name).await
     }
 }
 

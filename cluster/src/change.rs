@@ -255,6 +255,15 @@ pub enum ResourceAction {
         /// The content.
         file: StoredFile,
     },
+    /// `orc secret update`. The services that use the file get the new content, in a revision with this author.
+    UpdateFile {
+        /// See [`crate::FileKind::key`].
+        key: String,
+        /// The content.
+        file: StoredFile,
+        /// The user.
+        author: String,
+    },
     /// `orc secret rm`. Refused while a service uses the content.
     RemoveFile(String),
     /// Changes where data is.

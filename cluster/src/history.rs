@@ -365,7 +365,7 @@ impl History {
 fn is_same_spec(a: &Arc<ServiceSpec>, b: &Arc<ServiceSpec>) -> bool {
     let plain = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
-        (spec.image_id, spec.compose.pull_policy) = (None, None);
+        (spec.image_id, spec.compose.pull_policy, spec.external) = (None, None, None);
         spec
     };
     Arc::ptr_eq(a, b) || a.hash == b.hash && (a == b || plain(a) == plain(b))

@@ -98,7 +98,7 @@ pub use stack::{
 };
 pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
-pub use stored_file::{FileKind, StoredFile};
+pub use stored_file::{ExternalFiles, FileKind, StoredFile};
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
     SentSignal, StopOptions, Task, TaskStatus,

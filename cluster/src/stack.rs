@@ -52,6 +52,9 @@ pub struct ServiceSpec {
     /// Whether the service mounts paths that the file gives relative to its own directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relative_paths: bool,
+    /// The external secrets and configs among `files`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<Box<crate::ExternalFiles>>,
 }
 
 /// The attributes that only one-offs have.

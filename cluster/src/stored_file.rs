@@ -48,3 +48,12 @@ impl std::fmt::Display for FileKind {
         })
     }
 }
+
+/// A spec as it was before its external secrets and configs were looked up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalFiles {
+    /// Its hash.
+    pub hash: String,
+    /// The index of each in `files`, with its [`FileKind::key`].
+    pub keys: Vec<(usize, String)>,
+}

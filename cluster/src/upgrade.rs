@@ -25,6 +25,8 @@ impl ClusterVersion {
     pub const DOCKER_API: Self = Self(0, 2);
     /// Adds the keys of nodes for WireGuard, encrypted networks, and clients' addresses behind published ports.
     pub const ENCRYPTION: Self = Self(0, 2);
+    /// Adds updates of external secrets, keys for SOPS, signers of sources, and other names for the files of secrets.
+    pub const SECRETS: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
 
@@ -120,6 +122,7 @@ impl ChangeKind {
             {
                 ClusterVersion::ENCRYPTION
             }
+            Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(
                 ResourceAction::Container(..) | ResourceAction::GrantDockerApi(..),

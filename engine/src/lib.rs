@@ -11,6 +11,7 @@ mod image_access;
 pub mod install;
 mod limits;
 mod log;
+pub mod logins;
 mod membership;
 mod migrate;
 pub mod namespaces;

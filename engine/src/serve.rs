@@ -79,6 +79,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
         // The lock is still held, so the socket belongs to this engine. If removing it fails, the next engine replaces
         // it.
         let _ = fs::remove_file(dirs.socket());
+        let _ = fs::remove_file(dirs.reader_socket());
         let _ = fs::remove_file(dirs.docker_socket());
     }
     result
@@ -116,8 +117,8 @@ struct Engine<'a> {
     id: String,
     idle: Option<Duration>,
     signals: Option<Signals>,
-    /// The sockets for `orc` and for Docker's API, once the first services have started. Clients wait in their queues during a restart.
-    listener: Option<[UnixListener; 2]>,
+    /// The sockets for `orc`, for readers and for Docker's API, once the first services have started. Clients wait in their queues during a restart.
+    listener: Option<[UnixListener; 3]>,
     /// When the former services stopped.
     stopped_at: Option<Instant>,
 }
@@ -147,6 +148,7 @@ impl Engine<'_> {
             Some(listener) => listener,
             none => none.insert([
                 listen(&self.dirs.socket())?,
+                listen(&self.dirs.reader_socket())?,
                 listen(&self.dirs.docker_socket())?,
             ]),
         };

@@ -13,7 +13,7 @@ pub(crate) fn load(data: &Path, is_node: bool) -> Outcome<Option<PrivateKey>> {
         let _ = std::fs::remove_file(path);
         return Ok(None);
     }
-    // The other nodes learn of a new key, so a damaged file is no loss.
+    // The other nodes learn of a new key, so a damaged file loses nothing.
     if let Some(key) = std::fs::read(&path)
         .ok()
         .and_then(|bytes| bytes.try_into().ok())

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use cluster::compose_spec::Files;
 
 use crate::limits::{LINK_BYTES, MAX_LINKS};
-use crate::unsupported::{Checked, unsupported};
+use crate::unsupported::{Checked, has_sops_checksum, unsupported};
 
 /// The entries of a commit by their path. The root has the empty path, and the parent of each entry is a directory.
 pub(crate) type Tree = BTreeMap<PathBuf, Entry>;
@@ -193,6 +193,21 @@ impl CommitFiles {
                 // The entry exists, so this error says nothing about the commit.
                 _ => io::Error::other(error),
             })
+    }
+
+    /// Returns a file as the commit has it, if SOPS has encrypted it.
+    pub(crate) fn encrypted(&self, path: &Path) -> Option<Vec<u8>> {
+        let ((path, entry), mut bytes) = (
+            self.find(path).ok().filter(|(_, entry)| entry.is_file())?,
+            Vec::new(),
+        );
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        contents
+            .stream(&path, entry, &mut |content| {
+                content.read_to_end(&mut bytes).map(drop)
+            })
+            .ok()?;
+        has_sops_checksum(&bytes).then_some(bytes)
     }
 
     pub(crate) fn link_target(&self, path: &Path, entry: &Entry) -> io::Result<PathBuf> {

@@ -9,6 +9,7 @@ use cluster::compose_spec::Files;
 
 use crate::files::CommitFiles;
 use crate::host::HostFiles;
+use crate::sops::{self, Hidden};
 use crate::storage::Storage;
 
 /// A path, and the property that the loader has used.
@@ -18,6 +19,8 @@ enum Input {
     Content(PathBuf),
     /// Only whether it is a file or a directory, and where it leads.
     Kind(PathBuf),
+    /// The key that a file was decrypted with.
+    Key(PathBuf),
     /// The content of a file of the host.
     Host(PathBuf),
     /// A path from the root of the repository that is mounted read-only: whether any container can write there.
@@ -45,10 +48,12 @@ impl Inputs {
         files: &CommitFiles,
         storage: &Storage,
         host: &HostFiles,
+        age_key: Option<&str>,
     ) -> String {
         let line = |input: &Input| {
             let (Input::Content(path)
             | Input::Kind(path)
+            | Input::Key(path)
             | Input::Host(path)
             | Input::Shown(path)
             | Input::Written(path)) = input;
@@ -60,6 +65,7 @@ impl Inputs {
             };
             let value = match input {
                 Input::Content(_) => files.id(path).unwrap_or_default(),
+                Input::Key(_) => age_key.unwrap_or_default().to_owned(),
                 Input::Host(_) => host.id(path),
                 Input::Shown(_) if storage.is_written(path) => "written".to_owned(),
                 Input::Shown(_) | Input::Written(_) => return String::new(),
@@ -78,6 +84,8 @@ impl Inputs {
 pub(crate) struct Recorder<'a> {
     commit: &'a CommitFiles,
     host: &'a HostFiles,
+    age_key: Option<&'a str>,
+    pub(crate) hidden: RefCell<Hidden>,
     /// The paths that mean files of the host.
     absolute: RefCell<BTreeSet<PathBuf>>,
     inputs: RefCell<BTreeSet<Input>>,
@@ -85,10 +93,16 @@ pub(crate) struct Recorder<'a> {
 }
 
 impl<'a> Recorder<'a> {
-    pub(crate) fn new(commit: &'a CommitFiles, host: &'a HostFiles) -> Self {
+    pub(crate) fn new(
+        commit: &'a CommitFiles,
+        host: &'a HostFiles,
+        age_key: Option<&'a str>,
+    ) -> Self {
         Self {
             commit,
             host,
+            age_key,
+            hidden: RefCell::default(),
             absolute: RefCell::default(),
             inputs: RefCell::default(),
             has_failed: Cell::new(false),
@@ -142,6 +156,20 @@ impl<'a> Recorder<'a> {
         Some(self.host.read(path))
     }
 
+    /// Returns the plain text of a file that the commit refuses to read, if SOPS is the reason.
+    fn decrypt(&self, path: &Path, refusal: io::Error) -> io::Result<Vec<u8>> {
+        let encrypted =
+            (refusal.kind() == io::ErrorKind::Unsupported).then(|| self.commit.encrypted(path));
+        let encrypted = encrypted.flatten().ok_or(refusal)?;
+        self.inputs.borrow_mut().insert(Input::Key(path.to_owned()));
+        let plain = sops::decrypt(path, &encrypted, self.age_key)?;
+        self.hidden.borrow_mut().add(
+            path.strip_prefix(self.commit.root()).unwrap_or(path),
+            &plain,
+        );
+        Ok(plain)
+    }
+
     fn look_at(&self, path: &Path) -> &CommitFiles {
         self.inputs
             .borrow_mut()
@@ -158,6 +186,7 @@ impl Files for Recorder<'_> {
         self.depend_on(path);
         self.commit
             .read(path, limit)
+            .or_else(|error| self.decrypt(path, error))
             .inspect_err(|error| self.note(error))
     }
 

@@ -18,6 +18,7 @@ mod service;
 mod shared;
 mod signature;
 mod snapshot;
+mod sops;
 mod storage;
 mod sync;
 mod unsupported;

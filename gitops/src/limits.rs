@@ -41,8 +41,6 @@ pub(crate) const DIRECTORY_ENTRIES: usize = 100_000;
 pub(crate) const MAX_LINKS: usize = 16;
 /// Bytes of a symbolic link's target.
 pub(crate) const LINK_BYTES: u64 = 4096;
-/// Bytes of all files that a stack mounts.
-pub(crate) const MOUNTED_BYTES: u64 = 64 << 20;
 /// Files of the host that one source reads.
 pub(crate) const HOST_FILES: usize = 1_000;
 /// The longest time for reading one of them.
@@ -59,3 +57,7 @@ pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const WEBHOOK_CLOCK_SECONDS: u64 = 300;
 /// The delay after a listener failed, for example because its port or a file descriptor was not free.
 pub(crate) const LISTEN_RETRY: Duration = Duration::from_secs(1);
+/// How long `sops` may take for one file.
+pub(crate) const SOPS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter values of decrypted files are hidden only where a message quotes them.
+pub(crate) const HIDDEN_BYTES: usize = 4;

@@ -44,6 +44,7 @@ pub(crate) struct CommitReader<'a> {
     pub(crate) storage: Storage,
     pub(crate) names: Names,
     pub(crate) host: HostFiles,
+    pub(crate) age_key: Option<String>,
 }
 
 /// The result of reading a commit.
@@ -113,7 +114,7 @@ impl CommitReader<'_> {
     }
 
     pub(crate) fn recorder(&self) -> Recorder<'_> {
-        Recorder::new(&self.files, &self.host)
+        Recorder::new(&self.files, &self.host, self.age_key.as_deref())
     }
 
     fn loader<'a>(&'a self, files: &'a Recorder<'_>) -> StackLoader<'a> {
@@ -246,8 +247,25 @@ impl CommitReader<'_> {
         old != new && is_named_after(old, &self.source.first_name) && is_named_after(new, self.name)
     }
 
-    /// Creates the request that applies a stack.
+    /// Creates the request that applies a stack. No message has the text of a decrypted file.
     pub(crate) fn prepare(
+        &self,
+        files: &Recorder<'_>,
+        name: Option<&StackName>,
+        entry: &StackEntry,
+    ) -> Result<Box<Prepared>, String> {
+        let result = self.prepare_openly(files, name, entry);
+        let hidden = files.hidden.take();
+        let mut prepared = result.map_err(|mistake| hidden.mask(&mistake))?;
+        prepared
+            .warnings
+            .iter_mut()
+            .for_each(|warning| *warning = hidden.mask(warning));
+        prepared.hidden = hidden;
+        Ok(prepared)
+    }
+
+    fn prepare_openly(
         &self,
         files: &Recorder<'_>,
         name: Option<&StackName>,
@@ -293,7 +311,12 @@ impl CommitReader<'_> {
             entry,
             &settings.env,
             settings.restricted,
-            inputs.describe(&self.files, &self.storage, &self.host),
+            inputs.describe(
+                &self.files,
+                &self.storage,
+                &self.host,
+                self.age_key.as_deref(),
+            ),
         );
         let sum = digest(&SHA256, &api::convert::to_json(&all));
         api::hex::encode(&sum.as_ref()[..16])

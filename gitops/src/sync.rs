@@ -105,8 +105,13 @@ impl Follower {
         inputs.clone_into(&mut prepared.request.put.inputs);
         let (up, warnings) = self.check(&prepared).await;
         lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
-        // The state of the stack shows the result of the other steps.
-        let (mut up, hidden) = (up?, Messages::default());
+        let result = Self::finish(up?, &mut prepared).await;
+        result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
+    }
+
+    async fn finish(mut up: Up, prepared: &mut Prepared) -> Outcome {
+        // The state of the stack shows the result of these steps.
+        let hidden = Messages::default();
         prepared.provide(&mut up.client).await?;
         up.resolve_images(&mut prepared.request.put, MovedTags::Ignore, &hidden)
             .await?;
@@ -133,10 +138,16 @@ impl Follower {
             }
             Ok(up)
         };
-        let up = up.await;
+        let up = up
+            .await
+            .map_err(|failure: Failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())));
+        let warnings = messages
+            .into_texts()
+            .into_iter()
+            .map(|text| prepared.hidden.mask(&text));
         (
             up,
-            [prepared.warnings.clone(), messages.into_texts()].concat(),
+            prepared.warnings.iter().cloned().chain(warnings).collect(),
         )
     }
 
@@ -236,6 +247,12 @@ impl Follower {
             let value = String::from_utf8_lossy(&self.0.sources.blob(digest).await?).into_owned();
             source.settings.env.insert(variable.clone(), value);
         }
+        let age_key = match &source.settings.credentials.age_key {
+            Some(digest) => {
+                Some(String::from_utf8_lossy(&self.0.sources.blob(digest).await?).into_owned())
+            }
+            None => None,
+        };
         let follower = self.clone();
         let look = move |state: &State| {
             let (names, host) = (
@@ -256,6 +273,7 @@ impl Follower {
                 storage,
                 names,
                 host,
+                age_key,
             }))
         });
         let result = work

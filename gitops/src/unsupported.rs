@@ -33,7 +33,10 @@ impl<R: Read> Read for Checked<R> {
             return Err(unsupported("it is stored in Git LFS"));
         }
         if has_sops_checksum(&self.window) {
-            return Err(unsupported("it is encrypted with SOPS"));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "it is encrypted with SOPS, which works only for environment files, secrets and configs",
+            ));
         }
         let excess = self.window.len().saturating_sub(OVERLAP);
         self.window.drain(..excess);
@@ -42,7 +45,7 @@ impl<R: Read> Read for Checked<R> {
     }
 }
 
-fn has_sops_checksum(bytes: &[u8]) -> bool {
+pub(crate) fn has_sops_checksum(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let mut keys = text
         .match_indices(SOPS)

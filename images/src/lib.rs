@@ -58,6 +58,7 @@ pub use login::{Login, log_in, log_out};
 pub use pull::blocking;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
+pub use registry::credentials::export_logins;
 pub use registry::platform::ARCHITECTURE;
 pub use store::{CacheLimit, ImageStore, Removed, Trimmed, is_demo};
 
@@ -114,10 +115,12 @@ pub enum PullPolicy {
 }
 
 /// Docker's configuration files with credentials, certificates and mirrors of registries.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     /// Docker's `config.json`, which may name credential helpers. If it is missing, access is anonymous.
     pub docker_config: Option<PathBuf>,
+    /// Logins from [`export_logins`]. They come before all files.
+    pub sent_logins: serde_json::Map<String, serde_json::Value>,
     /// Podman's `auth.json` files, for registries that `docker_config` does not know.
     pub podman_logins: Vec<PathBuf>,
     /// Docker's `certs.d`: one directory per registry with the certificates that are trusted for it.

@@ -1,11 +1,14 @@
-//! Stores the contents of secrets and configs as encrypted files named by their digest. They are kept outside the log to keep
-//! it small.
+//! Stores the contents of secrets and configs as encrypted files. They are kept outside the log to keep it small.
+//!
+//! A file's name is its digest in disguise, because the digest of a short password would give it away. orc 0.1 needs the plain
+//! digest, so that is the name until the cluster has left its version behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,6 +25,7 @@ use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
 pub(crate) struct Blobs {
     directory: PathBuf,
     cipher: Arc<Cipher>,
+    disguises: Arc<AtomicBool>,
     /// Recently stored blobs, by digest. Their service may not be part of the state yet.
     recent: Arc<Mutex<BTreeMap<String, RecentBlob>>>,
 }
@@ -55,8 +59,14 @@ impl Blobs {
         Ok(Self {
             directory,
             cipher: Arc::new(cipher),
+            disguises: Arc::default(),
             recent: Arc::default(),
         })
+    }
+
+    /// Disguises the names of new files, and lets [`Blobs::remove_unused`] rename the others. Returns whether that is new.
+    pub(crate) fn start_disguising(&self) -> bool {
+        !self.disguises.swap(true, Ordering::SeqCst)
     }
 
     /// Stores a blob durably and returns its digest.
@@ -126,7 +136,10 @@ impl Blobs {
                 spread,
             },
         );
-        let path = self.directory.join(&digest);
+        let path = match self.disguises.load(Ordering::SeqCst) {
+            true => self.directory.join(self.cipher.disguise(&digest)),
+            false => self.directory.join(&digest),
+        };
         if let Ok(Some(_)) = self.get(&digest) {
             return Ok(digest);
         }
@@ -144,13 +157,15 @@ impl Blobs {
     /// The file cannot be read, or its content does not match the digest. Such a file is removed, so that another
     /// manager or the next `orc up` can replace it.
     pub(crate) fn get(&self, digest: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(path) = self.path(digest) else {
+        let is_missing = |read: &io::Result<_>| {
+            read.as_ref()
+                .is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
+        };
+        let mut files = self.paths(digest).map(|path| (fs::read(&path), path));
+        let Some((read, path)) = files.find(|(read, _)| !is_missing(read)) else {
             return Ok(None);
         };
-        let bytes = match fs::read(&path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            result => result?,
-        };
+        let bytes = read?;
         let damaged = || {
             let _ = fs::remove_file(path);
             io::Error::new(io::ErrorKind::InvalidData, "the content is damaged")
@@ -163,7 +178,7 @@ impl Blobs {
 
     /// Returns whether a blob is stored.
     pub(crate) fn has(&self, digest: &str) -> bool {
-        self.path(digest).is_some_and(|path| path.exists())
+        self.paths(digest).any(|path| path.exists())
     }
 
     /// Records that the user of these blobs became part of the state. `requested_at` is the time of its request, which follows the
@@ -180,6 +195,21 @@ impl Blobs {
         }
     }
 
+    /// Removes unused blobs, one check after the other. An older check must not remove blobs that a newer one found in use.
+    pub(crate) async fn keep_only(
+        self,
+        mut checks: tokio::sync::mpsc::UnboundedReceiver<(BTreeSet<String>, Instant)>,
+    ) {
+        while let Some((used, looked_at)) = checks.recv().await {
+            if let Err(error) = self
+                .in_thread(move |blobs| blobs.remove_unused(&used, looked_at))
+                .await
+            {
+                tracing::warn!(%error, "cannot remove unused secrets and configs");
+            }
+        }
+    }
+
     /// Removes all blobs that no service used at `looked_at`, except those that were stored for a new service. `looked_at` must
     /// not be earlier than in the previous call.
     pub(crate) fn remove_unused(
@@ -191,14 +221,24 @@ impl Blobs {
         self.recent().retain(|_, recent| {
             recent.used_at.is_none_or(|at| at > looked_at) && recent.stored_at.elapsed() < grace
         });
-        for entry in fs::read_dir(&self.directory)? {
-            let entry = entry?;
+        let disguised = BTreeSet::from_iter(used.iter().map(|digest| self.cipher.disguise(digest)));
+        for entry in fs::read_dir(&self.directory)?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let digest = name.split('.').next().unwrap_or_default();
+            let stem = name.split('.').next().unwrap_or_default();
             // The lock is held until the file is removed, because the same blob may be stored again at the same time.
             let recent = self.recent();
-            if !used.contains(digest) && !recent.contains_key(digest) {
+            let is_recent = || {
+                recent
+                    .keys()
+                    .any(|digest| digest == stem || self.cipher.disguise(digest) == stem)
+            };
+            if !used.contains(stem) && !disguised.contains(stem) && !is_recent() {
                 fs::remove_file(entry.path())?;
+            } else if is_digest(&name) && self.disguises.load(Ordering::SeqCst) {
+                fs::rename(
+                    entry.path(),
+                    self.directory.join(self.cipher.disguise(&name)),
+                )?;
             }
         }
         Ok(())
@@ -209,15 +249,19 @@ impl Blobs {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the path of a blob, or `None` if `digest` is invalid. An unchecked digest could lead to another
+    /// Returns the paths that a blob may have, in the order in which it has them. An unchecked digest could lead to another
     /// directory.
-    fn path(&self, digest: &str) -> Option<PathBuf> {
-        let is_valid = digest.len() == 64
-            && digest
-                .bytes()
-                .all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        is_valid.then(|| self.directory.join(digest))
+    fn paths(&self, digest: &str) -> impl Iterator<Item = PathBuf> {
+        let names = is_digest(digest).then(|| [digest.to_owned(), self.cipher.disguise(digest)]);
+        names
+            .into_iter()
+            .flatten()
+            .map(|name| self.directory.join(name))
     }
+}
+
+fn is_digest(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Returns the digests that services, tasks, sources and stored revisions use.
@@ -240,6 +284,40 @@ pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_give_nothing_away_once_no_earlier_release_needs_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let open =
+            || Blobs::open(directory.path().to_owned(), Cipher::new(&[7; 32]).unwrap()).unwrap();
+        let names = || {
+            Vec::from_iter(
+                fs::read_dir(directory.path())
+                    .unwrap()
+                    .map(|entry| entry.unwrap().file_name().into_string().unwrap()),
+            )
+        };
+        let old = open().put(b"old").unwrap();
+        let blobs = open();
+        blobs
+            .remove_unused(&[old.clone()].into(), Instant::now())
+            .unwrap();
+        assert_eq!(names(), [old.as_str()]);
+        blobs.start_disguising();
+        let used = BTreeSet::from([old.clone(), blobs.put(b"new").unwrap()]);
+        blobs.remove_unused(&used, Instant::now()).unwrap();
+        assert!(
+            names().len() == 2
+                && names()
+                    .iter()
+                    .all(|name| used.iter().all(|digest| !digest.contains(name)))
+        );
+        assert_eq!(open().get(&old).unwrap().unwrap(), b"old");
+        open()
+            .remove_unused(&BTreeSet::new(), Instant::now())
+            .unwrap();
+        assert_eq!(names(), [""; 0]);
+    }
 
     #[test]
     fn blobs_are_found_by_digest() {

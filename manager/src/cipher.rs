@@ -6,19 +6,27 @@ use std::path::Path;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
+use ring::{hkdf, hmac};
 
 /// The length of a key in bytes.
 pub(crate) const KEY_BYTES: usize = 32;
 
 /// A key for ChaCha20-Poly1305 (RFC 8439).
 #[derive(Clone, Debug)]
-pub(crate) struct Cipher(LessSafeKey);
+pub(crate) struct Cipher(LessSafeKey, hmac::Key);
 
 impl Cipher {
     /// Returns `None` if the key has the wrong length.
     pub(crate) fn new(key: &[u8]) -> Option<Self> {
+        let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(key);
+        let for_names = secret.expand(&[b"names"], hmac::HMAC_SHA256).ok()?.into();
         let key = UnboundKey::new(&CHACHA20_POLY1305, key).ok()?;
-        Some(Self(LessSafeKey::new(key)))
+        Some(Self(LessSafeKey::new(key), for_names))
+    }
+
+    /// Returns 32 hexadecimal digits for a name, which reveal the name only with the key.
+    pub(crate) fn disguise(&self, name: &str) -> String {
+        api::hex::encode(&hmac::sign(&self.1, name.as_bytes()).as_ref()[..16])
     }
 
     /// Reads the key in the directory of a manager. Creates one with mode 0600 if it is missing.

@@ -6,10 +6,10 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, build, cluster, commit, completion, config, cp, diff, docker, down, engine, events,
-    exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle, login,
-    logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret, stats, top,
-    unshare, up, version, volume, volumes, wait, watch, why,
+    attach, build, cluster, commit, completion, config, context, cp, diff, docker, down, engine,
+    events, exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle,
+    login, logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret,
+    stats, top, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -23,7 +23,14 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Whether the command can change anything at the engine.
+    #[arg(skip)]
+    pub(crate) is_changing: bool,
 }
+
+/// Commands, and last words of commands, that change nothing at the engine, or that do not work with one on another host.
+const UNCHANGING: &str = "backup completion config context diff engine env events export graph history images import inspect login logout logs ls man \
+                          plan port ps save stats status top unshare version volumes wait why";
 
 /// Commands that a followed stack refuses without `--override`.
 const MANUAL: [&str; 7] = ["up", "create", "down", "scale", "stop", "kill", "rm"];
@@ -75,7 +82,13 @@ pub(crate) fn command() -> clap::Command {
 
 /// Reads a command line, the program's name first.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches_mut(&mut command().try_get_matches_from(words)?)
+    let mut matches = command().try_get_matches_from(words)?;
+    let is_changing = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand())
+        .all(|(name, _)| {
+            UNCHANGING.split(' ').all(|word| word != name)
+                || name == "import" && matches.subcommand_name() != Some(name)
+        });
+    Cli::from_arg_matches_mut(&mut matches).map(|cli| Cli { is_changing, ..cli })
 }
 
 /// A command and its flags.
@@ -188,6 +201,9 @@ pub(crate) enum Command {
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
+    /// Name the engines of other hosts, and choose one
+    #[command(subcommand)]
+    Context(context::Command),
     /// Use Docker's clients and tools with orc
     #[command(subcommand)]
     Docker(docker::Command),

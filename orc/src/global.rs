@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::FalseyValueParser;
 use client::engine::dirs::Dirs;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
+use client::project::variable;
+use client::remote::contexts::Contexts;
+use client::remote::{self, Address};
 
 use crate::output::{Ansi, ProgressMode};
 
@@ -60,6 +63,25 @@ pub(crate) struct Global {
         global = true
     )]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Use the engine of another host, such as `ssh://deploy@n1`; list several managers with commas [env: ORC_HOST]
+    #[arg(
+        short = 'H',
+        long,
+        value_name = "ADDRESS",
+        hide_short_help = true,
+        global = true
+    )]
+    pub(crate) host: Option<Address>,
+    /// Use the engine with this name from `orc context` [env: ORC_CONTEXT]
+    #[arg(
+        long = "context",
+        id = "context_name",
+        value_name = "NAME",
+        conflicts_with = "host",
+        hide_short_help = true,
+        global = true
+    )]
+    pub(crate) context: Option<String>,
     // `cli::command` shows the flag for the commands that have a plan to print.
     #[arg(long, global = true, hide = true)]
     pub(crate) dry_run: bool,
@@ -92,6 +114,45 @@ pub(crate) struct Global {
 impl Global {
     /// Returns the directories of the engine that the command talks to.
     pub(crate) fn dirs(&self) -> Outcome<Dirs> {
-        Dirs::new(self.data_dir.as_deref())
+        match self.remote()? {
+            Some((_, address)) => Ok(remote::connect(&address, engine::logins::find)?.dirs()),
+            None => Dirs::new(self.data_dir.as_deref()),
+        }
+    }
+
+    /// Returns the engine of another host that the command talks to, with the name of its context. Flags come before variables,
+    /// and those before the current context.
+    pub(crate) fn remote(&self) -> Outcome<Option<(Option<String>, Address)>> {
+        if let Some(address) = &self.host {
+            return Ok(Some((None, address.clone())));
+        }
+        if let Some(text) = variable("ORC_HOST").filter(|_| self.context.is_none()) {
+            let address = text
+                .parse()
+                .map_err(|reason| Failure::new(format!("`ORC_HOST` is not valid: {reason}")))?;
+            return Ok(Some((None, address)));
+        }
+        let named = self.context.clone().or_else(|| variable("ORC_CONTEXT"));
+        if named.is_none() && self.data_dir.is_some() {
+            return Ok(None);
+        }
+        let contexts = Contexts::read()?;
+        let Some(name) = named.or(contexts.current.clone()) else {
+            return Ok(None);
+        };
+        Ok(contexts
+            .address(&name)?
+            .map(|address| (Some(name), address)))
+    }
+
+    /// Returns the directories of this host's engine, for a command that cannot work elsewhere.
+    pub(crate) fn local_dirs(&self, command: &str) -> Outcome<Dirs> {
+        match self.remote()? {
+            Some((_, address)) => Err(Failure::new(format!(
+                "`orc {command}` works only on the engine's own host, and the engine is `{address}`"
+            ))
+            .hint("log in there, or choose this machine with `--context default`")),
+            None => Dirs::new(self.data_dir.as_deref()),
+        }
     }
 }

@@ -43,7 +43,15 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Cluster",
-        &["cluster", "join", "leave", "node", "rebalance", "secret"],
+        &[
+            "cluster",
+            "context",
+            "join",
+            "leave",
+            "node",
+            "rebalance",
+            "secret",
+        ],
     ),
     ("Git", &["git"]),
     ("Docker", &["docker", "import"]),

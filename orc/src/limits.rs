@@ -8,3 +8,6 @@ pub(crate) const ENGINE_IDLE_SECONDS: u64 = 600;
 pub(crate) const NETWORK_WAIT: Duration = Duration::from_secs(10);
 /// Lines of a log that `orc why` shows.
 pub(crate) const WHY_LINES: u64 = 10;
+
+/// How long the engine may take to answer a client on another host, which then tries the next one.
+pub(crate) const ENGINE_GREETING: std::time::Duration = std::time::Duration::from_secs(20);

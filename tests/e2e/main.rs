@@ -41,6 +41,7 @@ mod programs;
 mod providers;
 mod pulling;
 mod pushing;
+mod remote;
 mod replacement;
 mod resources;
 mod restart;

@@ -119,6 +119,9 @@ impl Builder {
 
     /// Removes unused images and cached steps.
     pub(crate) fn prune(&self, request: &ImagePruneRequest) -> Result<ImagePruneReply, Status> {
+        if request.cache {
+            self.received.trim(0);
+        }
         let failed = |error: images::Error| internal(&error);
         let size = || self.images.bytes() + self.trim_cache_mounts(u64::MAX);
         let before = size();

@@ -15,7 +15,7 @@ use super::remote::{Temporary, download};
 use crate::chain;
 
 /// Name of a downloaded file beside the directory with its content.
-const DOWNLOAD: &str = "download";
+pub(super) const DOWNLOAD: &str = "download";
 
 impl Builder {
     /// Gets the files of a context. They are removed when the client closes the stream.
@@ -49,6 +49,7 @@ impl Builder {
         let (answers, stream) = mpsc::channel(1);
         let opened = OpenedContext {
             directory: directory.display().to_string(),
+            has_base: false,
         };
         tokio::spawn(async move {
             // If the client has gone, the files are removed immediately.
@@ -61,7 +62,7 @@ impl Builder {
 }
 
 /// Unpacks an archive. Any other file is a Dockerfile, as for `docker build -`.
-fn unpack(file: &Path, files: &Temporary) -> Result<std::path::PathBuf, String> {
+pub(super) fn unpack(file: &Path, files: &Temporary) -> Result<std::path::PathBuf, String> {
     let directory = files.path().join("context");
     let work = || -> images::Result<()> {
         let io = |source| images::Error::Io {

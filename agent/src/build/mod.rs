@@ -21,6 +21,7 @@ mod network;
 mod newer;
 mod origin;
 mod platform;
+mod received;
 mod remote;
 mod report;
 mod run;
@@ -73,6 +74,7 @@ pub(crate) struct Builder {
     /// Steps and cache mounts that only one step may use at a time.
     locks: Locks,
     addresses: tokio::sync::Mutex<Addresses>,
+    received: received::Contexts,
 }
 
 /// The result of a stage, which is built once.
@@ -133,6 +135,7 @@ impl Builder {
     ) -> Arc<Builder> {
         let directory = config.data_dir.join("build");
         Arc::new(Builder {
+            received: received::Contexts::new(directory.join("received")),
             images: runtime.images().clone(),
             runtime,
             net: net.clone(),

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::{Answers, status};
+use super::Answers;
 use crate::backend::{Attached, Command, Containers, ExecEvent, Input as Stdin};
 use crate::limits::{READ_BYTES, STREAM_PARTS};
 
@@ -283,4 +283,15 @@ fn to_answer(event: runtime::Result<ExecEvent>) -> Answer {
 #[allow(clippy::unnecessary_wraps, reason = "the stream's items are results")]
 fn answer(kind: Output) -> Answer {
     Ok(ExecOutput { kind: Some(kind) })
+}
+
+/// Converts an error of the runtime to a gRPC status.
+pub(super) fn status(error: &runtime::Error) -> Status {
+    let message = crate::chain(error);
+    match error {
+        runtime::Error::NotFound { .. } => Status::not_found(message),
+        runtime::Error::NotRunning { .. } => Status::failed_precondition(message),
+        runtime::Error::Invalid { .. } => Status::invalid_argument(message),
+        _ => Status::internal(message),
+    }
 }

@@ -112,7 +112,9 @@ pub(super) fn with_config(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Credentials {
     credentials.environment.extend(environment);
-    if !docker_config.is_empty() {
+    if let Ok(logins) = serde_json::from_str(&docker_config) {
+        credentials.sent_logins = logins;
+    } else if !docker_config.is_empty() {
         credentials.docker_config = Some(docker_config.into());
     }
     credentials

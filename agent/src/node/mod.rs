@@ -11,7 +11,6 @@ mod processes;
 mod registry;
 mod volumes;
 
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -38,11 +37,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::Containers;
 use crate::build::Builder;
-use crate::chain;
 use crate::core::AgentCore;
 use crate::peers::Peers;
 use crate::pull_tracker::PullTracker;
 use crate::run::Event;
+
+use command::status;
+pub use registry::log_in;
 
 type Answer<T> = Result<Response<T>, Status>;
 /// A stream of answers.
@@ -108,6 +109,7 @@ impl Node for NodeService {
     type ImageBuildStream = Answers<BuildProgress>;
     type BuildLogStream = Answers<ImageBytes>;
     type OpenContextStream = Answers<OpenedContext>;
+    type SendContextStream = Answers<OpenedContext>;
     type ImagePushStream = Answers<ImageProgress>;
     type ImagePullStream = Answers<ImageProgress>;
     type ImageFromDockerStream = Answers<ImageProgress>;
@@ -276,6 +278,15 @@ impl Node for NodeService {
         Ok(Response::new(Box::pin(opened)))
     }
 
+    async fn send_context(
+        &self,
+        parts: Request<Streaming<api::node::ContextPart>>,
+    ) -> Answer<Self::SendContextStream> {
+        Ok(Response::new(Box::pin(
+            self.builder.receive_context(parts.into_inner()),
+        )))
+    }
+
     async fn image_push(
         &self,
         request: Request<ImagePushRequest>,
@@ -369,32 +380,14 @@ impl Node for NodeService {
     }
 
     async fn read_host_file(&self, request: Request<HostFileRequest>) -> Answer<HostFileReply> {
-        let path = request.into_inner().path;
-        let read = move || host_ops::file::read_regular(path.as_ref(), api::limits::MAX_BLOB_BYTES);
-        let content = match tokio::task::spawn_blocking(read)
+        files::read_host_file(request.into_inner().path)
             .await
-            .map_err(io::Error::from)?
-        {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            read => Some(read.map_err(|error| Status::failed_precondition(error.to_string()))?),
-        };
-        Ok(Response::new(HostFileReply { content }))
+            .map(Response::new)
     }
 
     async fn volume_written(&self, request: Request<VolumePath>) -> Answer<VolumeWrittenReply> {
         let is_written =
             tokio::task::block_in_place(|| volumes::is_written(&self.volumes, request.get_ref()))?;
         Ok(Response::new(VolumeWrittenReply { is_written }))
-    }
-}
-
-/// Converts an error of the runtime to a gRPC status.
-fn status(error: &runtime::Error) -> Status {
-    let message = chain(error);
-    match error {
-        runtime::Error::NotFound { .. } => Status::not_found(message),
-        runtime::Error::NotRunning { .. } => Status::failed_precondition(message),
-        runtime::Error::Invalid { .. } => Status::invalid_argument(message),
-        _ => Status::internal(message),
     }
 }

@@ -61,10 +61,10 @@ pub(super) fn push(
 }
 
 /// Checks and stores credentials, or removes them.
-pub(super) async fn log_in(
-    credentials: Credentials,
-    request: LoginRequest,
-) -> Result<LoginReply, Status> {
+///
+/// # Errors
+/// The registry refuses them, or the file cannot be changed.
+pub async fn log_in(credentials: Credentials, request: LoginRequest) -> Result<LoginReply, Status> {
     let settings = with_config(credentials, request.docker_config, request.environment);
     let registry = match request.registry.as_str() {
         "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),

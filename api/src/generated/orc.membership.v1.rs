@@ -131,6 +131,16 @@ pub struct DescribeRequest {
     #[prost(bool, tag = "1")]
     pub check_links: bool,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckHostRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub project_json: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckHostReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub findings_json: ::prost::alloc::vec::Vec<u8>,
+}
 /// Generated client implementations.
 pub mod admission_client {
     #![allow(
@@ -615,6 +625,28 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("orc.membership.v1.Membership", "Describe"));
             self.inner.unary(req, path, codec).await
         }
+        /// Checks that this host has what a project needs, for a client on another host.
+        pub async fn check_host(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckHostRequest>,
+        ) -> std::result::Result<tonic::Response<super::CheckHostReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.membership.v1.Membership/CheckHost",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.membership.v1.Membership", "CheckHost"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -650,6 +682,11 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::DescribeRequest>,
         ) -> std::result::Result<tonic::Response<super::MembershipReply>, tonic::Status>;
+        /// Checks that this host has what a project needs, for a client on another host.
+        async fn check_host(
+            &self,
+            request: tonic::Request<super::CheckHostRequest>,
+        ) -> std::result::Result<tonic::Response<super::CheckHostReply>, tonic::Status>;
     }
     /// Served by every engine on its own socket. The engine restarts its services after a successful request.
     #[derive(Debug)]
@@ -887,6 +924,51 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.membership.v1.Membership/CheckHost" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckHostSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::CheckHostRequest>
+                    for CheckHostSvc<T> {
+                        type Response = super::CheckHostReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckHostRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::check_host(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckHostSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

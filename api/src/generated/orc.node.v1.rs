@@ -297,6 +297,7 @@ pub mod copy_part {
         Data(::prost::alloc::vec::Vec<u8>),
     }
 }
+/// `docker_config` is the path of a `config.json`, or its content if the client is on another host.
 /// `environment` has the variables of the command, for credential helpers. It is sent only to the engine of the same host.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePullRequest {
@@ -589,8 +590,47 @@ pub struct OpenContextRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenedContext {
+    /// empty: the engine waits for files
     #[prost(string, tag = "1")]
     pub directory: ::prost::alloc::string::String,
+    /// only those that differ from `ContextStart.base` are needed
+    #[prost(bool, tag = "2")]
+    pub has_base: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ContextStart {
+    /// hexadecimal; names a directory that the engine keeps. Empty: the data is one archive or Dockerfile
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// stands for the files that were last sent with this key
+    #[prost(string, tag = "2")]
+    pub base: ::prost::alloc::string::String,
+    /// stands for the current ones
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ContextPart {
+    #[prost(oneof = "context_part::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<context_part::Kind>,
+}
+/// Nested message and enum types in `ContextPart`.
+pub mod context_part {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// first, once
+        #[prost(message, tag = "1")]
+        Start(super::ContextStart),
+        /// a file or an empty directory; before any data
+        #[prost(bytes, tag = "2")]
+        Removed(::prost::alloc::vec::Vec<u8>),
+        /// of a tar archive
+        #[prost(bytes, tag = "3")]
+        Data(::prost::alloc::vec::Vec<u8>),
+        /// last
+        #[prost(bool, tag = "4")]
+        End(bool),
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePushRequest {
@@ -1383,6 +1423,32 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "OpenContext"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Receives the files for a build from a client. The first answer says which are needed, and the last has their directory,
+        /// which stays as it is until the client closes the stream.
+        pub async fn send_context(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ContextPart>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::OpenedContext>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/SendContext",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "SendContext"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Uploads an image to its registry. The last message has the digest.
         pub async fn image_push(
             &mut self,
@@ -1919,6 +1985,21 @@ pub mod node_server {
             request: tonic::Request<super::OpenContextRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::OpenContextStream>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the SendContext method.
+        type SendContextStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::OpenedContext, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Receives the files for a build from a client. The first answer says which are needed, and the last has their directory,
+        /// which stays as it is until the client closes the stream.
+        async fn send_context(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ContextPart>>,
+        ) -> std::result::Result<
+            tonic::Response<Self::SendContextStream>,
             tonic::Status,
         >;
         /// Server streaming response type for the ImagePush method.
@@ -3027,6 +3108,50 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/SendContext" => {
+                    #[allow(non_camel_case_types)]
+                    struct SendContextSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::StreamingService<super::ContextPart>
+                    for SendContextSvc<T> {
+                        type Response = super::OpenedContext;
+                        type ResponseStream = T::SendContextStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ContextPart>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::send_context(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SendContextSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

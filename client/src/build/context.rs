@@ -1,13 +1,16 @@
 //! Contexts that are not directories on this host.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use api::node::{OpenContextRequest, OpenedContext};
-use tonic::Streaming;
+use api::node::OpenContextRequest;
+use compose_spec::Files;
 
+use super::BuildOptions;
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
+use crate::remote::upload::Held;
 
 const LAYOUT: &str = "oci-layout://";
 
@@ -37,13 +40,99 @@ pub fn is_remote(context: &str) -> bool {
     is_address || is_short()
 }
 
+/// The files that describe a build, from directories of the engine's host. They cannot be read there if that is another one.
+#[derive(Default)]
+pub(super) struct Fetched(BTreeMap<PathBuf, Option<Vec<u8>>>);
+
+/// Those, and all other files.
+pub(super) struct FetchedOr<'a>(&'a Fetched, &'a dyn Files);
+
+impl Fetched {
+    pub(super) fn or<'a>(&'a self, others: &'a dyn Files) -> FetchedOr<'a> {
+        FetchedOr(self, others)
+    }
+}
+
+impl Files for FetchedOr<'_> {
+    fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        match self.0.0.get(path) {
+            Some(content) => crate::files::read_at_most(
+                content.as_deref().ok_or(io::ErrorKind::NotFound)?,
+                limit,
+            ),
+            None => self.1.read(path, limit),
+        }
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        self.0
+            .0
+            .get(path)
+            .map_or_else(|| self.1.is_file(path), Option::is_some)
+    }
+
+    fn is_dir(&self, path: &Path) -> bool {
+        self.0.0.contains_key(&path.join(".dockerignore")) || self.1.is_dir(path)
+    }
+
+    fn real_path(&self, path: &Path) -> PathBuf {
+        self.1.real_path(path)
+    }
+}
+
+impl BuildOptions {
+    /// Returns the options with directories of the engine's host instead of URLs and archives.
+    pub(super) async fn with_local_contexts(
+        &self,
+        client: &mut Client,
+    ) -> Outcome<(BuildOptions, Vec<Held>)> {
+        let (mut local, mut held) = (self.clone(), Vec::new());
+        let context = self.context.to_string_lossy().into_owned();
+        if is_remote(&context) {
+            held.push(client.open_context(context, self.ssh.clone()).await?);
+        } else if self.context.is_file() {
+            held.push(client.send_archive(&self.context).await?);
+        }
+        local.context = held
+            .first()
+            .map_or(local.context, |(directory, _)| directory.clone());
+        for value in local.contexts.values_mut().filter(|value| is_remote(value)) {
+            let opened = client.open_context(value.clone(), self.ssh.clone()).await?;
+            *value = opened.0.display().to_string();
+            held.push(opened);
+        }
+        Ok((local, held))
+    }
+
+    pub(super) async fn fetch_files(&self, client: &mut Client, held: &[Held]) -> Outcome<Fetched> {
+        let (mut fetched, name) = (
+            Fetched::default(),
+            self.dockerfile
+                .as_deref()
+                .unwrap_or(Path::new("Dockerfile")),
+        );
+        for (directory, _) in held.iter().filter(|_| crate::remote::current().is_some()) {
+            let dockerfile = Some(directory.join(name))
+                .filter(|_| *directory == self.context && name.is_relative());
+            let own = dockerfile
+                .into_iter()
+                .flat_map(|path| [path.with_added_extension("dockerignore"), path]);
+            for path in own.chain([directory.join(".dockerignore")]) {
+                let content = client.read_host_file(&path.to_string_lossy()).await?;
+                fetched.0.insert(path, content);
+            }
+        }
+        Ok(fetched)
+    }
+}
+
 impl Client {
     /// Lets the engine fetch a context. Returns the directory with its files, which exists as long as the stream.
-    pub(super) async fn open_context(
+    async fn open_context(
         &mut self,
         source: String,
         ssh: BTreeMap<String, String>,
-    ) -> Outcome<(PathBuf, Streaming<OpenedContext>)> {
+    ) -> Outcome<Held> {
         let doing = format!("cannot open context `{source}`");
         let ssh = ssh.into_iter().collect();
         let reply = self

@@ -13,6 +13,9 @@ const LONGEST_BELOW: usize = "/c/0123456789abcdef/ctl.sock".len();
 /// The file in the data directory that makes an engine a node of a cluster.
 pub const NODE_FILE: &str = "node.json";
 
+/// The data directory of root.
+pub const SYSTEM_DATA: &str = "/var/lib/orc";
+
 /// The directories of an engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dirs {
@@ -102,7 +105,7 @@ impl Dirs {
     fn default_for(context: &UserContext) -> Outcome<Self> {
         if context.root {
             return Ok(Self {
-                data: "/var/lib/orc".into(),
+                data: SYSTEM_DATA.into(),
                 run: "/run/orc".into(),
             });
         }
@@ -127,6 +130,11 @@ impl Dirs {
     /// Returns the path of the engine's socket.
     pub fn socket(&self) -> PathBuf {
         self.run.join("engine.sock")
+    }
+
+    /// Returns the path of the socket that answers only requests that change nothing.
+    pub fn reader_socket(&self) -> PathBuf {
+        self.run.join("reader.sock")
     }
 
     /// Returns the path of the socket for Docker's API.
@@ -168,7 +176,10 @@ impl Dirs {
 
     /// Returns whether the engine belongs to a cluster.
     pub fn is_node(&self) -> bool {
-        self.data.join(NODE_FILE).exists()
+        crate::remote::current().map_or_else(
+            || self.data.join(NODE_FILE).exists(),
+            |remote| remote.greeting().is_node,
+        )
     }
 
     /// Returns the log file of the engine.

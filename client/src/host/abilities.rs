@@ -1,19 +1,16 @@
 //! Refuses what the engine of an ordinary user cannot do, and names the remedy.
 
 use cluster::view::{PortChoice, port_choice};
-use compose_spec::{Diagnostic, Loaded, Project, Service};
+use compose_spec::{Project, Service};
 use host_ops::abilities::Abilities;
 use host_ops::user_namespace::Ids;
 
 use super::Findings;
 
-pub(crate) fn check(loaded: &Loaded, abilities: &Abilities) -> Vec<Diagnostic> {
-    let Some((project, ids)) = loaded.project.as_ref().zip(abilities.ids) else {
-        return Vec::new();
-    };
-    let mut findings = Findings {
-        loaded,
-        list: Vec::new(),
+pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
+    let mut findings = Findings::default();
+    let Some(ids) = abilities.ids else {
+        return findings;
     };
     let services = project
         .services
@@ -75,7 +72,7 @@ pub(crate) fn check(loaded: &Loaded, abilities: &Abilities) -> Vec<Diagnostic> {
         let message = "this user has no subordinate ids, so programs that change their user will fail, as those of most databases do";
         findings.warning(name, &[], message.to_owned(), ids.remedy(1));
     }
-    findings.list
+    findings
 }
 
 /// Returns the attributes that need a cgroup, each with its controller.

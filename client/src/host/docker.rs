@@ -33,10 +33,7 @@ pub(crate) fn adjust(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
             Code::Unsupported | Code::Suspicious | Code::Value
         ) || finding.span.is_none_or(|span| !places.contains(&span))
     });
-    let mut findings = Findings {
-        loaded,
-        list: Vec::new(),
-    };
+    let mut findings = Findings::default();
     for (name, service) in &project.services {
         for (path, what) in unsupported(project, service) {
             let message = format!("service `{name}`: the Docker back end does not support {what}");
@@ -48,7 +45,7 @@ pub(crate) fn adjust(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
             );
         }
     }
-    found.extend(findings.list);
+    found.extend(findings.place(loaded));
 }
 
 /// Returns the paths of the attributes that the back end refuses, with their descriptions.

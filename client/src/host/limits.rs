@@ -20,13 +20,13 @@ const LIMITS: [(&str, &str); 7] = [
     ("stack", "Max stack size"),
 ];
 
-pub(super) fn check(name: &str, service: &Service, findings: &mut Findings<'_>) {
+pub(super) fn check(name: &str, service: &Service, findings: &mut Findings) {
     cpus(name, service, findings);
     kernel_settings(name, service, findings);
     ulimits(name, service, findings);
 }
 
-fn cpus(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn cpus(name: &str, service: &Service, findings: &mut Findings) {
     let text = fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
     let Some(online) = cpu_numbers(text.trim()) else {
         return;
@@ -69,7 +69,7 @@ fn cpus(name: &str, service: &Service, findings: &mut Findings<'_>) {
     }
 }
 
-fn kernel_settings(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn kernel_settings(name: &str, service: &Service, findings: &mut Findings) {
     for sysctl in service.sysctls.keys().filter(|name| !is_of_interface(name)) {
         let separator = sysctl.find(['.', '/']).map(|at| &sysctl[at..=at]);
         let path = if separator == Some("/") {
@@ -90,7 +90,7 @@ fn kernel_settings(name: &str, service: &Service, findings: &mut Findings<'_>) {
 }
 
 /// Reports limits that even root cannot set here. The engine has the same limits and capabilities as this process.
-fn ulimits(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn ulimits(name: &str, service: &Service, findings: &mut Findings) {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (limits, may_raise) = (
         read("/proc/self/limits"),

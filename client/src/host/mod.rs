@@ -12,7 +12,10 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use compose_spec::{Code, Diagnostic, Loaded, LogTarget, Service, SyslogAddress, is_device_name};
+use compose_spec::{
+    Code, Diagnostic, Loaded, LogTarget, Project, Service, SyslogAddress, is_device_name,
+};
+use serde::{Deserialize, Serialize};
 
 /// Directories with device descriptions; see the Container Device Interface.
 const DEVICE_DESCRIPTIONS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
@@ -20,15 +23,18 @@ const DEVICE_DESCRIPTIONS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The socket of the systemd journal.
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
-/// Returns errors for requirements that this host lacks, with their location in the files.
-pub(crate) fn check(loaded: &Loaded) -> Vec<Diagnostic> {
-    let Some(project) = &loaded.project else {
-        return Vec::new();
-    };
-    let mut findings = Findings {
-        loaded,
-        list: Vec::new(),
-    };
+/// Returns the requirements that this host, or the engine of this user, lacks.
+pub(crate) fn check_all(project: &Project) -> Findings {
+    let mut findings = check(project);
+    findings
+        .list
+        .extend(abilities::check(project, &host_ops::abilities::Abilities::detect()).list);
+    findings
+}
+
+/// Returns the requirements that this host lacks.
+fn check(project: &Project) -> Findings {
+    let mut findings = Findings::default();
     mounts::check(project, &mut findings);
     for (name, service) in project
         .services
@@ -41,45 +47,77 @@ pub(crate) fn check(loaded: &Loaded) -> Vec<Diagnostic> {
         platform(name, service, &mut findings);
         limits::check(name, service, &mut findings);
     }
-    findings.list
+    findings
 }
 
-/// The findings so far.
-struct Findings<'a> {
-    loaded: &'a Loaded,
-    list: Vec<Diagnostic>,
+/// Problems of the attributes of services. They have no places yet, because another host may have found them.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    list: Vec<Finding>,
 }
 
-impl Findings<'_> {
+#[derive(Serialize, Deserialize)]
+struct Finding {
+    is_error: bool,
+    path: Vec<String>,
+    message: String,
+    hint: String,
+}
+
+impl Findings {
     /// Adds an error about a value of a service. `path` leads to it from the service.
-    fn error(&mut self, service: &str, path: &[&str], message: String, hint: impl Into<String>) {
-        let finding = Diagnostic::error(
-            Code::Value,
-            self.loaded.place_of(&path_of_attribute(service, path)),
+    pub(crate) fn error(
+        &mut self,
+        service: &str,
+        path: &[&str],
+        message: String,
+        hint: impl Into<String>,
+    ) {
+        let path = ["services", service]
+            .iter()
+            .chain(path)
+            .map(ToString::to_string)
+            .collect();
+        self.list.push(Finding {
+            is_error: true,
+            path,
             message,
-        );
-        self.list.push(finding.hint(hint));
+            hint: hint.into(),
+        });
     }
 
     /// Adds a warning about a value of a service.
-    fn warning(&mut self, service: &str, path: &[&str], message: String, hint: impl Into<String>) {
-        let finding = Diagnostic::warning(
-            Code::Suspicious,
-            self.loaded.place_of(&path_of_attribute(service, path)),
-            message,
-        );
-        self.list.push(finding.hint(hint));
+    pub(crate) fn warning(
+        &mut self,
+        service: &str,
+        path: &[&str],
+        message: String,
+        hint: impl Into<String>,
+    ) {
+        self.error(service, path, message, hint);
+        self.list
+            .iter_mut()
+            .rev()
+            .take(1)
+            .for_each(|added| added.is_error = false);
+    }
+
+    /// Returns the findings with their locations in the files.
+    pub(crate) fn place(self, loaded: &Loaded) -> Vec<Diagnostic> {
+        let place = |found: Finding| {
+            let span = loaded.place_of(&Vec::from_iter(found.path.iter().map(String::as_str)));
+            match found.is_error {
+                true => Diagnostic::error(Code::Value, span, found.message).hint(found.hint),
+                false => {
+                    Diagnostic::warning(Code::Suspicious, span, found.message).hint(found.hint)
+                }
+            }
+        };
+        self.list.into_iter().map(place).collect()
     }
 }
 
-fn path_of_attribute<'a>(service: &'a str, path: &[&'a str]) -> Vec<&'a str> {
-    ["services", service]
-        .into_iter()
-        .chain(path.iter().copied())
-        .collect()
-}
-
-fn devices(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn devices(name: &str, service: &Service, findings: &mut Findings) {
     let by_path = service.devices.iter().enumerate();
     for (index, device) in by_path.filter(|(_, device)| !is_device_name(&device.source)) {
         let source = &device.source;
@@ -130,7 +168,7 @@ fn devices(name: &str, service: &Service, findings: &mut Findings<'_>) {
 }
 
 /// Checks the disks whose speed is limited.
-fn disks(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn disks(name: &str, service: &Service, findings: &mut Findings) {
     let limits = service.blkio_config.iter().flat_map(|config| {
         let rates = [
             ("device_read_bps", &config.device_read_bps),
@@ -176,7 +214,7 @@ fn is_installed(runtime: &str) -> bool {
 }
 
 /// Checks log drivers and runtimes that need a program on the host.
-fn programs(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn programs(name: &str, service: &Service, findings: &mut Findings) {
     let target = service
         .logging
         .as_ref()
@@ -222,7 +260,7 @@ pub fn architecture() -> &'static str {
 }
 
 /// Checks the platform of the image. Other CPUs are not emulated.
-fn platform(name: &str, service: &Service, findings: &mut Findings<'_>) {
+fn platform(name: &str, service: &Service, findings: &mut Findings) {
     let Some(platform) = service
         .platform
         .as_deref()
@@ -262,7 +300,7 @@ mod tests {
     pub(super) fn expect_findings(
         attributes: &str,
         expect: &str,
-        check: impl Fn(&Loaded) -> Vec<Diagnostic>,
+        check: impl Fn(&Project) -> Findings,
     ) {
         let directory = tempfile::tempdir().unwrap();
         let image = if attributes.contains("image:") {
@@ -278,7 +316,11 @@ mod tests {
         };
         let loaded = load(&request, &DiskFiles::default());
         assert!(loaded.project.is_some(), "{:?}", loaded.diagnostics);
-        let text = compose_spec::render(&check(&loaded), &loaded.sources, false);
+        let text = compose_spec::render(
+            &check(loaded.project.as_ref().unwrap()).place(&loaded),
+            &loaded.sources,
+            false,
+        );
         let found = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let fits = if expect.is_empty() {
             found.is_empty()

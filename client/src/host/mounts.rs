@@ -57,7 +57,7 @@ struct Bind<'a> {
     creates: bool,
 }
 
-pub(super) fn check(project: &Project, findings: &mut Findings<'_>) {
+pub(super) fn check(project: &Project, findings: &mut Findings) {
     let all = binds(project);
     for bind in &all {
         let source = bind.source.display();
@@ -259,7 +259,7 @@ mod tests {
             },
             &DiskFiles::default(),
         );
-        let found = super::super::check(&loaded);
+        let found = super::super::check(loaded.project.as_ref().unwrap()).place(&loaded);
         let text = |finding: &compose_spec::Diagnostic| {
             let kind = if finding.is_error() {
                 "error"

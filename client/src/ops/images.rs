@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use api::node::{ImageFromDockerRequest, NewerFilesRequest};
-use compose_spec::{Build, Loaded, Service};
+use compose_spec::{Build, Loaded, Project, Service};
 
 use super::build::build_all;
 use super::transfer;
@@ -16,6 +16,7 @@ use crate::files::DiskFiles;
 use crate::limits::NEWER_FILES_PATIENCE;
 use crate::nodes::Nodes;
 use crate::progress::{Board, Status};
+use crate::remote::Remote;
 use crate::report::{Messages, Report};
 
 /// When to build the image of a service.
@@ -94,7 +95,39 @@ impl NeededImages<'_> {
                 .await
                 .0?;
         }
-        self.mention_newer_files(client, kept, output).await
+        match crate::remote::current() {
+            Some(remote) => self.pull_private(client, remote, project, output).await,
+            None => self.mention_newer_files(client, kept, output).await,
+        }
+    }
+
+    /// Pulls the missing images that need a login of this host, which the engine would lack.
+    async fn pull_private(
+        &self,
+        client: &mut Client,
+        remote: &Remote,
+        project: &Project,
+        output: &dyn Report,
+    ) -> Outcome {
+        let services = self
+            .services
+            .iter()
+            .filter_map(|name| project.services.get(name));
+        let pulled = services.filter(|service| {
+            service.build.is_none() && self.policy(service) != Some("never") && !self.dry_run
+        });
+        let mut private = Vec::new();
+        for image in BTreeSet::from_iter(pulled.filter_map(|service| service.image.clone())) {
+            if remote.logins(&image).await.is_some()
+                && client.images(Some(image.clone())).await?.is_empty()
+            {
+                private.push(image);
+            }
+        }
+        match private.is_empty() {
+            true => Ok(()),
+            false => transfer::pull(&Nodes::local(client), &private, false, output).await,
+        }
     }
 
     fn policy<'a>(&'a self, service: &'a Service) -> Option<&'a str> {

@@ -34,6 +34,9 @@ pub struct SyncWatch(Streaming<SyncReply>);
 impl Sources {
     /// Connects to the running engine.
     pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
+        if let Some(remote) = crate::remote::current() {
+            return Ok(Self(api::sources_client(remote.channel())));
+        }
         let channel = api::unix::connect(&dirs.socket()).await;
         let channel = channel.doing(|| "cannot reach the engine".to_owned())?;
         Ok(Self(api::sources_client(channel)))

@@ -142,7 +142,7 @@ impl Step<'_> {
         }
     }
 
-    fn change_followed(
+    pub(super) fn change_followed(
         &mut self,
         source: String,
         name: &StackName,

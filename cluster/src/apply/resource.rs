@@ -16,6 +16,9 @@ impl Step<'_> {
             ResourceAction::RemoveNetwork(name) => self.remove_network(&name),
             ResourceAction::RemoveVolume(name) => self.remove_volume(&name),
             ResourceAction::CreateFile { key, file } => self.create_file(key, file),
+            ResourceAction::UpdateFile { key, file, author } => {
+                self.update_file(&key, file, &author)
+            }
             ResourceAction::RemoveFile(key) => self.remove_file(&key),
             ResourceAction::Data(action) => self.change_data(action),
             ResourceAction::Container(service, action) => self.change_container(&service, action),

@@ -62,7 +62,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn apply_service(
+    pub(super) fn apply_service(
         &mut self,
         key: &ServiceKey,
         spec: &Arc<ServiceSpec>,

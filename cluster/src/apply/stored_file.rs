@@ -2,19 +2,99 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::apply::{Step, conflict_with_hint};
 use crate::hash::mix;
-use crate::{Event, FileKind, Refusal, ServiceSpec, State, StoredFile};
+use crate::{
+    ApplyStack, ClusterVersion, Event, ExternalFiles, FileKind, Refusal, RevisionNote,
+    RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec, State, StoredFile,
+};
 
 impl Step<'_> {
     pub(super) fn create_file(&mut self, key: String, mut file: StoredFile) -> Result<(), Refusal> {
         if self.state.files.contains_key(&key) {
-            return Err(conflict(format!("{} already exists", quoted(&key))));
+            return Err(conflict_with_hint(
+                format!("{} already exists", quoted(&key)),
+                "`orc secret update` replaces its content",
+            ));
         }
         file.created_at = self.at;
         self.state.files.insert(key, file);
         self.events.insert(Event::Files);
         Ok(())
+    }
+
+    /// Replaces a file, and updates the services that use it. Followed stacks take part, because their files stay the same.
+    pub(super) fn update_file(
+        &mut self,
+        key: &str,
+        mut file: StoredFile,
+        author: &str,
+    ) -> Result<(), Refusal> {
+        let old = self
+            .state
+            .files
+            .get(key)
+            .ok_or_else(|| missing(key))?
+            .digest
+            .clone();
+        if old != file.digest {
+            file.created_at = self.at;
+            self.state.files.insert(key.to_owned(), file);
+            self.events.insert(Event::Files);
+        }
+        for name in Vec::from_iter(self.state.stacks.keys().cloned()) {
+            if let Some(mut request) = self.state.request_for_file(&name, key, &old) {
+                request.note.author = author.to_owned();
+                self.replace_specs(&request);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives existing services new specs, and changes nothing else about them.
+    fn replace_specs(&mut self, request: &ApplyStack) {
+        let name = &request.spec.name;
+        let rollout = self.rollout_before(name);
+        for (service, spec) in &request.spec.services {
+            let key = ServiceKey::new(name, service);
+            let before = self
+                .state
+                .service(&key)
+                .map(|old| (old.run.clone(), old.orphan));
+            self.apply_service(&key, spec, request);
+            if let Some((mut new, before)) = self.state.service(&key).cloned().zip(before) {
+                (new.run, new.orphan) = before;
+                self.store_service(&key, new);
+            }
+        }
+        let newest = |state: &State| {
+            state
+                .histories
+                .get(name)
+                .and_then(|history| Some(history.newest()?.number))
+        };
+        let before = newest(self.state);
+        self.record_request(request, rollout);
+        let mut sources = self.state.sources.iter();
+        let owner =
+            sources.find(|(_, source)| source.stacks.get(name).is_some_and(|stack| stack.is_owned));
+        if let Some((source, revision)) = owner
+            .map(|(source, _)| source.clone())
+            .zip(newest(self.state))
+        {
+            // The stack still runs its commit.
+            self.change_followed(source, name, |stack| {
+                stack
+                    .applied
+                    .iter_mut()
+                    .filter(|applied| Some(applied.revision) == before)
+                    .for_each(|applied| applied.revision = revision);
+            });
+        }
+        if let Some(stack) = self.state.stacks.get_mut(name) {
+            stack.version = self.version;
+        }
+        self.touch_stack(name);
     }
 
     pub(super) fn remove_file(&mut self, key: &str) -> Result<(), Refusal> {
@@ -36,24 +116,105 @@ impl Step<'_> {
 }
 
 impl State {
+    /// Returns the services of a stack that use an outdated content of a file, with the current one. `old` is its former digest.
+    fn request_for_file(&self, name: &StackName, key: &str, old: &str) -> Option<ApplyStack> {
+        let stack = self.stacks.get(name).filter(|stack| !stack.removing)?;
+        let mut request = ApplyStack::new(StackSpec {
+            name: name.clone(),
+            services: Default::default(),
+            networks: stack.networks.clone(),
+            volumes: stack.volumes.clone(),
+        });
+        for (service_name, service) in stack
+            .services
+            .iter()
+            .filter(|(_, service)| !service.removing && service.spec.one_off.is_none())
+        {
+            if let Some(mut spec) = unresolved(&service.spec, key, old)
+                && self.resolve_files(&mut spec).is_ok()
+                && spec.files != service.spec.files
+            {
+                request.spec.services.insert(service_name.clone(), spec);
+                request.scale.insert(service_name.clone(), service.replicas);
+            }
+        }
+        let origin = self
+            .histories
+            .get(name)
+            .and_then(|history| Some(history.newest()?.note.origin.clone()));
+        request.no_start = true;
+        request.note = RevisionNote {
+            origin: origin
+                .filter(|origin| *origin != RevisionOrigin::Rollback)
+                .unwrap_or_default(),
+            message: format!("update {}", quoted(key)),
+            ..RevisionNote::default()
+        };
+        (!request.spec.services.is_empty()).then_some(request)
+    }
+
     /// Replaces the names of external secrets and configs with the digests of their contents.
     pub(super) fn resolve_files(&self, spec: &mut Arc<ServiceSpec>) -> Result<(), Refusal> {
         if spec.files.iter().all(|file| !file.digest.contains('/')) {
             return Ok(());
         }
         let spec = Arc::make_mut(spec);
-        for file in spec
+        let mut external = ExternalFiles {
+            hash: spec.hash.clone(),
+            keys: Vec::new(),
+        };
+        for (index, file) in spec
             .files
             .iter_mut()
-            .filter(|file| file.digest.contains('/'))
+            .enumerate()
+            .filter(|(_, file)| file.digest.contains('/'))
         {
+            external.keys.push((index, file.digest.clone()));
             let found = self.files.get(&file.digest);
             let found = found.ok_or_else(|| missing(&file.digest))?;
             file.digest.clone_from(&found.digest);
             spec.hash = mix(&spec.hash, &[&found.digest]);
         }
+        spec.external = (self.cluster_version >= ClusterVersion::SECRETS).then(|| external.into());
         Ok(())
     }
+}
+
+/// Returns a spec with keys in place of the digests of external files, if it uses the one with this key and former digest.
+fn unresolved(spec: &ServiceSpec, key: &str, old: &str) -> Option<Arc<ServiceSpec>> {
+    // orc 0.1 has kept no keys. There, a file with the same name and content is meant.
+    let guess = || {
+        let secrets = spec
+            .compose
+            .secrets
+            .iter()
+            .map(|used| FileKind::Secret.key(&used.source));
+        let configs = spec
+            .compose
+            .configs
+            .iter()
+            .map(|used| FileKind::Config.key(&used.source));
+        let is_named = secrets.chain(configs).any(|own| own == key);
+        let same = spec
+            .files
+            .iter()
+            .enumerate()
+            .filter(|(_, file)| is_named && file.digest == old);
+        ExternalFiles {
+            hash: spec.hash.clone(),
+            keys: same.map(|(index, _)| (index, key.to_owned())).collect(),
+        }
+    };
+    let ExternalFiles { hash, keys } = spec.external.as_deref().cloned().unwrap_or_else(guess);
+    keys.iter().find(|(_, own)| own == key)?;
+    let mut spec = ServiceSpec {
+        hash,
+        ..spec.clone()
+    };
+    for (index, key) in keys {
+        spec.files.get_mut(index)?.digest = key;
+    }
+    Some(Arc::new(spec))
 }
 
 fn missing(key: &str) -> Refusal {

@@ -64,6 +64,7 @@ pub(super) fn service_spec(
             .collect(),
         hash,
         one_off: None,
+        external: None,
         image_id: None,
         relative_paths,
         compose: service,

@@ -283,7 +283,15 @@ impl SourceAction {
     /// Returns whether it has fields that need [`crate::ClusterVersion::DATA`].
     pub(crate) fn has_secret_values(&self) -> bool {
         match self {
-            Self::Follow(settings) => !settings.secret_env.is_empty(),
+            Self::Follow(SourceSettings {
+                secret_env,
+                credentials,
+                ..
+            }) => {
+                !secret_env.is_empty()
+                    || credentials.age_key.is_some()
+                    || credentials.signers.is_some()
+            }
             other => !other.digests().is_empty(),
         }
     }

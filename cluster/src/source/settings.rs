@@ -60,12 +60,24 @@ pub struct SourceCredentials {
     pub public_key: Option<String>,
     /// The public key of the ssh server: `TYPE BASE64`.
     pub host_key: Option<String>,
+    /// The digest of the age keys for files that SOPS has encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_key: Option<String>,
+    /// The digest of the keys whose signatures count, in the format of `ssh-keygen`'s allowed signers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signers: Option<String>,
 }
 
 impl SourceCredentials {
     /// Returns the digests of their blobs.
     pub fn digests(&self) -> impl Iterator<Item = &str> {
-        let all = [&self.token, &self.ca, &self.key];
+        let all = [
+            &self.token,
+            &self.ca,
+            &self.key,
+            &self.age_key,
+            &self.signers,
+        ];
         all.into_iter().filter_map(Option::as_deref)
     }
 }

@@ -60,7 +60,7 @@ pub struct NodeAddresses {
     pub link: Option<NodeLink>,
 }
 
-/// What nodes need to know of each other to encrypt, and to keep the addresses of clients.
+/// The data that nodes need about each other to encrypt, and to keep the addresses of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeLink {
     /// See [`crate::NodeDescription::wireguard_key`].

@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use api::membership::membership_server::Membership;
 use api::membership::{
-    CreateRequest, DescribeRequest, JoinRequest, LeaveReply, LeaveRequest, MembershipReply,
-    NodeOptions,
+    CheckHostReply, CheckHostRequest, CreateRequest, DescribeRequest, JoinRequest, LeaveReply,
+    LeaveRequest, MembershipReply, NodeOptions,
 };
 use api::refusal;
 use cluster::{NodeDescription, NodeId};
@@ -211,6 +211,16 @@ impl Membership for MembershipService {
         };
         let left = self.leave_cluster(file, request.into_inner().force).await;
         left.map_err(|refused| refused.status(&format!("cannot leave cluster {}", file.cluster())))
+    }
+
+    async fn check_host(
+        &self,
+        request: Request<CheckHostRequest>,
+    ) -> Result<Response<CheckHostReply>, Status> {
+        let project = api::convert::from_json(&request.get_ref().project_json, "the project")?;
+        let findings_json =
+            tokio::task::block_in_place(|| client::remote::check_for_client(&project));
+        Ok(Response::new(CheckHostReply { findings_json }))
     }
 
     async fn describe(

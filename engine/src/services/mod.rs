@@ -2,6 +2,7 @@
 //! worker, only an agent.
 
 mod docker;
+mod readers;
 mod routers;
 mod sources;
 pub(crate) mod start;
@@ -58,7 +59,7 @@ impl Services {
     pub(crate) async fn serve(
         mut self,
         dirs: &Dirs,
-        sockets: &[std::os::unix::net::UnixListener; 2],
+        sockets: &[std::os::unix::net::UnixListener; 3],
         idle_limit: Option<Duration>,
         end: impl Future<Output = bool>,
         ready: impl FnOnce(),
@@ -69,13 +70,19 @@ impl Services {
             return Ok(true);
         }
         let clients = Clients::default();
-        let [users, docker] = sockets.each_ref().map(|socket| {
+        let [users, readers, docker] = sockets.each_ref().map(|socket| {
             let listener = socket.try_clone().and_then(UnixListener::from_std);
             listener.doing(|| "cannot use the engine's socket".to_owned())
         });
         let docker = self.serve_docker_api(dirs, docker?);
         let users = api::unix::serve(users?, self.user_router(), clients.clone(), self.stopped());
-        let users = tokio::spawn(users);
+        let readers = api::unix::serve(
+            readers?,
+            readers::only_reading(self.user_router()),
+            clients.clone(),
+            self.stopped(),
+        );
+        let users = tokio::spawn(async { tokio::join!(users, readers) });
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
         let group = self.membership.group.clone();

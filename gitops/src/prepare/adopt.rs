@@ -11,7 +11,7 @@ use cluster::{Place, hidden_homes};
 
 use super::Prepared;
 use crate::files::CommitFiles;
-use crate::limits::MOUNTED_BYTES;
+use client::limits::MOUNTED_BYTES;
 
 impl Prepared {
     /// Allows the request to replace paths of this host at which no container has written anything. Refuses to

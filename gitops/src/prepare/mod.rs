@@ -30,6 +30,8 @@ pub(super) struct Prepared {
     pub(super) request: StackRequest,
     /// The warnings about its files.
     pub(super) warnings: Vec<String>,
+    /// The texts that no message about it may have.
+    pub(super) hidden: crate::sops::Hidden,
     files: CommitFiles,
     mounts: Mounts,
     builds: Vec<Build>,
@@ -82,6 +84,7 @@ pub(super) fn prepare(
     Ok(Prepared {
         request,
         warnings: Vec::new(),
+        hidden: Default::default(),
         files: files.commit().clone(),
         mounts,
         builds,

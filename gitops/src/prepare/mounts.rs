@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use client::failure::{Context, Failure, Outcome};
+use client::limits::MOUNTED_BYTES;
 use cluster::Bundle;
 use cluster::compose_spec::{Files, Mount, MountKind, Project, VolumeOptions};
 use tokio::sync::mpsc;
@@ -15,7 +16,6 @@ use super::Origin;
 use super::bundle::{Content, pack};
 use super::layout::{Layout, Location};
 use crate::files::CommitFiles;
-use crate::limits::MOUNTED_BYTES;
 use crate::sha256;
 
 /// The committed files that a stack mounts.

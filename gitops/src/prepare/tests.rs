@@ -44,7 +44,7 @@ fn spec_with(
         ..LoadRequest::default()
     };
     let host = HostFiles::refused();
-    let files = Recorder::new(&commit, &host);
+    let files = Recorder::new(&commit, &host, None);
     let loaded = compose_spec::load(&request, &files);
     let project = loaded
         .project

@@ -14,7 +14,7 @@ use super::access::{Access, remove_leftovers};
 use super::error::CheckError;
 use super::refs::{self, Target};
 use super::watch::Watch;
-use super::{Repository, directory};
+use super::{Repository, directory, signers};
 use crate::snapshot::{Snapshot, Store, TEMPORARY};
 
 /// The refs of a repository. Sources of one URL that are due together share them.
@@ -94,6 +94,14 @@ impl Fetcher {
             }
             old => self.fetch(access, url, &target, old.as_ref()).await?,
         };
+        if let Some(digest) = &settings.credentials.signers {
+            let signers = self
+                .sources
+                .blob(digest)
+                .await
+                .map_err(|status| CheckError::new(status.message()))?;
+            signers::check(&store, &target, &commit, &signers).await?;
+        }
         Ok(Snapshot {
             commit,
             source: name.to_owned(),

@@ -9,6 +9,7 @@ mod program;
 mod refs;
 mod repository;
 mod schedule;
+mod signers;
 mod watch;
 
 use std::collections::BTreeMap;

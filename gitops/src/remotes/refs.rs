@@ -8,7 +8,7 @@ use semver::{Version, VersionReq};
 use super::error::CheckError;
 
 const BRANCHES: &str = "refs/heads/";
-const TAGS: &str = "refs/tags/";
+pub(super) const TAGS: &str = "refs/tags/";
 
 /// A commit on the server.
 #[derive(Clone, Debug, PartialEq, Eq)]

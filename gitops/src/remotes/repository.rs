@@ -20,7 +20,7 @@ use crate::limits::{COPY_SLACK_BYTES, FETCH_TIMEOUT};
 use crate::snapshot::temporary_directory;
 
 /// The ref of the last fetched commit. With it, the server sends only the files that have changed.
-const NEWEST: &str = "refs/newest";
+pub(super) const NEWEST: &str = "refs/newest";
 
 /// The local copy of a repository.
 pub(crate) struct Repository {
@@ -120,6 +120,10 @@ impl Repository {
 
     async fn run(&self, access: &Access, args: &[&str]) -> Result<String, CheckError> {
         access.run(self.directory.path(), args, FETCH_TIMEOUT).await
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Returns whether old commits take so much space that a new copy is due.

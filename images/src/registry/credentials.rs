@@ -16,6 +16,9 @@ use crate::{Credentials, Error, Result, limits};
 /// Returns the credentials for a registry, or [`Auth::Anonymous`] with the problem of a helper, if one has failed. Under `sudo`,
 /// the user's own logins come after those of root.
 pub(super) async fn find(registry: &str, settings: &Credentials) -> Result<(Auth, Option<String>)> {
+    if let Ok(Some(auth)) = stored(&settings.sent_logins, &servers(registry)) {
+        return Ok((auth, None));
+    }
     let user = SudoUser::of(&settings.environment)
         .filter(|_| !settings.environment.contains_key("DOCKER_CONFIG"));
     let of_user = user.map(|user| Path::new(&user.home).join(".docker/config.json"));
@@ -43,11 +46,72 @@ pub(super) async fn find(registry: &str, settings: &Credentials) -> Result<(Auth
             Ok(None) => {}
             Err(reason) => problem = Some(reason),
         }
-        if let Some(auth) = file.stored().map_err(failed)? {
+        if let Some(auth) = stored(&file.fields, &file.servers).map_err(failed)? {
             return Ok((auth, None));
         }
     }
     Ok((Auth::Anonymous, problem))
+}
+
+/// Returns a `config.json` with the user's logins for an image, or for the registries that any other text names and for Docker
+/// Hub. Returns `None` if there are none.
+pub async fn export_logins(text: &str, settings: &Credentials) -> Option<String> {
+    let file = ConfigFile::open(settings.docker_config.as_ref()?, "", settings).ok()?;
+    let listed = ["auths", "credHelpers"]
+        .into_iter()
+        .filter_map(|name| file.fields.get(name)?.as_object());
+    let registries = match text.parse::<crate::Reference>() {
+        Ok(image) => vec![image.registry().to_owned()],
+        Err(_) => {
+            let named = listed
+                .flat_map(Map::keys)
+                .filter_map(|key| host(key))
+                .filter(|host| text.contains(host));
+            named.chain(["docker.io"]).map(str::to_owned).collect()
+        }
+    };
+    let mut logins = Map::new();
+    for registry in registries {
+        let entry = match find(&registry, settings).await {
+            Ok((Auth::Password { user, password }, _)) => {
+                json!({"username": user, "password": password})
+            }
+            Ok((Auth::IdentityToken(token), _)) => json!({"identitytoken": token}),
+            _ => continue,
+        };
+        logins.insert(registry, entry);
+    }
+    (!logins.is_empty()).then(|| json!({"auths": logins}).to_string())
+}
+
+/// Returns the credentials that are in a `config.json` itself.
+fn stored(fields: &Map<String, Value>, servers: &[String]) -> Result<Option<Auth>, String> {
+    let mut entries: Vec<_> = fields
+        .get("auths")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten()
+        .collect();
+    entries.retain(|(key, _)| is_key_of(key, servers));
+    // `login` writes the first key.
+    entries.sort_by_key(|(key, _)| **key != servers[0]);
+    for (_, entry) in entries {
+        let text = |name: &str| entry[name].as_str().filter(|text| !text.is_empty());
+        let (user, password) = match (
+            text("identitytoken"),
+            text("auth"),
+            text("username").zip(text("password")),
+        ) {
+            (Some(token), ..) => return Ok(Some(Auth::IdentityToken(token.to_owned()))),
+            (_, Some(encoded), _) => {
+                decode(encoded).ok_or("`auth` is not `USER:PASSWORD` in base64")?
+            }
+            (.., Some((user, password))) => (user.to_owned(), password.to_owned()),
+            _ => continue,
+        };
+        return Ok(Some(Auth::Password { user, password }));
+    }
+    Ok(None)
 }
 
 /// Docker's `config.json`. Fields that orc does not know stay unchanged.
@@ -91,37 +155,6 @@ impl<'a> ConfigFile<'a> {
             settings,
             owner,
         })
-    }
-
-    /// Returns the credentials that are in the file itself.
-    fn stored(&self) -> Result<Option<Auth>, String> {
-        let mut entries: Vec<_> = self
-            .fields
-            .get("auths")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten()
-            .collect();
-        entries.retain(|(key, _)| is_key_of(key, &self.servers));
-        // `login` writes the first key.
-        entries.sort_by_key(|(key, _)| **key != self.servers[0]);
-        for (_, entry) in entries {
-            let text = |name: &str| entry[name].as_str().filter(|text| !text.is_empty());
-            let (user, password) = match (
-                text("identitytoken"),
-                text("auth"),
-                text("username").zip(text("password")),
-            ) {
-                (Some(token), ..) => return Ok(Some(Auth::IdentityToken(token.to_owned()))),
-                (_, Some(encoded), _) => {
-                    decode(encoded).ok_or("`auth` is not `USER:PASSWORD` in base64")?
-                }
-                (.., Some((user, password))) => (user.to_owned(), password.to_owned()),
-                _ => continue,
-            };
-            return Ok(Some(Auth::Password { user, password }));
-        }
-        Ok(None)
     }
 
     async fn ask_helper(&self) -> Result<Option<Auth>, String> {
@@ -230,10 +263,11 @@ impl<'a> ConfigFile<'a> {
 
 /// Returns whether a key of `auths` names one of these servers. Old versions of Docker wrote URLs.
 fn is_key_of(key: &str, servers: &[String]) -> bool {
-    fn host(key: &str) -> Option<&str> {
-        key.split("://").last()?.split('/').next()
-    }
     servers.iter().any(|server| host(server) == host(key))
+}
+
+fn host(key: &str) -> Option<&str> {
+    key.split("://").last()?.split('/').next()
 }
 
 fn decode(encoded: &str) -> Option<(String, String)> {

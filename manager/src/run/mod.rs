@@ -49,6 +49,7 @@ pub(crate) struct Loop {
     pub(crate) status: watch::Sender<ManagerStatus>,
     /// The nodes of the cluster; `None` on a single machine.
     pub(crate) members: watch::Sender<Option<BTreeSet<NodeId>>>,
+    blobs: Blobs,
     may_have_unused_blobs: bool,
     is_disk_full: bool,
     hub: Hub,
@@ -73,11 +74,12 @@ impl Loop {
         group: Option<Group>,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
-        tokio::spawn(remove_unused(blobs, checks));
+        tokio::spawn(blobs.clone().keep_only(checks));
         Self {
             core,
             disk,
             used_blobs,
+            blobs,
             may_have_unused_blobs: true,
             status,
             members: watch::Sender::default(),
@@ -354,6 +356,9 @@ impl Loop {
 
     /// Removes the secrets and configs that no service uses.
     fn remove_unused_blobs(&mut self) {
+        self.may_have_unused_blobs |= self.core.state().cluster_version
+            >= cluster::ClusterVersion::SECRETS
+            && self.blobs.start_disguising();
         // Right after a start, the state may lack acknowledged changes, whose blobs must stay.
         if !self.core.has_replayed_log() || !std::mem::take(&mut self.may_have_unused_blobs) {
             return;
@@ -362,22 +367,6 @@ impl Loop {
         let _ = self
             .used_blobs
             .send((blobs::referenced_digests(self.core.state()), Instant::now()));
-    }
-}
-
-/// Removes unused blobs, one check after the other. An older check must not remove blobs that a newer one found in
-/// use.
-async fn remove_unused(
-    blobs: Blobs,
-    mut checks: mpsc::UnboundedReceiver<(BTreeSet<String>, Instant)>,
-) {
-    while let Some((used, looked_at)) = checks.recv().await {
-        let blobs = blobs.clone();
-        let removed =
-            tokio::task::spawn_blocking(move || blobs.remove_unused(&used, looked_at)).await;
-        if let Ok(Err(error)) = removed {
-            tracing::warn!(%error, "cannot remove unused secrets and configs");
-        }
     }
 }
 

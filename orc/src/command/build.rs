@@ -347,7 +347,7 @@ fn current_directory() -> Outcome<PathBuf> {
     std::env::current_dir().doing(|| "cannot find the current directory".to_owned())
 }
 
-/// Copies standard input to a file without a name, and returns its path for the engine.
+/// Copies standard input to a file without a name, and returns a path that leads to it.
 fn read_archive() -> Outcome<(File, PathBuf)> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     let file = rustix::fs::open(std::env::temp_dir(), flags, Mode::RUSR | Mode::WUSR)

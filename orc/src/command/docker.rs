@@ -43,7 +43,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
 }
 
 async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
-    let dirs = global.dirs()?;
+    let dirs = global.local_dirs("docker env")?;
     let marker = dirs.docker_api_in_use();
     let failed = || format!("cannot change `{}`", marker.display());
     if unset {

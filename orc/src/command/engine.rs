@@ -55,6 +55,12 @@ pub(crate) enum Command {
         #[arg(value_parser = ["native", "docker"])]
         name: Option<String>,
     },
+    /// Serve a client that has logged in with `ssh`; `orc -H` runs this
+    Connect {
+        /// Refuse all changes, and all access to files; for a forced command in `authorized_keys`
+        #[arg(long)]
+        read_only: bool,
+    },
     /// Print the log of the engine
     Logs,
     /// Install as a service, so that stacks start at boot
@@ -65,8 +71,20 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let dirs = global.dirs()?;
+    let dirs = match command {
+        Command::Status { .. } => global.dirs()?,
+        // Other programs run these, with the variables and the home directory of any user.
+        Command::Run { .. }
+        | Command::Connect { .. }
+        | Command::Shutdown {
+            if_host_stops: true,
+        } => Dirs::new(global.data_dir.as_deref())?,
+        _ => global.local_dirs("engine")?,
+    };
     match command {
+        Command::Connect { read_only } => {
+            super::connect::run(global.data_dir.as_deref(), *read_only)
+        }
         Command::Run { idle, child } => {
             let idle = (*idle > 0).then(|| Duration::from_secs(*idle));
             if *child {

@@ -26,6 +26,7 @@ pub(crate) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
+    let dirs = global.local_dirs("import")?;
     // A closed terminal must not leave both copies of the project stopped.
     let interrupted = async {
         let kinds = [
@@ -43,5 +44,5 @@ pub(crate) async fn run(
         }
     };
     let request = project::runnable_request(global, &[])?;
-    client::ops::import::from_docker(&global.dirs()?, &request, *replace, interrupted, output).await
+    client::ops::import::from_docker(&dirs, &request, *replace, interrupted, output).await
 }

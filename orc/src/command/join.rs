@@ -83,6 +83,12 @@ impl NodeFlags {
         if self.no_install {
             return Ok(());
         }
+        if client::remote::current().is_some() {
+            output.note(
+                "run `orc engine install` on that host, so that the node returns after a reboot",
+            );
+            return Ok(());
+        }
         let dirs = global.dirs()?;
         match install::install_if_possible(&dirs) {
             Ok(None) => return Ok(()),

@@ -3,7 +3,7 @@
 use std::io::{BufRead, IsTerminal};
 
 use client::Client;
-use client::api::node::LoginRequest;
+use client::api::node::{LoginReply, LoginRequest};
 use client::failure::{Context, Failure, Outcome};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
@@ -63,9 +63,8 @@ pub(crate) async fn log_in(args: &Args, global: &Global, output: &Output) -> Out
     if user.is_empty() || password.is_empty() {
         return Err(Failure::new("user name and password must not be empty"));
     }
-    let mut client = Client::connect(&global.dirs()?).await?;
     let request = request(args.registry.as_ref(), user, password);
-    let stored = client.log_in(request).await?;
+    let stored = send(request, global).await?;
     output.line("logged in");
     if !stored.file.is_empty() {
         output.note(&format!(
@@ -78,14 +77,26 @@ pub(crate) async fn log_in(args: &Args, global: &Global, output: &Output) -> Out
 
 /// Removes stored credentials.
 pub(crate) async fn log_out(args: &LogoutArgs, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
     let request = request(args.registry.as_ref(), String::new(), String::new());
-    let removed = client.log_in(request).await?;
+    let removed = send(request, global).await?;
     output.line(match removed.changed {
         true => "removed the credentials",
         false => "no credentials were stored",
     });
     Ok(())
+}
+
+/// Logins stay on this machine, even if the engine is on another.
+async fn send(request: LoginRequest, global: &Global) -> Outcome<LoginReply> {
+    match global.remote()? {
+        Some(_) => engine::logins::log_in(request).await,
+        None => {
+            Client::connect(&global.dirs()?)
+                .await?
+                .log_in(request)
+                .await
+        }
+    }
 }
 
 fn request(registry: Option<&String>, user: String, password: String) -> LoginRequest {

@@ -8,6 +8,8 @@ pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod config_check;
 mod config_pin;
+mod connect;
+pub(crate) mod context;
 pub(crate) mod cp;
 pub(crate) mod diff;
 pub(crate) mod docker;
@@ -63,6 +65,15 @@ pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
     let global = &cli.global;
     check_dry_run(&cli.command, global)?;
     warn_of_flags(global, output);
+    if cli.is_changing
+        && let Some((context, address)) = global.remote()?
+    {
+        let host = &client::remote::connect(&address, ::engine::logins::find)?.host;
+        output.note(&context.map_or_else(
+            || format!("on {host}"),
+            |name| format!("on {name} ({host})"),
+        ));
+    }
     if !global.overrides || global.dry_run {
         return dispatch(cli.command, global, output);
     }
@@ -84,6 +95,7 @@ pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
 fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
     match command {
         Command::Config(args) => config::run(&args, global, output),
+        Command::Context(command) => context::run(&command, global, output),
         Command::Graph(args) => graph::run(&args, global, output),
         Command::Engine(command) => engine::run(&command, global, output),
         Command::Unshare(args) => unshare::run(&args, global),

@@ -4,9 +4,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use client::Client;
-use client::cluster::view::FileView;
-use client::cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
+use client::cluster::view::{FileView, ServiceView};
+use client::cluster::{FileKind, ResourceAction, RunState, StoredFile, Timestamp};
+use client::convergence::Goal;
 use client::failure::{Context, Failure, Outcome};
+use client::ops::wait::{self, WaitCondition};
+use client::watch::StackWatch;
 use serde_json::json;
 
 use super::resource;
@@ -31,6 +34,17 @@ pub(crate) struct Args {
 enum Command {
     /// Create a secret from a file
     Create {
+        /// Name of the secret
+        name: String,
+        /// File with the content; `-` reads standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
+    },
+    /// Replace the content of a secret, and update the services that use it
+    Update {
+        /// Do not wait for the services
+        #[arg(short, long)]
+        detach: bool,
         /// Name of the secret
         name: String,
         /// File with the content; `-` reads standard input
@@ -65,6 +79,22 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut client = Client::connect(&global.dirs()?).await?;
     match &args.command {
         Command::Create { name, file } => create(&mut client, kind, name, file, output).await,
+        Command::Update { detach, name, file } => {
+            let (key, file) = (kind.key(name), store(&mut client, file).await?);
+            let action = ResourceAction::UpdateFile {
+                key,
+                file: file.clone(),
+                author: client::history::user_name(),
+            };
+            let version = client
+                .set_resource(&action, &format!("cannot update {kind} `{name}`"))
+                .await?;
+            output.line(name);
+            match detach {
+                true => Ok(()),
+                false => wait_for_users(&mut client, &file, version, output).await,
+            }
+        }
         Command::Ls { quiet, format } => {
             let files = client.resources().await?.files;
             list(&files, kind, *quiet, format, output)
@@ -89,13 +119,7 @@ async fn create(
     output: &Output,
 ) -> Outcome {
     resource::check_name(&kind.to_string(), name)?;
-    let content = read(file)?;
-    let digest = client.put_blob(&content).await?;
-    let file = StoredFile {
-        digest,
-        size: content.len() as u64,
-        created_at: Timestamp::default(),
-    };
+    let file = store(client, file).await?;
     let key = kind.key(name);
     let doing = format!("cannot create {kind} `{name}`");
     client
@@ -103,6 +127,55 @@ async fn create(
         .await?;
     output.line(name);
     Ok(())
+}
+
+async fn store(client: &mut Client, file: &Path) -> Outcome<StoredFile> {
+    let content = read(file)?;
+    Ok(StoredFile {
+        digest: client.put_blob(&content).await?,
+        size: content.len() as u64,
+        created_at: Timestamp::default(),
+    })
+}
+
+/// Shows the update of the running services that have this content, one stack after the other.
+async fn wait_for_users(
+    client: &mut Client,
+    file: &StoredFile,
+    version: u64,
+    output: &Output,
+) -> Outcome {
+    let is_user = |service: &ServiceView| {
+        service.run == RunState::Started
+            && service.spec.external.is_some()
+            && service.spec.one_off.is_none()
+            && service.spec.digests().any(|digest| digest == file.digest)
+    };
+    let mut result = Ok(());
+    for stack in client.list(None).await? {
+        let names = Vec::from_iter(
+            stack
+                .services
+                .iter()
+                .filter(|(_, service)| is_user(service))
+                .map(|(name, _)| name.clone()),
+        );
+        if !names.is_empty() {
+            output.note(&format!("updating stack `{}`", stack.name));
+            let mut watch = StackWatch::open(client, &stack.name.0).await?;
+            watch.wait_for_version(version).await?;
+            result = result.and(
+                wait::until_converged(
+                    &mut watch,
+                    &WaitCondition::new(names, Goal::Healthy),
+                    output,
+                    "cannot update all services",
+                )
+                .await,
+            );
+        }
+    }
+    result
 }
 
 /// Reads at most one byte more than the engine accepts, so that it explains the limit.

@@ -14,7 +14,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, global: &Global) -> Outcome {
-    let dirs = global.dirs()?;
+    let dirs = global.local_dirs("unshare")?;
     if !rustix::process::geteuid().is_root() {
         engine::namespaces::create()?;
     }

@@ -207,7 +207,7 @@ mod tests {
         let changed = changes(&former, &Fact::all(&wanted, 0, &bridges), &bridges);
         assert_eq!(text(&changed), ["target4 { 10.1.0.11 . tcp . 80 }"]);
         assert_eq!(changed.values().filter(|entry| entry.is_none()).count(), 2);
-        // Packets in the clear are no longer accepted.
+        // Packets in the clear are dropped now.
         wanted.overlay.as_mut().unwrap().encrypts_all = true;
         let origins = Vec::from_iter(
             Fact::all(&wanted, 0, &bridges)

@@ -75,7 +75,7 @@ impl Host {
                 self.tables.update(changes)?;
             }
             transition.stale = self.raise_tunnels(tunnels)?;
-            // All other traffic goes on.
+            // All other traffic continues.
             let failure = self
                 .raise_encryption(tunnels)
                 .err()

@@ -1,4 +1,4 @@
-//! Whoever listens between the nodes cannot read the traffic of encrypted networks, or add to it.
+//! A listener between the nodes cannot read the traffic of encrypted networks, or add to it.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
@@ -274,5 +274,6 @@ fn the_status_finds_lost_packets_between_any_two_nodes() {
         .run("cluster set --encrypted")
         .says("n2 cannot reach n3 on UDP port 4791")
         .never_says("n1 cannot");
+    cluster.on(3).shell("nft delete table ip wall").ok();
     cluster.dissolves();
 }

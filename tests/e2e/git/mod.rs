@@ -3,6 +3,7 @@
 mod checks;
 mod files;
 mod leaders;
+mod secrets;
 mod sources;
 mod stacks;
 mod up;

@@ -79,7 +79,12 @@ pub(super) fn find(holder: u32, network: &File, data: &Path, engine: &str) -> Ve
             .map(|path| format!("file {}", path.display())),
     );
     // The kernel's own rules come first and last.
-    left.extend(link::routing_rules(network).into_iter().filter(|priority| (1..32_000).contains(priority)).map(|priority| format!("routing rule {priority}")));
+    left.extend(
+        link::routing_rules(network)
+            .into_iter()
+            .filter(|priority| (1..32_000).contains(priority))
+            .map(|priority| format!("routing rule {priority}")),
+    );
     if has_rules(network) {
         left.push("nftables rules".to_owned());
     }

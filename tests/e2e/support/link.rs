@@ -331,10 +331,16 @@ pub(crate) fn routing_rules(namespace: &File) -> Vec<u32> {
     netlink(namespace, async |handle| {
         let mut rules = handle.rule().get(rtnetlink::IpVersion::V4).execute();
         while let Some(rule) = rules.try_next().await.expect("rules can be listed") {
-            priorities.extend(rule.attributes.iter().filter_map(|attribute| match attribute {
-                rtnetlink::packet_route::rule::RuleAttribute::Priority(priority) => Some(*priority),
-                _ => None,
-            }));
+            priorities.extend(
+                rule.attributes
+                    .iter()
+                    .filter_map(|attribute| match attribute {
+                        rtnetlink::packet_route::rule::RuleAttribute::Priority(priority) => {
+                            Some(*priority)
+                        }
+                        _ => None,
+                    }),
+            );
         }
     });
     priorities

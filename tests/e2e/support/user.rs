@@ -82,7 +82,7 @@ impl Machine {
     }
 
     /// Adds the user, and a program `orc` in the path that runs the real one as that user.
-    pub(super) fn add_user(&self) {
+    pub(crate) fn add_user(&self) {
         skip::unless_installed(&["newuidmap", "setpriv"]);
         let program = Path::new(env!("CARGO_BIN_EXE_orc"));
         let (home, as_user) = (self.path(""), self.path("as-user"));

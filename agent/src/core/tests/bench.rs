@@ -473,6 +473,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
         volumes,
         hash: String::new(),
         one_off: None,
+        external: None,
         image_id: None,
         relative_paths: false,
         bundles: Vec::new(),

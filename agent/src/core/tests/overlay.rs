@@ -62,7 +62,7 @@ fn tasks_on_other_nodes_have_routes() {
     assert_eq!(overlay.address, node(1).overlay);
     assert_eq!(remote(&scene), "3 4");
     let task = &overlay.tasks[&[10, 0, 0, 3].into()];
-    assert_eq!(task.node, other);
+    assert_eq!(task.node, node(2).overlay);
     assert_eq!(task.network, Some(network_name().0));
 }
 
@@ -162,7 +162,7 @@ fn routes_follow_the_nodes_and_the_tasks_on_them() {
     elsewhere.aliases.clear();
     bench.assigned.services.insert(key, elsewhere);
     bench.up();
-    bench.check("do balance 1 other nodes with [10.0.0.8 at 192.0.2.2]");
+    bench.check("do balance 1 other nodes with [10.0.0.8 at 10.255.0.2]");
 }
 
 #[test]

@@ -100,7 +100,9 @@ impl Up {
         client.check_quorum(&doing).await?;
         request.check_ports(&mut client, output).await?;
         request.warn_of_shared(&mut client, output).await?;
-        beside_docker::mention_sockets(&client.dirs, &request.put, output);
+        if crate::remote::current().is_none() {
+            beside_docker::mention_sockets(&client.dirs, &request.put, output);
+        }
         let before = watch.view().cloned();
         if client.dirs.is_node() {
             several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)

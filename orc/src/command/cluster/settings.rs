@@ -6,7 +6,7 @@ use client::cluster::{ManagersAction, MembershipAction, Timestamp};
 use client::failure::Outcome;
 use client::{Client, certificates, now_ms};
 
-use super::{in_words, parse_duration};
+use super::tokens::{in_words, parse_duration};
 use crate::command::join::show_done;
 use crate::output::Output;
 

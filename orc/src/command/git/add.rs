@@ -67,7 +67,7 @@ pub(super) async fn run(
     if let Ok(view) = find(sources, &name).await {
         ls::warn_of_ports(&view, &mut client, output).await?;
     }
-    if !engine::install::is_installed(&global.dirs()?) {
+    if client::remote::current().is_none() && !engine::install::is_installed(&global.dirs()?) {
         output.warning("the engine will not start after a reboot; run `orc engine install`");
     }
     result

@@ -36,6 +36,12 @@ pub(super) struct Credentials {
     /// Trust the ssh server with this host key, without a question
     #[arg(long, value_name = "FINGERPRINT")]
     host_key: Option<String>,
+    /// Decrypt files that SOPS has encrypted with the age keys in this file; `''` forgets them
+    #[arg(long, value_name = "FILE")]
+    age_key: Option<String>,
+    /// Apply only commits or tags that one of the ssh keys in this file has signed; `''` ends that
+    #[arg(long, value_name = "FILE")]
+    signers: Option<String>,
 }
 
 impl Credentials {
@@ -47,6 +53,28 @@ impl Credentials {
         stored: &mut SourceCredentials,
         client: &mut Client,
     ) -> Outcome {
+        type Parse = fn(&str) -> Result<String, String>;
+        let files = [
+            (&self.age_key, &mut stored.age_key, age_keys as Parse),
+            (&self.signers, &mut stored.signers, allowed_signers),
+        ];
+        for (path, digest, parse) in files {
+            match path.as_deref() {
+                None => {}
+                Some("") => *digest = None,
+                Some(path) => {
+                    let text = parse(&read_secret(path.as_ref())?).map_err(|problem| {
+                        Failure::new(format!("cannot use `{path}`: {problem}"))
+                    })?;
+                    *digest = Some(client.put_blob(text.as_bytes()).await?);
+                }
+            }
+        }
+        if matches!(remote, Remote::Directory(_)) && stored.signers.is_some() {
+            return Err(Failure::new(
+                "cannot use `--signers`: a plain directory has no commits",
+            ));
+        }
         let for_https = self.token_file.is_some() || self.user.is_some() || self.ca.is_some();
         let for_ssh = self.key.is_some() || self.new_key || self.host_key.is_some();
         match remote {
@@ -143,6 +171,48 @@ impl Credentials {
             )),
         )
     }
+}
+
+/// Converts each line of a file that is not a comment. `convert` returns `None` for one that is not what `expected` says.
+fn convert_lines(
+    text: &str,
+    expected: &str,
+    convert: impl Fn(&str) -> Option<String>,
+) -> Result<String, String> {
+    let mut all = String::new();
+    for (line, number) in text
+        .lines()
+        .map(str::trim)
+        .zip(1..)
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+    {
+        all += &(convert(line).ok_or_else(|| format!("line {number} is not {expected}"))? + "\n");
+    }
+    Some(all)
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| "it has no key".to_owned())
+}
+
+fn age_keys(text: &str) -> Result<String, String> {
+    convert_lines(text, "a secret key from `age-keygen`", |line| {
+        line.starts_with("AGE-SECRET-KEY-").then(|| line.to_owned())
+    })
+}
+
+/// Accepts the allowed signers of `ssh-keygen`, and public keys without a name.
+fn allowed_signers(text: &str) -> Result<String, String> {
+    convert_lines(
+        text,
+        "a public key for ssh, such as `ssh-ed25519 AAAA...`",
+        |line| match line
+            .split_whitespace()
+            .position(|word| word.starts_with("AAAA"))?
+        {
+            0 => None,
+            1 => Some(format!("signer {line}")),
+            _ => Some(line.to_owned()),
+        },
+    )
 }
 
 /// Prints the public half of a new key. Returns whether the user has added it to the repository.

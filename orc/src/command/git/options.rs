@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::Client;
-use client::cluster::{SourceHome, SourceSettings};
+use client::cluster::{SourceCredentials, SourceHome, SourceSettings};
 use client::engine::identity::engine_id;
 use client::failure::{Context, Failure, Outcome};
 use client::source::{Remote, check_url, split_credentials};
@@ -120,10 +120,23 @@ impl Options {
             remote.map_err(|cause| Failure::new(format!("cannot follow the URL: {cause}")))?;
         // Credentials must not reach another server.
         if Remote::parse(&settings.url) != Ok(remote) {
-            settings.credentials = Default::default();
+            let SourceCredentials {
+                age_key, signers, ..
+            } = std::mem::take(&mut settings.credentials);
+            settings.credentials = SourceCredentials {
+                age_key,
+                signers,
+                ..Default::default()
+            };
         }
         (settings.url, settings.home) = match remote {
             Remote::Http { .. } | Remote::Ssh { .. } => (url, None),
+            _ if client::remote::current().is_some() => {
+                return Err(Failure::new(format!(
+                    "the engine cannot follow `{url}`, which is on this machine"
+                ))
+                .hint("push it to a server, and follow its URL"));
+            }
             Remote::Repository(path) | Remote::Directory(path) => {
                 let (engine, node) = (engine_id(client.data_dir())?, node_name(client).await?);
                 (local_url(path)?, Some(SourceHome { engine, node }))

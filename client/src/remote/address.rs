@@ -1,0 +1,120 @@
+//! The address of an engine on other hosts: `ssh://[USER@]HOST[:PORT][,HOST...][/DATA-DIRECTORY]`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::limits::REMOTE_HOSTS;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    text: String,
+    /// Each is `[USER@]HOST[:PORT]`. A host without a user has that of the first.
+    pub(super) hosts: Vec<String>,
+    pub(super) data: Option<String>,
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let rest = text
+            .strip_prefix("ssh://")
+            .ok_or("expected `ssh://USER@HOST`, or `ssh://USER@HOST,HOST` for several managers")?;
+        let (hosts, data) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let user = hosts
+            .split(',')
+            .next()
+            .and_then(|first| Some(first.rsplit_once('@')?.0));
+        // `ssh` passes users and hosts to shells, and the host's shell gets the path.
+        let is_plain = |text: &str, more: &str| {
+            !text.is_empty()
+                && !text.starts_with('-')
+                && text
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c) || more.contains(c))
+        };
+        let host = |entry: &str| {
+            let (user, host) = entry
+                .rsplit_once('@')
+                .map_or((user, entry), |(user, host)| (Some(user), host));
+            let (name, port) = split_port(host);
+            let is_valid = user.is_none_or(|user| is_plain(user, "@"))
+                && is_plain(name, ":%")
+                && port.is_none_or(|port| port.parse::<u16>().is_ok());
+            match user {
+                _ if !is_valid => Err(
+                    "expected hosts like `deploy@n1` or `deploy@10.0.0.11:2222`, and no password"
+                        .to_owned(),
+                ),
+                Some(user) => Ok(format!("{user}@{host}")),
+                None => Ok(host.to_owned()),
+            }
+        };
+        let hosts: Vec<_> = hosts.split(',').map(host).collect::<Result<_, _>>()?;
+        if hosts.len() > REMOTE_HOSTS {
+            return Err(format!("it has more than {REMOTE_HOSTS} hosts"));
+        }
+        let data = Some(data).filter(|data| data.len() > 1);
+        if data.is_some_and(|data| !is_plain(data, "/")) {
+            return Err("the data directory may have only letters, digits and `/._-`".to_owned());
+        }
+        Ok(Self {
+            text: text.to_owned(),
+            hosts,
+            data: data.map(str::to_owned),
+        })
+    }
+}
+
+/// Splits `HOST`, `HOST:PORT` or `[ADDRESS]:PORT`.
+pub(super) fn split_port(host: &str) -> (&str, Option<&str>) {
+    match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((address, rest)) => (
+            address,
+            Some(rest.strip_prefix(':').unwrap_or(rest)).filter(|_| !rest.is_empty()),
+        ),
+        None => host
+            .split_once(':')
+            .map_or((host, None), |(name, port)| (name, Some(port))),
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_share_the_first_user_and_stay_plain_words() {
+        for (text, expect) in [
+            ("ssh://n1", Some("n1")),
+            (
+                "ssh://deploy@n1,n2:22,root@[fd00::1]:2222/",
+                Some("deploy@n1 deploy@n2:22 root@[fd00::1]:2222"),
+            ),
+            (
+                "ssh://a@example.org@n1/srv/orc",
+                Some("a@example.org@n1 /srv/orc"),
+            ),
+            ("tcp://n1:2375", None),
+            ("ssh://", None),
+            ("ssh://n1,", None),
+            ("ssh://-oProxyCommand=x", None),
+            ("ssh://-l@n1", None),
+            ("ssh://deploy:secret@n1", None),
+            ("ssh://n1:port", None),
+            ("ssh://n1/a;b", None),
+            ("ssh://$(id)", None),
+        ] {
+            let found = text.parse().map(|Address { hosts, data, .. }| {
+                [hosts, Vec::from_iter(data)].concat().join(" ")
+            });
+            assert_eq!(found.ok().as_deref(), expect, "{text}");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! An engine on another host, which is reached through the user's `ssh`.
+//!
+//! Like its working directory, a process has at most one. After [`connect`], every [`crate::Client`] leads there, and the files of
+//! projects travel with their requests.
+
+mod address;
+pub mod contexts;
+mod files;
+pub(crate) mod mounts;
+mod ssh;
+pub(crate) mod upload;
+
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::OnceLock;
+
+use api::convert::{from_json, to_json};
+use api::membership::CheckHostRequest;
+use compose_spec::Project;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+pub use address::Address;
+
+use crate::engine::dirs::Dirs;
+use crate::failure::{Context, Failure, Outcome};
+use crate::host::{self, Findings};
+use crate::project::variable;
+
+static CURRENT: OnceLock<Remote> = OnceLock::new();
+
+/// Returns a `config.json` with the user's logins for an image, or for the images that any other text may name.
+pub type FindLogins = fn(String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>>;
+
+/// The line that `orc engine connect` prints before it passes bytes on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Greeting {
+    pub data: PathBuf,
+    pub is_node: bool,
+    /// Whether the engine can change stacks: it is a single machine, or a manager that has a leader.
+    pub is_able: bool,
+    /// Whether Docker runs its containers.
+    pub has_docker: bool,
+}
+
+impl Greeting {
+    /// Begins the line. A login script may print others before it.
+    pub const MARK: &str = "orc-engine ";
+}
+
+/// The connection to an engine on another host.
+pub struct Remote {
+    /// The host that has answered, with its user.
+    pub host: String,
+    greeting: watch::Receiver<Greeting>,
+    channel: Channel,
+    find_logins: FindLogins,
+    /// Drives the channel. A command may have several runtimes, one after the other.
+    runtime: Runtime,
+}
+
+/// Returns the engine that [`connect`] has reached.
+#[must_use]
+pub fn current() -> Option<&'static Remote> {
+    CURRENT.get()
+}
+
+/// Connects to the first host that can change stacks, or else to the first that answers. A second call does nothing.
+pub fn connect(address: &Address, find_logins: FindLogins) -> Outcome<&'static Remote> {
+    if let Some(remote) = current() {
+        return Ok(remote);
+    }
+    let (host, (stream, greeting)) = choose(address)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
+    let runtime = runtime.doing(|| "cannot start".to_owned())?;
+    let (greeted, greeting) = watch::channel(greeting);
+    let (address, name) = (address.clone(), host.clone());
+    // Images and builds are on this host, so the command stays with it.
+    let reopen = move || {
+        let (address, host, greeted) = (address.clone(), name.clone(), greeted.clone());
+        async move {
+            let opened = tokio::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
+            let (stream, greeting) =
+                opened.map_err(|failure| std::io::Error::other(failure.in_one_line()))?;
+            greeted.send_replace(greeting);
+            tokio::net::UnixStream::from_std(stream)
+        }
+    };
+    let channel = {
+        let _inside = runtime.enter();
+        api::unix::connect_over(
+            tokio::net::UnixStream::from_std(stream).doing(|| "cannot start".to_owned())?,
+            reopen,
+        )
+    };
+    Ok(CURRENT.get_or_init(|| Remote {
+        host,
+        greeting,
+        channel,
+        find_logins,
+        runtime,
+    }))
+}
+
+fn choose(address: &Address) -> Outcome<(String, ssh::Opened)> {
+    // The host that has answered last comes first, so that only one command waits for a host that is off.
+    let memory = cache_file("hosts", address.to_string().as_bytes());
+    let last = memory
+        .as_ref()
+        .and_then(|path| std::fs::read_to_string(path).ok());
+    let mut hosts = address.hosts.clone();
+    hosts.sort_by_key(|host| Some(host) != last.as_ref());
+    let (mut unable, mut failures) = (None, Vec::new());
+    for (index, host) in hosts.into_iter().enumerate() {
+        match ssh::open(address, &host) {
+            Ok(opened) if opened.1.is_able => {
+                memory
+                    .filter(|_| index > 0)
+                    .inspect(|path| remember(path, host.as_bytes()));
+                return Ok((host, opened));
+            }
+            Ok(opened) => _ = unable.get_or_insert((host, opened)),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    unable.ok_or_else(|| match failures.len() {
+        1 => failures.remove(0),
+        _ => Failure::new(format!("no host of `{address}` answers"))
+            .causes(failures.into_iter().map(Failure::in_one_line)),
+    })
+}
+
+impl Remote {
+    /// Returns the directories for [`crate::Client::connect`]. They are not on this host.
+    #[must_use]
+    pub fn dirs(&self) -> Dirs {
+        Dirs {
+            data: self.greeting().data,
+            run: format!("ssh://{}", self.host).into(),
+        }
+    }
+
+    pub(crate) fn greeting(&self) -> Greeting {
+        self.greeting.borrow().clone()
+    }
+
+    pub(crate) fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    pub(crate) async fn logins(&self, text: &str) -> Option<String> {
+        (self.find_logins)(text.to_owned()).await
+    }
+
+    /// Returns what the engine's host lacks for a project. If it does not say, the start of the service will.
+    pub(crate) fn check_host(&self, project: &Project, directory: &Path) -> Findings {
+        let project_json = to_json(&mounts::without_own(project, directory));
+        let (mut client, (answer, answered)) = (
+            api::membership_client(self.channel()),
+            std::sync::mpsc::channel(),
+        );
+        self.runtime.spawn(async move {
+            answer
+                .send(client.check_host(CheckHostRequest { project_json }).await)
+                .is_ok()
+        });
+        let reply = answered.recv().ok().and_then(Result::ok);
+        reply
+            .and_then(|reply| from_json(&reply.get_ref().findings_json, "findings").ok())
+            .unwrap_or_default()
+    }
+}
+
+/// Answers the request of a client on another host to check this one.
+#[must_use]
+pub fn check_for_client(project: &Project) -> Vec<u8> {
+    to_json(&host::check_all(project))
+}
+
+/// Replaces the path of the user's `config.json` with the logins that a text needs, if the engine is on another host.
+pub(crate) async fn send_logins(text: &str, docker_config: &mut String) {
+    if let Some(remote) = current() {
+        *docker_config = remote.logins(text).await.unwrap_or_default();
+    }
+}
+
+/// Returns a directory of the user: the value of an XDG variable, or a path in the home directory.
+fn user_directory(name: &str, in_home: &str) -> Option<PathBuf> {
+    let base = variable(name)
+        .map(PathBuf::from)
+        .or_else(|| Some(Path::new(&variable("HOME")?).join(in_home)));
+    base.map(|base| base.join("orc"))
+}
+
+fn cache_file(kind: &str, key: &[u8]) -> Option<PathBuf> {
+    Some(
+        user_directory("XDG_CACHE_HOME", ".cache")?
+            .join(kind)
+            .join(sha256(key)),
+    )
+}
+
+/// Writes a file of the cache. Without it, the next command only takes longer.
+fn remember(path: &Path, content: &[u8]) {
+    let _ = path.parent().map(std::fs::create_dir_all);
+    let _ = host_ops::file::replace_with(path, content, 0o600, false);
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    api::hex::encode(&<sha2::Sha256 as sha2::Digest>::digest(bytes))
+}

@@ -1,0 +1,104 @@
+//! `orc engine connect`: joins standard input and output to the engine, for a client that has logged in with `ssh`.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use client::Client;
+use client::engine::backend;
+use client::engine::dirs::{Dirs, SYSTEM_DATA};
+use client::failure::{Context, Failure, Outcome};
+use client::remote::Greeting;
+
+use crate::limits::ENGINE_GREETING;
+
+pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool) -> Outcome {
+    // A deployment must not end up in the user's own engine beside the server's.
+    let data = data_dir.or(Some(Path::new(SYSTEM_DATA)).filter(|path| path.exists()));
+    if !rustix::process::geteuid().is_root()
+        && data
+            .and_then(|data| data.metadata().ok())
+            .is_some_and(|data| data.uid() == 0)
+    {
+        let program = std::env::current_exe().doing(|| "cannot find this program".to_owned())?;
+        let error = Command::new("sudo")
+            .arg("-n")
+            .arg(program)
+            .args(std::env::args_os().skip(1))
+            .exec();
+        return Err(
+            Failure::new("the engine belongs to root, and `sudo` cannot run")
+                .because(&error)
+                .hint("log in as root"),
+        );
+    }
+    let dirs = Dirs::new(data)?;
+    let greeting = super::runtime()?.block_on(greet(&dirs))?;
+    let doing = || "cannot reach the engine".to_owned();
+    let engine = UnixStream::connect(if is_read_only {
+        dirs.reader_socket()
+    } else {
+        dirs.socket()
+    })
+    .doing(doing)?;
+    let unbuffered = |stream: &dyn AsFd| {
+        stream
+            .as_fd()
+            .try_clone_to_owned()
+            .map(File::from)
+            .doing(doing)
+    };
+    let (input, mut output, requests) = (
+        unbuffered(&io::stdin())?,
+        unbuffered(&io::stdout())?,
+        engine.try_clone().doing(doing)?,
+    );
+    writeln!(
+        output,
+        "{}{}",
+        Greeting::MARK,
+        serde_json::to_string(&greeting).doing(doing)?
+    )
+    .doing(doing)?;
+    std::thread::spawn(move || (pass_on(input, &requests), requests.shutdown(Shutdown::Both)));
+    // The client reports a lost connection.
+    let _ = pass_on(engine, output);
+    Ok(())
+}
+
+async fn greet(dirs: &Dirs) -> Outcome<Greeting> {
+    let is_able = async {
+        let mut client = Client::connect(dirs).await?;
+        Outcome::Ok(
+            !dirs.is_node()
+                || client
+                    .cluster()
+                    .await
+                    .is_ok_and(|cluster| cluster.group.check_quorum().is_ok()),
+        )
+    };
+    let is_able = tokio::time::timeout(ENGINE_GREETING, is_able)
+        .await
+        .doing(|| "the engine does not answer".to_owned())??;
+    Ok(Greeting {
+        data: dirs.data.clone(),
+        is_node: dirs.is_node(),
+        is_able,
+        has_docker: backend::docker_socket(dirs)?.is_some(),
+    })
+}
+
+/// Copies a stream. `io::copy` would use `splice`, which locks a pipe while it waits for a socket.
+fn pass_on(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    while let count @ 1.. = from.read(&mut buffer)? {
+        to.write_all(&buffer[..count])?;
+    }
+    Ok(())
+}
