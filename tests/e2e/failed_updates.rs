@@ -256,3 +256,14 @@ services:
     );
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_service_whose_port_is_taken_can_move_to_another() {
+    let machine = Machine::new("failed-port");
+    let _taken = machine.listen("127.0.0.1:8081");
+    machine.compose(&WEB.replace("8080:80", "8081:80"));
+    machine.run("up -d").exits(1).says("port 8081/tcp");
+    machine.compose(WEB);
+    machine.run("up -d").ok();
+    machine.answers(ADDRESS);
+}
