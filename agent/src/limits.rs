@@ -135,3 +135,7 @@ pub const DOCKER_RETRY_MS: u64 = 500;
 
 /// The build contexts of clients on other hosts that a node keeps, so that they send only changed files.
 pub const RECEIVED_CONTEXTS: usize = 32;
+/// The most bytes that such a client sends for one build.
+pub const RECEIVED_BYTES: u64 = 16 << 30;
+/// How long it may send nothing.
+pub const RECEIVED_SILENCE: std::time::Duration = std::time::Duration::from_secs(120);

@@ -230,6 +230,8 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             ignore: read_ignore_file(&self.context, file, files),
             target: self.target.clone().unwrap_or_default(),
             args: proxies::of_host(self.network.as_deref() == Some("host"))
+                // A server does not reach the internet as a laptop does.
+                .filter(|_| crate::remote::current().is_none())
                 .chain(self.args.clone())
                 .collect(),
             context_ignores: self.read_context_ignore_files(files).collect(),

@@ -48,10 +48,15 @@ pub fn note(origin: RevisionOrigin, message: Option<&str>) -> RevisionNote {
 /// Returns the name of the user who runs this process, also below `sudo`. For an engine on another host, it includes this one's.
 pub fn user_name() -> String {
     match crate::remote::current() {
-        Some(_) => format!(
-            "{}@{}",
+        Some(remote) => format!(
+            "{}@{}{}",
             local_user_name(),
-            rustix::system::uname().nodename().to_string_lossy()
+            rustix::system::uname().nodename().to_string_lossy(),
+            remote
+                .host
+                .rsplit_once('@')
+                .map(|(account, _)| format!(" as {account}"))
+                .unwrap_or_default()
         ),
         None => local_user_name(),
     }

@@ -18,7 +18,12 @@ impl Client {
         mut request: ImagePushRequest,
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
-        crate::remote::send_logins(&request.reference, &mut request.docker_config).await;
+        crate::remote::send_logins(
+            &request.reference,
+            &mut request.docker_config,
+            &mut request.environment,
+        )
+        .await;
         let doing = format!("cannot push `{}`", request.reference);
         let reply = self.node.image_push(self.request(request)).await;
         reply.or_refused(&doing)

@@ -173,7 +173,7 @@ impl Client {
             .chain(request.contexts.values())
             .chain([&request.dockerfile]);
         let text = Vec::from_iter(values.map(String::as_str)).join("\n");
-        remote::send_logins(&text, &mut request.docker_config).await;
+        remote::send_logins(&text, &mut request.docker_config, &mut request.environment).await;
         let reply = self.node.image_build(self.request(request)).await;
         reply.or_refused("cannot build the image")
     }
@@ -184,7 +184,12 @@ impl Client {
         mut request: ImagePullRequest,
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
-        remote::send_logins(&request.reference, &mut request.docker_config).await;
+        remote::send_logins(
+            &request.reference,
+            &mut request.docker_config,
+            &mut request.environment,
+        )
+        .await;
         let doing = format!("cannot pull `{}`", request.reference);
         let reply = self.node.image_pull(self.request(request)).await;
         reply.or_refused(&doing)
@@ -211,7 +216,12 @@ impl Client {
     /// Returns the full name of an image with its current digest from the registry.
     pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
         request.environment = self.environment();
-        remote::send_logins(&request.reference, &mut request.docker_config).await;
+        remote::send_logins(
+            &request.reference,
+            &mut request.docker_config,
+            &mut request.environment,
+        )
+        .await;
         let doing = format!("cannot find the digest of `{}`", request.reference);
         let reply = self.node.image_resolve(self.request(request)).await;
         Ok(reply.or_refused(&doing)?.pinned)

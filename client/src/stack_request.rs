@@ -7,7 +7,6 @@ use api::node::Port;
 use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
 use cluster::{ApplyStack, FileDigests, FileKind, Refusal, StackName, StackSpec};
 use compose_spec::{Files, Loaded, Project, Unset};
-use sha2::{Digest, Sha256};
 
 use crate::client::Client;
 use crate::failure::{Context, Failure, Outcome};
@@ -325,7 +324,7 @@ impl Contents<'_> {
     fn add(&mut self, content: Outcome<Vec<u8>>) -> String {
         match content {
             Ok(content) => {
-                let digest = api::hex::encode(&Sha256::digest(&content));
+                let digest = crate::remote::sha256(&content);
                 self.blobs.push(content);
                 digest
             }

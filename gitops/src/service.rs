@@ -157,11 +157,7 @@ impl Sources for Follower {
                 plan.warnings = warnings;
                 // A port that is in use now may be free when the commit arrives.
                 plan.warnings.extend(up.err().map(Failure::in_one_line));
-                (plan.steps, plan.mistake) = (
-                    prepared.hidden.mask(&plan.steps),
-                    prepared.hidden.mask(&plan.mistake),
-                );
-                prepared.hidden.mask_json(&mut plan.steps_json);
+                plan.mistake = prepared.hidden.mask(&plan.mistake);
             }
         }
         Ok(Response::new(PlanReply {

@@ -157,22 +157,6 @@ impl Hidden {
             text.replace(value, MASK)
         })
     }
-
-    /// Does the same for all strings of a JSON text.
-    pub(crate) fn mask_json(&self, json: &mut Vec<u8>) {
-        fn visit(hidden: &Hidden, value: &mut Value) {
-            match value {
-                Value::String(text) => *text = hidden.mask(text),
-                Value::Array(items) => items.iter_mut().for_each(|item| visit(hidden, item)),
-                Value::Object(fields) => fields.values_mut().for_each(|field| visit(hidden, field)),
-                _ => {}
-            }
-        }
-        if let Ok(mut value) = serde_json::from_slice(json) {
-            visit(self, &mut value);
-            *json = api::convert::to_json(&value);
-        }
-    }
 }
 
 #[cfg(test)]

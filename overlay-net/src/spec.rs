@@ -236,6 +236,8 @@ pub struct Zone {
 pub struct DnsView {
     /// Networks whose names the namespace can resolve. A name in several networks resolves to all its addresses.
     pub networks: Vec<NetworkId>,
+    /// Those of them that are encrypted. A name in one of these does not also lead through the others.
+    pub encrypted: Vec<NetworkId>,
     /// Additional names that only this namespace can resolve, with the names that they refer to.
     pub aliases: BTreeMap<String, String>,
     /// The group whose names take precedence; see [`Zone::groups`].

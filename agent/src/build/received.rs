@@ -18,7 +18,7 @@ use tonic::{Status, Streaming};
 use super::Builder;
 use super::context::{DOWNLOAD, unpack};
 use crate::chain;
-use crate::limits::{RECEIVED_CONTEXTS, STREAM_PARTS};
+use crate::limits::{RECEIVED_BYTES, RECEIVED_CONTEXTS, RECEIVED_SILENCE, STREAM_PARTS};
 
 /// A file beside a copy that says which files it has. It is missing while they change.
 const STATE: &str = "state";
@@ -158,7 +158,9 @@ impl Builder {
 }
 
 async fn next(parts: &mut Streaming<ContextPart>) -> Result<Kind, Status> {
-    let part = parts.message().await?.and_then(|part| part.kind);
+    // A laptop that sleeps must not hold up other builds of the same context.
+    let part = tokio::time::timeout(RECEIVED_SILENCE, parts.message()).await;
+    let part = part.unwrap_or(Ok(None))?.and_then(|part| part.kind);
     part.ok_or_else(|| Status::cancelled("the context is incomplete"))
 }
 
@@ -208,11 +210,21 @@ async fn fill(
     let (data, reader) = mpsc::channel(STREAM_PARTS);
     let consumed = tokio::task::spawn_blocking(move || consume(ChunkReader::new(reader)));
     let received = async move {
+        let mut size = 0;
         loop {
             match next(&mut parts).await? {
                 Kind::Removed(path) => remove(OsStr::from_bytes(&path))?,
-                // The consumer may be done before the padding of an archive, or may have failed.
-                Kind::Data(bytes) => drop(data.send(bytes).await),
+                Kind::Data(_) if size > RECEIVED_BYTES => {
+                    let limit = RECEIVED_BYTES >> 30;
+                    return Err(Status::failed_precondition(format!(
+                        "the context has more than {limit} GiB; exclude files with `.dockerignore`"
+                    )));
+                }
+                Kind::Data(bytes) => {
+                    size += bytes.len() as u64;
+                    // The consumer may be done before the padding of an archive, or may have failed.
+                    let _ = data.send(bytes).await;
+                }
                 Kind::Start(_) | Kind::End(_) => return Ok::<_, Status>(()),
             }
         }

@@ -111,10 +111,13 @@ pub(super) fn with_config(
     docker_config: String,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Credentials {
-    credentials.environment.extend(environment);
-    if let Ok(logins) = serde_json::from_str(&docker_config) {
-        credentials.sent_logins = logins;
-    } else if !docker_config.is_empty() {
+    for (name, value) in environment {
+        match name == api::SENT_LOGINS {
+            true => credentials.sent_logins = serde_json::from_str(&value).unwrap_or_default(),
+            false => credentials.environment.extend([(name, value)]),
+        }
+    }
+    if !docker_config.is_empty() {
         credentials.docker_config = Some(docker_config.into());
     }
     credentials

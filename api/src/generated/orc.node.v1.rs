@@ -297,7 +297,7 @@ pub mod copy_part {
         Data(::prost::alloc::vec::Vec<u8>),
     }
 }
-/// `docker_config` is the path of a `config.json`, or its content if the client is on another host.
+/// `docker_config` is the path of a `config.json`. A client on another host sends its content in `environment`, see `SENT_LOGINS`.
 /// `environment` has the variables of the command, for credential helpers. It is sent only to the engine of the same host.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePullRequest {

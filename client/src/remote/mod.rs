@@ -184,9 +184,19 @@ pub fn check_for_client(project: &Project) -> Vec<u8> {
 }
 
 /// Replaces the path of the user's `config.json` with the logins that a text needs, if the engine is on another host.
-pub(crate) async fn send_logins(text: &str, docker_config: &mut String) {
+pub(crate) async fn send_logins(
+    text: &str,
+    docker_config: &mut String,
+    environment: &mut impl Extend<(String, String)>,
+) {
     if let Some(remote) = current() {
-        *docker_config = remote.logins(text).await.unwrap_or_default();
+        docker_config.clear();
+        environment.extend(
+            remote
+                .logins(text)
+                .await
+                .map(|logins| (api::SENT_LOGINS.to_owned(), logins)),
+        );
     }
 }
 
@@ -212,6 +222,6 @@ fn remember(path: &Path, content: &[u8]) {
     let _ = host_ops::file::replace_with(path, content, 0o600, false);
 }
 
-fn sha256(bytes: &[u8]) -> String {
+pub(crate) fn sha256(bytes: &[u8]) -> String {
     api::hex::encode(&<sha2::Sha256 as sha2::Digest>::digest(bytes))
 }

@@ -199,13 +199,16 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: &str) -> Option<Arc<ServiceSpe
             .files
             .iter()
             .enumerate()
-            .filter(|(_, file)| is_named && file.digest == old);
-        ExternalFiles {
-            hash: spec.hash.clone(),
-            keys: same.map(|(index, _)| (index, key.to_owned())).collect(),
-        }
+            .filter(move |(_, file)| is_named && file.digest == old);
+        same.map(move |(index, _)| (index, key.to_owned()))
     };
-    let ExternalFiles { hash, keys } = spec.external.as_deref().cloned().unwrap_or_else(guess);
+    let (hash, mut keys) = match spec.external.as_deref() {
+        Some(external) => (external.hash.clone(), external.keys.clone()),
+        None => (spec.hash.clone(), Vec::new()),
+    };
+    if keys.iter().all(|(_, own)| own != key) {
+        keys.extend(guess());
+    }
     keys.iter().find(|(_, own)| own == key)?;
     let mut spec = ServiceSpec {
         hash,

@@ -135,17 +135,20 @@ impl Directory {
 
     /// Returns the addresses of `NAME`, or else of `NAME.NETWORK`, or `None` if the name does not exist.
     fn find(&self, view: &DnsView, name: &str) -> Option<Vec<IpAddr>> {
-        let zones: Vec<&Zone> = view
-            .networks
-            .iter()
-            .filter_map(|network| self.zones.get(network))
-            .collect();
-        addresses(&zones, view.group.as_deref(), name).or_else(|| {
-            view.networks.iter().find_map(|network| {
-                let zone = self.zones.get(network)?;
-                addresses(&[zone], view.group.as_deref(), name_in(name, network)?)
+        let find_in = |networks: &[NetworkId]| {
+            let zones = networks
+                .iter()
+                .filter_map(|network| self.zones.get(network));
+            addresses(&Vec::from_iter(zones), view.group.as_deref(), name)
+        };
+        find_in(&view.encrypted)
+            .or_else(|| find_in(&view.networks))
+            .or_else(|| {
+                view.networks.iter().find_map(|network| {
+                    let zone = self.zones.get(network)?;
+                    addresses(&[zone], view.group.as_deref(), name_in(name, network)?)
+                })
             })
-        })
     }
 
     /// Returns the servers and search domains for other queries of a namespace.

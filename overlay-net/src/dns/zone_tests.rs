@@ -258,3 +258,18 @@ fn addresses_have_names() {
     check("one", "", reverse("10.2.0.2"), Resolution::NxDomain);
     check("one", "", reverse("192.0.2.1"), Resolution::Forward);
 }
+
+#[test]
+fn a_name_in_an_encrypted_network_leads_only_through_it() {
+    let mut directory = directory();
+    let view = DnsView {
+        networks: vec!["front".into(), "back".into()],
+        encrypted: vec!["back".into()],
+        ..DnsView::default()
+    };
+    directory.set_view("x", Some(view));
+    assert_eq!(
+        directory.look_up("x", "web", Kind::V4),
+        Resolution::Addresses(parse(&["10.2.0.9"]))
+    );
+}

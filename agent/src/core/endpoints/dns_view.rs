@@ -25,6 +25,15 @@ pub(crate) fn dns_view(task: &Task, networks: &BTreeMap<NetworkName, Network>) -
     let only_shared = own.len() == 1 && own[0].is_shared();
     DnsView {
         networks: own.iter().map(|network| network.0.clone()).collect(),
+        encrypted: own
+            .iter()
+            .filter(|name| {
+                networks
+                    .get(name)
+                    .is_some_and(|network| network.spec.is_encrypted())
+            })
+            .map(|name| name.0.clone())
+            .collect(),
         aliases: if only_shared {
             shared_links(stack, compose)
         } else {

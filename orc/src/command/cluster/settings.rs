@@ -74,6 +74,13 @@ pub(super) async fn set_encrypted(
         ),
     };
     show_done("traffic", state, note, output);
+    let nodes = client.cluster().await?.nodes;
+    for view in nodes
+        .iter()
+        .filter(|view| is_encrypted && view.node.state != client::cluster::NodeState::Ready)
+    {
+        output.warning(&format!("{} does not answer; its containers send in the clear, and are not heard, until its engine returns", view.node.name()));
+    }
     // A firewall may allow only the other port.
     client
         .blocked_links_of_all()
