@@ -182,7 +182,7 @@ impl Heartbeats {
             // The receiver is dropped only when the agent stops.
             let _ = self
                 .events
-                .send(Event::Liveness(Input::Leased(grant.tasks.clone(), left_ms)))
+                .send(Event::News(Input::Leased(grant.tasks.clone(), left_ms)))
                 .await;
         }
         self.link.send_modify(|link| link.lease = Some(grant));
@@ -217,7 +217,7 @@ async fn watch_peers(mut link: watch::Receiver<Link>, peers: Peers, events: mpsc
             _ = link.wait_for(|link| !is_alone(link)) => {}
         }
         let _ = events
-            .send(Event::Liveness(Input::Unreachable(BTreeSet::new())))
+            .send(Event::News(Input::Unreachable(BTreeSet::new())))
             .await;
     }
 }
@@ -246,7 +246,7 @@ async fn probe_peers(peers: &Peers, events: &mpsc::Sender<Event>) {
         }
         if has_changed {
             let _ = events
-                .send(Event::Liveness(Input::Unreachable(unreachable.clone())))
+                .send(Event::News(Input::Unreachable(unreachable.clone())))
                 .await;
         }
     }

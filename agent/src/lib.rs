@@ -186,6 +186,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         credentials: credentials(&config),
         peers,
         tracker,
+        samples: Arc::default(),
         events: events.clone(),
     };
     let (known_sender, known) = watch::channel(false);

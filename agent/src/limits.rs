@@ -139,3 +139,10 @@ pub const RECEIVED_CONTEXTS: usize = 32;
 pub const RECEIVED_BYTES: u64 = 16 << 30;
 /// How long it may send nothing.
 pub const RECEIVED_SILENCE: std::time::Duration = std::time::Duration::from_secs(120);
+
+/// How long a sample of a container's usage serves further requests. `orc stats` asks once per second.
+pub const SAMPLE_FRESH_MS: u64 = 900;
+/// The largest page with a service's own metric.
+pub const METRICS_PAGE_BYTES: u64 = 1 << 20;
+/// How long the service may take to send it.
+pub const METRICS_PAGE_TIME: std::time::Duration = std::time::Duration::from_secs(1);

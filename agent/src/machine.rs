@@ -81,7 +81,28 @@ pub(crate) fn processors() -> u32 {
 
 /// Returns the size of the machine's memory.
 pub(crate) fn memory_bytes() -> u64 {
-    memory(&read("/proc/meminfo")).unwrap_or(0)
+    memory(&read("/proc/meminfo"), "MemTotal:").unwrap_or(0)
+}
+
+/// Returns the bytes of memory that programs cannot get, and the milliseconds that all processors have worked.
+pub(crate) fn usage() -> (u64, u64) {
+    let (sizes, times) = (read("/proc/meminfo"), read("/proc/stat"));
+    let size = |key| memory(&sizes, key).unwrap_or(0);
+    let ticks = times
+        .split_whitespace()
+        .skip(1)
+        .take(7)
+        .map(|word| word.parse().unwrap_or(0));
+    // The fourth and fifth numbers are the times of waiting.
+    let busy: u64 = ticks
+        .enumerate()
+        .filter(|(index, _)| !matches!(index, 3 | 4))
+        .map(|(_, ticks)| ticks)
+        .sum();
+    (
+        size("MemTotal:").saturating_sub(size("MemAvailable:")),
+        busy * 1000 / rustix::param::clock_ticks_per_second(),
+    )
 }
 
 /// Returns the content of a file, or nothing if it cannot be read.
@@ -90,10 +111,8 @@ fn read(path: &str) -> String {
 }
 
 /// Parses a line such as `MemTotal:  16316412 kB`.
-fn memory(text: &str) -> Option<u64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+fn memory(text: &str, key: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -200,7 +219,7 @@ mod tests {
             "eth0 fd00::/64"
         );
         assert_eq!(
-            memory("MemFree: 1 kB\nMemTotal:       2048 kB\n"),
+            memory("MemFree: 1 kB\nMemTotal:       2048 kB\n", "MemTotal:"),
             Some(2 << 20)
         );
     }
@@ -217,7 +236,7 @@ mod tests {
             assert_eq!(list(local_v6(text)), "");
             assert_eq!(routes_v4(text).count(), 0);
             assert_eq!(routes_v6(text).count(), 0);
-            assert_eq!(memory(text), None);
+            assert_eq!(memory(text, "MemTotal:"), None);
         }
     }
 

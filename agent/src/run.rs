@@ -28,8 +28,8 @@ pub(crate) enum Event {
     Paused(TaskId, bool),
     /// A user sent a signal to a container.
     Signalled(TaskId, i32),
-    /// The heartbeats have news: a lease, or nodes that do not answer.
-    Liveness(Input),
+    /// The cluster has news that is never stored: a lease, nodes that do not answer, or weights.
+    News(Input),
     /// The host goes down.
     ShutDown,
     /// Docker's API has refused a request of a container.
@@ -145,7 +145,7 @@ impl Loop {
                 Event::Signalled(task, signal) => Input::Signalled(task, signal),
                 Event::Refused(task, request) => Input::Refused(task, request),
                 Event::ShutDown => Input::ShutDown,
-                Event::Liveness(input) => input,
+                Event::News(input) => input,
                 Event::Look(viewer) => {
                     viewers.push(viewer);
                     return None;

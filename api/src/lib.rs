@@ -152,6 +152,7 @@ mod limited {
     }
 
     use crate::control::control_server::ControlServer;
+    use crate::control::monitor_server::MonitorServer;
     use crate::dispatch::dispatch_server::DispatchServer;
     use crate::managers::epoch_server::EpochServer;
     use crate::managers::recovery_server::RecoveryServer;
@@ -182,6 +183,14 @@ mod limited {
         control_server,
         ControlServer,
         crate::control::control_server::Control,
+        MAX_LISTING_BYTES
+    );
+    limited!(
+        monitor_client,
+        crate::control::monitor_client::MonitorClient<Channel>,
+        monitor_server,
+        MonitorServer,
+        crate::control::monitor_server::Monitor,
         MAX_LISTING_BYTES
     );
     limited!(
@@ -243,8 +252,8 @@ mod limited {
 }
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
-    dispatch_server, epoch_client, epoch_server, membership_client, membership_server, node_client,
-    node_server, recovery_client, recovery_server, renewal_client, renewal_server,
-    replication_client, replication_server, roster_client, roster_server, sources_client,
-    sources_server,
+    dispatch_server, epoch_client, epoch_server, membership_client, membership_server,
+    monitor_client, monitor_server, node_client, node_server, recovery_client, recovery_server,
+    renewal_client, renewal_server, replication_client, replication_server, roster_client,
+    roster_server, sources_client, sources_server,
 };

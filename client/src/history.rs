@@ -208,3 +208,25 @@ pub fn volumes_of(revision: &Revision) -> BTreeSet<VolumeName> {
         .filter(|spec| !spec.is_working_directory());
     volumes.map(|spec| spec.name.clone()).collect()
 }
+
+/// Returns where a revision came from, for users.
+pub fn origin_text(origin: &RevisionOrigin) -> String {
+    match origin {
+        RevisionOrigin::Up => "orc up".to_owned(),
+        RevisionOrigin::Rollback => "rollback".to_owned(),
+        RevisionOrigin::Source { source, commit } => {
+            format!("{source} {}", cluster::short_commit(commit))
+        }
+    }
+}
+
+/// Returns the result of a rollout in one word, and its reason.
+pub fn result_parts(rollout: &cluster::Rollout) -> (&'static str, &str) {
+    match rollout {
+        cluster::Rollout::Running(reason) => ("in progress", reason),
+        cluster::Rollout::Succeeded => ("succeeded", ""),
+        cluster::Rollout::Replaced => ("replaced", ""),
+        cluster::Rollout::Failed(reason) => ("failed", reason),
+        cluster::Rollout::RolledBack(reason) => ("rolled back", reason),
+    }
+}

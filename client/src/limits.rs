@@ -97,3 +97,15 @@ pub(crate) const SSH_LOGIN: Duration = Duration::from_secs(120);
 
 /// Bytes that `ssh` and the login may print before the engine's greeting.
 pub(crate) const SSH_TEXT_BYTES: u64 = 64 << 10;
+
+/// The most bytes of the headers of an HTTP request.
+pub(crate) const HTTP_HEAD_BYTES: usize = 64 << 10;
+/// The delay before the next attempt to listen on an address, or to accept a connection.
+pub(crate) const LISTEN_RETRY: Duration = Duration::from_secs(1);
+
+/// The receivers of notifications.
+pub(crate) const RECEIVERS: usize = 16;
+/// The length of their URLs.
+pub const RECEIVER_URL_BYTES: usize = 2048;
+/// How long the leader may take to add its findings to an answer.
+pub(crate) const FINDINGS_ANSWER: Duration = Duration::from_secs(2);

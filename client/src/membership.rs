@@ -19,7 +19,7 @@ use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
 use crate::recovery::with_silent_managers;
 use api::now_ms;
-pub use nodes::{find_node, port_problems, problems, short_address};
+pub use nodes::{find_node, node_state, port_problems, problems, short_address};
 
 /// The TCP and the UDP port of every node, unless the user chooses others.
 pub const PORT: u16 = 4790;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::control::WatchEvent;
 use api::convert::WatchUpdate;
 use api::node::RunningPulls;
+use cluster::StackName;
 use cluster::view::{ServiceView, StackView};
 use tonic::Streaming;
 
@@ -29,7 +30,7 @@ impl StackWatch {
         let stream = client.watch(Some(stack)).await?;
         let mut stack = StackStream {
             stream,
-            view: None,
+            stacks: BTreeMap::new(),
             version: 0,
             is_complete: false,
         };
@@ -48,7 +49,7 @@ impl StackWatch {
     pub fn show_replicas(&mut self, names: &[String]) -> Vec<String> {
         let mut shown = Vec::new();
         for name in names {
-            match pick::replica(self.stack.view.as_ref(), name) {
+            match pick::replica(self.view(), name) {
                 Some((service, _)) if names.iter().any(|name| name == service) => {}
                 Some((service, slot)) => {
                     let name = pick::replica_name(service, slot);
@@ -69,7 +70,7 @@ impl StackWatch {
     }
 
     fn update_replicas(&mut self) {
-        if let Some(view) = &mut self.stack.view {
+        for view in self.stack.stacks.values_mut() {
             for (name, (service, slot)) in &self.replicas {
                 show_replica(view, name, service, *slot);
             }
@@ -78,7 +79,7 @@ impl StackWatch {
 
     /// Returns the stack, or `None` if it does not exist.
     pub fn view(&self) -> Option<&StackView> {
-        self.stack.view.as_ref()
+        self.stack.stacks.values().next()
     }
 
     /// Returns the image pulls that run; none unless [`StackWatch::follow_pulls`] was called.
@@ -156,7 +157,8 @@ async fn next_pulls(stream: &mut Option<Streaming<RunningPulls>>) -> Pulls {
 
 struct StackStream {
     stream: Streaming<WatchEvent>,
-    view: Option<StackView>,
+    /// The stack, if it exists.
+    stacks: BTreeMap<StackName, StackView>,
     version: u64,
     /// Whether the view contains all changes of its version.
     is_complete: bool,
@@ -178,42 +180,49 @@ impl StackStream {
         let watched = WatchUpdate::from_event(message)
             .map_err(|status| client::incompatible_reply(&status))?;
         self.is_complete = matches!(watched, WatchUpdate::Synced);
-        match watched {
-            WatchUpdate::Stack(view) => self.view = Some(*view),
-            WatchUpdate::Task {
-                service,
-                task,
-                view,
-                ..
-            } => {
-                // A service's first task follows the stack that names the service.
-                if let Some(service) = self
-                    .view
-                    .as_mut()
-                    .and_then(|stack| stack.services.get_mut(&service))
-                {
-                    match view {
-                        Some(view) => _ = service.tasks.insert(task, *view),
-                        None => _ = service.tasks.remove(&task),
-                    }
+        if self.is_complete {
+            self.version = self.version.max(version);
+        }
+        apply(&mut self.stacks, watched);
+        Ok(self.is_complete)
+    }
+}
+
+/// Applies an update to copies of stacks.
+pub fn apply(stacks: &mut BTreeMap<StackName, StackView>, update: WatchUpdate) {
+    match update {
+        WatchUpdate::Stack(view) => _ = stacks.insert(view.name.clone(), *view),
+        WatchUpdate::Task {
+            stack,
+            service,
+            task,
+            view,
+        } => {
+            // A service's first task follows the stack that names the service.
+            if let Some(service) = stacks
+                .get_mut(&stack)
+                .and_then(|stack| stack.services.get_mut(&service))
+            {
+                match view {
+                    Some(view) => _ = service.tasks.insert(task, *view),
+                    None => _ = service.tasks.remove(&task),
                 }
-            }
-            WatchUpdate::Service { service, view, .. } => {
-                if let Some(stack) = self.view.as_mut() {
-                    match view {
-                        Some(view) => _ = stack.services.insert(service, *view),
-                        None => _ = stack.services.remove(&service),
-                    }
-                }
-            }
-            WatchUpdate::StackGone(_) => self.view = None,
-            WatchUpdate::Objects(_) => {}
-            WatchUpdate::Synced => {
-                self.version = self.version.max(version);
-                return Ok(true);
             }
         }
-        Ok(false)
+        WatchUpdate::Service {
+            stack,
+            service,
+            view,
+        } => {
+            if let Some(stack) = stacks.get_mut(&stack) {
+                match view {
+                    Some(view) => _ = stack.services.insert(service, *view),
+                    None => _ = stack.services.remove(&service),
+                }
+            }
+        }
+        WatchUpdate::StackGone(stack) => _ = stacks.remove(&stack),
+        WatchUpdate::Objects(_) | WatchUpdate::Synced => {}
     }
 }
 

@@ -109,6 +109,15 @@ pub enum ChangeKind {
         ended: RemovedResources,
     },
 
+    /// Follows the load of a service with `x-autoscale`.
+    Autoscale {
+        /// The service.
+        service: ServiceKey,
+        /// The number of replicas that the decision is based on.
+        from: u32,
+        /// The new number.
+        to: u32,
+    },
     /// Creates a network, or changes its subnets.
     PutNetwork(Box<Network>),
     /// Adds a subnet to a network that is full.

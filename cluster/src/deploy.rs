@@ -81,7 +81,7 @@ impl fmt::Display for Constraint {
 }
 
 impl ServiceSpec {
-    /// Returns the number of slots: `scale`, else `deploy.replicas`, else 1.
+    /// Returns the number of slots: `scale`, else `deploy.replicas`, else 1. With `x-autoscale`, it is only the first number.
     #[must_use]
     pub fn replicas(&self) -> u32 {
         let deploy = self
@@ -89,7 +89,7 @@ impl ServiceSpec {
             .deploy
             .as_ref()
             .and_then(|deploy| deploy.replicas);
-        self.compose.scale.or(deploy).unwrap_or(1)
+        self.within_range(self.compose.scale.or(deploy).unwrap_or(1))
     }
 
     /// Returns whether the service has one task on each node instead of a number of replicas (`deploy.mode: global`,

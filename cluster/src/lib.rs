@@ -29,6 +29,7 @@ mod id;
 mod import;
 mod index;
 pub mod limits;
+pub mod load;
 mod managers;
 mod membership;
 mod needs;

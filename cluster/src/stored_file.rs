@@ -15,13 +15,15 @@ pub struct StoredFile {
     pub created_at: Timestamp,
 }
 
-/// The two kinds of stored files.
+/// The kinds of stored files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// A secret.
     Secret,
     /// A config.
     Config,
+    /// The URL of a receiver of notifications. It often contains a password.
+    Receiver,
 }
 
 impl FileKind {
@@ -45,6 +47,7 @@ impl std::fmt::Display for FileKind {
         f.write_str(match self {
             Self::Secret => "secret",
             Self::Config => "config",
+            Self::Receiver => "receiver",
         })
     }
 }

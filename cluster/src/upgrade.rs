@@ -27,6 +27,8 @@ impl ClusterVersion {
     pub const ENCRYPTION: Self = Self(0, 2);
     /// Adds updates of external secrets, keys for SOPS, signers of sources, and other names for the files of secrets.
     pub const SECRETS: Self = Self(0, 2);
+    /// Adds `x-autoscale` and `x-balance`.
+    pub const LOAD: Self = Self(0, 2);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 2);
 
@@ -135,6 +137,17 @@ impl ChangeKind {
                     .any(|spec| spec.compose.use_api_socket) =>
             {
                 ClusterVersion::DOCKER_API
+            }
+            Self::Autoscale { .. } => ClusterVersion::LOAD,
+            Self::CreateOneOff { spec, .. } if spec.follows_load() => ClusterVersion::LOAD,
+            Self::ApplyStack(request)
+                if request
+                    .spec
+                    .services
+                    .values()
+                    .any(|spec| spec.follows_load()) =>
+            {
+                ClusterVersion::LOAD
             }
             Self::ApplyStack(request) if request.spec.has_checkouts() => ClusterVersion::DATA,
             Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,

@@ -55,8 +55,6 @@ pub(crate) const WEBHOOK_CONNECTIONS: usize = 64;
 pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Seconds by which the signed time of a webhook may differ from the clock.
 pub(crate) const WEBHOOK_CLOCK_SECONDS: u64 = 300;
-/// The delay after a listener failed, for example because its port or a file descriptor was not free.
-pub(crate) const LISTEN_RETRY: Duration = Duration::from_secs(1);
 /// How long `sops` may take for one file.
 pub(crate) const SOPS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Shorter values of decrypted files are hidden only where a message quotes them.

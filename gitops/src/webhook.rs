@@ -11,14 +11,10 @@ use client::engine::dirs::Dirs;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::Body;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tower::Service;
 
-use crate::limits::{LISTEN_RETRY, WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
+use crate::limits::{WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
 use crate::signature::Check;
 
 /// Listens on the addresses that sources name, until the manager stops or the future is dropped.
@@ -59,32 +55,15 @@ struct Receiver {
 
 impl Receiver {
     async fn accept(self, address: SocketAddr) {
-        let listener = bind(address).await;
-        let mut connections = JoinSet::new();
-        loop {
-            if connections.len() >= WEBHOOK_CONNECTIONS {
-                connections.join_next().await;
-            }
-            match listener.accept().await {
-                Ok((stream, _)) => drop(connections.spawn(self.clone().serve(stream))),
-                Err(_) => tokio::time::sleep(LISTEN_RETRY).await,
-            }
-        }
-    }
-
-    /// Serves one request. `axum::serve` would limit neither the number of connections nor their time.
-    async fn serve(self, stream: TcpStream) {
         let receive = |Path(name): Path<String>, request| async move {
             response(self.receive(&name, request).await)
         };
-        let router: Router = Router::new().route("/git/{name}", post(receive));
-        let service = service_fn(|request| router.clone().call(request));
-        let mut server = hyper::server::conn::http1::Builder::new();
-        server.timer(TokioTimer::new()).keep_alive(false);
-        // An error only means that the sender was slow, or has closed the connection.
-        let _ = tokio::time::timeout(
+        let router = Router::new().route("/git/{name}", post(receive));
+        client::http::serve(
+            client::http::bind(address, "webhooks").await,
+            router,
+            WEBHOOK_CONNECTIONS,
             WEBHOOK_TIMEOUT,
-            server.serve_connection(TokioIo::new(stream), service),
         )
         .await;
     }
@@ -120,20 +99,6 @@ impl Receiver {
                 .await
         };
         announce.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
-    }
-}
-
-/// Waits until the address is available. After a reboot, its interface may come up late.
-async fn bind(address: SocketAddr) -> TcpListener {
-    let mut has_warned = false;
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(_) if has_warned => {}
-            Err(error) => tracing::warn!("cannot listen on {address} for webhooks: {error}"),
-        }
-        has_warned = true;
-        tokio::time::sleep(LISTEN_RETRY).await;
     }
 }
 

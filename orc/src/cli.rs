@@ -8,8 +8,8 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::command::{
     attach, build, cluster, commit, completion, config, context, cp, diff, docker, down, engine,
     events, exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle,
-    login, logs, ls, network, node, pause, port, ps, pull, push, rollback, run, scale, secret,
-    stats, top, unshare, up, version, volume, volumes, wait, watch, why,
+    login, logs, ls, network, node, notify, pause, port, ps, pull, push, rollback, run, scale,
+    secret, stats, top, ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -187,6 +187,11 @@ pub(crate) enum Command {
     /// Manage all volumes of this machine or cluster
     #[command(subcommand)]
     Volume(volume::Command),
+    /// Show stacks, nodes and their problems on a live web page
+    Ui(ui::Args),
+    /// Send messages about lost nodes, failing services and commits
+    #[command(subcommand)]
+    Notify(notify::Command),
     /// Manage secrets and configs that files declare as `external`
     Secret(secret::Args),
     /// Create a cluster, and show its state

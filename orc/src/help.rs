@@ -14,7 +14,7 @@ use client::failure::Failure;
 const USAGE: u8 = 2;
 
 /// The commands by topic; clap cannot group them.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Run a stack",
         &[
@@ -53,6 +53,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "secret",
         ],
     ),
+    ("Monitoring", &["ui", "notify"]),
     ("Git", &["git"]),
     ("Docker", &["docker", "import"]),
     (

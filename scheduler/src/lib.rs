@@ -7,13 +7,15 @@
 //! Each module answers one question: `replicas`: which slots get a task? `update`: which tasks are
 //! replaced now? `gate`: may a task start? `order`: what must stop first? `allocate`: which
 //! addresses and ports does a slot get? `place`: on which node does a task run? `reap`: what can be
-//! forgotten? `rollout`: has a stack reached its newest revision?
+//! forgotten? `rollout`: has a stack reached its newest revision? `load`: how many replicas does a service need, and
+//! which get the connections?
 
 mod allocate;
 mod allocations;
 mod decide;
 mod gate;
 pub mod limits;
+pub mod load;
 mod order;
 mod place;
 mod plan;

@@ -29,6 +29,7 @@ mod inspect;
 mod lifecycle;
 mod limits;
 mod logging;
+mod monitoring;
 mod mounts;
 mod names;
 mod networks;

@@ -191,18 +191,29 @@ fn a_proxy_follows_replicas_that_come_and_go() {
 #[test]
 fn monitoring_finds_the_host_and_every_replica() {
     let machine = Machine::with_example("monitoring");
+    machine.run("engine metrics 0.0.0.0:9323").ok();
     machine.orc(&["up", "-d", "--wait"]).ok();
     let count = |what: &str, number: usize| {
         let path = format!("/api/v1/query?query=count({what})");
         wait_for_text(&machine, "127.0.0.1:9090", &path, &format!("\"{number}\"]"));
     };
-    count("up==1", 4);
+    count("up==1", 5);
+    count("orc_container_memory_bytes>0", 4);
+    wait_for_text(
+        &machine,
+        "127.0.0.1:9090",
+        "/api/v1/rules",
+        "ReplicasMissing",
+    );
+    machine.shell(&format!("curl -fsS 127.0.0.1:9323/metrics | {} exec -T prometheus promtool check metrics 2>&1 | cat > findings", machine.orc_path())).ok();
+    assert_eq!(machine.shell("cat findings").ok(), "");
     machine.orc(&["scale", "app=4"]).ok();
     count("up{job=%22app%22}==1", 4);
     count(
         "node_cpu_seconds_total{mode=%22idle%22}>0",
         std::thread::available_parallelism().unwrap().get(),
     );
+    machine.run("engine metrics off").ok();
     machine.leaves_nothing();
 }
 

@@ -45,6 +45,8 @@ pub enum Input {
     Leased(std::collections::BTreeSet<TaskId>, u64),
     /// No manager is in reach, and these nodes do not answer either.
     Unreachable(std::collections::BTreeSet<cluster::NodeId>),
+    /// The leader has new weights, or the last ones are stale.
+    Weights(cluster::load::Weights),
     /// The host goes down. All containers must stop, and this agent starts no more.
     ShutDown,
     /// The time of the last [`Output::WakeAt`] has come. It does no harm to send this early or

@@ -108,6 +108,7 @@ impl AgentCore {
             node: self.node,
             local: &self.local,
             unreachable: &self.unreachable,
+            weights: &self.weights,
             networks: &networks,
         }))
     }

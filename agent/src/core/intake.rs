@@ -57,6 +57,11 @@ impl AgentCore {
                 self.endpoint_sync
                     .request_update(self.networks.keys().cloned());
             }
+            Input::Weights(weights) if weights == self.weights => {}
+            Input::Weights(weights) => {
+                self.weights = weights;
+                self.endpoint_sync.request_update([]);
+            }
             Input::ShutDown => self.begin_shutdown(now),
             Input::Wake => {
                 self.next_wake = None;

@@ -61,6 +61,7 @@ pub struct AgentCore {
     leased: (BTreeSet<TaskId>, Timestamp),
     /// See [`Input::Unreachable`].
     unreachable: BTreeSet<NodeId>,
+    weights: cluster::load::Weights,
     tasks: BTreeMap<TaskId, LocalTask>,
     networks: BTreeMap<NetworkName, Shared<NetworkSpec>>,
     volumes: BTreeMap<VolumeName, Shared<PathBuf>>,
@@ -136,6 +137,7 @@ impl AgentCore {
             synced: false,
             leased: Default::default(),
             unreachable: BTreeSet::new(),
+            weights: BTreeMap::new(),
             tasks: BTreeMap::new(),
             networks: BTreeMap::new(),
             volumes: BTreeMap::new(),

@@ -14,6 +14,22 @@ impl AgentCore {
         self.status_of(self.tasks.get(&id)?, now)
     }
 
+    /// Returns the tasks whose containers have a process, with its id and the container's address.
+    pub(crate) fn processes(
+        &self,
+        now: Timestamp,
+    ) -> BTreeMap<cluster::TaskId, (u32, ::core::net::IpAddr)> {
+        let alive = self.tasks.iter().filter(|(_, local)| local.is_alive());
+        alive
+            .filter_map(|(id, local)| {
+                Some((
+                    *id,
+                    (self.status_of(local, now)?.container?.pid?, local.address()),
+                ))
+            })
+            .collect()
+    }
+
     /// Returns the tasks of this node with their current status, and its networks and volumes. The views contain nothing
     /// of other nodes.
     #[must_use]

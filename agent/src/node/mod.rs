@@ -3,12 +3,15 @@
 
 mod access;
 mod command;
+mod engine;
 mod files;
 mod images;
+mod load;
 mod logs;
 mod ports;
 mod processes;
 mod registry;
+mod stats;
 mod volumes;
 
 use std::pin::Pin;
@@ -22,22 +25,19 @@ use api::node::{
     ExecOutput, HostFileReply, HostFileRequest, ImageBuildRequest, ImageBytes,
     ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress, ImagePruneReply,
     ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest, ImageResolveReply,
-    ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply, LogLine, LoginReply,
-    LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest, OpenContextRequest,
+    ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply, LoadMessage, LogLine,
+    LoginReply, LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest, OpenContextRequest,
     OpenedContext, PauseRequest, RunningPulls, SignalRequest, StatsReply, StatsRequest,
     TaskRequest, TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest,
     VolumeWrittenReply, WatchPullsRequest,
 };
-use cluster::view::StackView;
-use cluster::{TaskId, Timestamp};
 use futures_util::Stream;
 use overlay_net::Net;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::Containers;
 use crate::build::Builder;
-use crate::core::AgentCore;
 use crate::peers::Peers;
 use crate::pull_tracker::PullTracker;
 use crate::run::Event;
@@ -61,6 +61,7 @@ pub struct NodeService {
     pub(crate) manager: tonic::transport::Channel,
     pub(crate) peers: Peers,
     pub(crate) tracker: PullTracker,
+    pub(crate) samples: stats::Samples,
     /// Informs the agent's loop about signals and pauses.
     pub(crate) events: mpsc::Sender<Event>,
 }
@@ -71,40 +72,12 @@ impl std::fmt::Debug for NodeService {
     }
 }
 
-impl NodeService {
-    /// Returns the problems of the ways to all other nodes, as sentences without their subject.
-    pub async fn path_problems(&self) -> Vec<String> {
-        self.peers.path_problems(&self.net).await
-    }
-
-    /// Returns the tasks, networks and volumes of this node with their current status. Returns nothing if the agent has
-    /// stopped.
-    pub async fn stacks(&self) -> Vec<StackView> {
-        self.look(AgentCore::stacks).await.unwrap_or_default()
-    }
-
-    /// Records that Docker's API has refused a request of a task, for `orc why`.
-    pub fn note_refusal(&self, task: TaskId, request: String) {
-        // A busy agent hears of the next one.
-        let _ = self.events.try_send(Event::Refused(task, request));
-    }
-
-    /// Reads the core. Returns nothing if the agent has stopped.
-    async fn look<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&AgentCore, Timestamp) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        let viewer = Box::new(move |core: &AgentCore, now| drop(answer.send(read(core, now))));
-        self.events.send(Event::Look(viewer)).await.ok()?;
-        answered.await.ok()
-    }
-}
-
 #[tonic::async_trait]
 impl Node for NodeService {
     type LogsStream = Answers<LogLine>;
     type ExecStream = Answers<ExecOutput>;
+    type WatchStatsStream = Answers<StatsReply>;
+    type SteerStream = Answers<LoadMessage>;
     type AttachStream = Answers<ExecOutput>;
     type ImageBuildStream = Answers<BuildProgress>;
     type BuildLogStream = Answers<ImageBytes>;
@@ -171,9 +144,17 @@ impl Node for NodeService {
     }
 
     async fn stats(&self, request: Request<StatsRequest>) -> Answer<StatsReply> {
-        processes::stats(&*self.runtime, &request.into_inner())
-            .await
-            .map(Response::new)
+        self.stats_of(request.get_ref()).await.map(Response::new)
+    }
+
+    async fn watch_stats(&self, _: Request<Done>) -> Answer<Self::WatchStatsStream> {
+        Ok(Response::new(self.clone().follow_stats()))
+    }
+
+    async fn steer(&self, request: Request<Streaming<LoadMessage>>) -> Answer<Self::SteerStream> {
+        Ok(Response::new(
+            self.clone().follow_leader(request.into_inner()),
+        ))
     }
 
     async fn copy_out(&self, request: Request<CopyRequest>) -> Answer<Self::CopyOutStream> {

@@ -1,10 +1,6 @@
-//! Acts on the processes of containers directly, without the manager: signals, pauses, lists and
-//! statistics.
+//! Acts on the processes of containers directly, without the manager: signals, pauses and lists.
 
-use api::node::{
-    Done, PauseRequest, Process, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply,
-    Usage,
-};
+use api::node::{Done, PauseRequest, Process, SignalRequest, TaskRequest, TopReply};
 use cluster::TaskId;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -12,8 +8,6 @@ use tonic::Status;
 use super::command::task_id;
 use super::status;
 use crate::backend::Backend;
-use crate::limits::LOG_TASKS;
-use crate::machine;
 use crate::run::Event;
 
 /// Sends a signal to the main process of a container, and reports it.
@@ -72,41 +66,5 @@ pub(super) async fn top(runtime: &dyn Backend, request: &TaskRequest) -> Result<
     };
     Ok(TopReply {
         processes: processes.into_iter().map(process).collect(),
-    })
-}
-
-/// Returns the resource usage of containers.
-pub(super) async fn stats(
-    runtime: &dyn Backend,
-    request: &StatsRequest,
-) -> Result<StatsReply, Status> {
-    if request.tasks.len() > LOG_TASKS {
-        return Err(Status::invalid_argument(format!(
-            "more than {LOG_TASKS} tasks at once"
-        )));
-    }
-    let mut tasks = Vec::with_capacity(request.tasks.len());
-    for task in &request.tasks {
-        // A container that has exited meanwhile uses nothing.
-        let Ok(stats) = runtime.stats(&task_id(task)?).await else {
-            continue;
-        };
-        tasks.push(Usage {
-            task: task.clone(),
-            at_ms: api::now_ms(),
-            cpu_nanos: stats.cpu_nanos,
-            memory_bytes: stats.memory_bytes,
-            memory_limit_bytes: stats.memory_limit_bytes,
-            pids: stats.pids,
-            read_bytes: stats.read_bytes,
-            written_bytes: stats.written_bytes,
-            received_bytes: stats.received_bytes,
-            sent_bytes: stats.sent_bytes,
-        });
-    }
-    Ok(StatsReply {
-        tasks,
-        machine_memory_bytes: machine::memory_bytes(),
-        processors: machine::processors(),
     })
 }

@@ -211,6 +211,18 @@ pub struct StatsReply {
     pub machine_memory_bytes: u64,
     #[prost(uint32, tag = "3")]
     pub processors: u32,
+    #[prost(uint64, tag = "4")]
+    pub machine_used_bytes: u64,
+    /// time in which processors have worked since the boot
+    #[prost(uint64, tag = "5")]
+    pub machine_busy_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub at_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadMessage {
+    #[prost(bytes = "vec", tag = "1")]
+    pub json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyRequest {
@@ -1125,6 +1137,53 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Stats"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends the usage of all running containers, every cluster::load::PERIOD_MS.
+        pub async fn watch_stats(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Done>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::StatsReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/WatchStats",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "WatchStats"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Answers each cluster::load::Steering with cluster::load::Readings. Its weights count until they are stale.
+        pub async fn steer(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::LoadMessage>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LoadMessage>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Steer");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Steer"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Copies files out of a container or into it, or exports all its files. The format is a tar archive.
         pub async fn copy_out(
             &mut self,
@@ -1867,6 +1926,28 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::StatsRequest>,
         ) -> std::result::Result<tonic::Response<super::StatsReply>, tonic::Status>;
+        /// Server streaming response type for the WatchStats method.
+        type WatchStatsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::StatsReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends the usage of all running containers, every cluster::load::PERIOD_MS.
+        async fn watch_stats(
+            &self,
+            request: tonic::Request<super::Done>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStatsStream>, tonic::Status>;
+        /// Server streaming response type for the Steer method.
+        type SteerStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LoadMessage, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Answers each cluster::load::Steering with cluster::load::Readings. Its weights count until they are stale.
+        async fn steer(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::LoadMessage>>,
+        ) -> std::result::Result<tonic::Response<Self::SteerStream>, tonic::Status>;
         /// Server streaming response type for the CopyOut method.
         type CopyOutStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ImageBytes, tonic::Status>,
@@ -2524,6 +2605,94 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/WatchStats" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchStatsSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::ServerStreamingService<super::Done>
+                    for WatchStatsSvc<T> {
+                        type Response = super::StatsReply;
+                        type ResponseStream = T::WatchStatsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Done>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::watch_stats(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchStatsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Steer" => {
+                    #[allow(non_camel_case_types)]
+                    struct SteerSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::StreamingService<super::LoadMessage>
+                    for SteerSvc<T> {
+                        type Response = super::LoadMessage;
+                        type ResponseStream = T::SteerStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::LoadMessage>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::steer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SteerSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -5,6 +5,7 @@ pub mod dirs;
 pub mod identity;
 pub mod lock;
 pub mod log;
+pub mod metrics;
 pub mod privileges;
 pub mod service;
 pub mod start;

@@ -1,7 +1,7 @@
 //! Finds the nodes in the view of a cluster, and describes their problems.
 
 use cluster::view::{ClusterView, NodeView, PublishedPort};
-use cluster::{Node, NodeState, Timestamp};
+use cluster::{Availability, Node, NodeState, Timestamp};
 
 use super::PORT;
 use crate::failure::{Failure, Outcome};
@@ -35,6 +35,19 @@ pub fn find_node<'a>(cluster: &'a ClusterView, name: &str) -> Outcome<&'a NodeVi
             found.len()
         ))
         .hint("`orc node ls` shows their names")),
+    }
+}
+
+pub fn node_state(node: &Node) -> String {
+    let state = match node.state {
+        NodeState::Ready => "ready",
+        NodeState::Suspect { .. } => "suspect",
+        NodeState::Down { .. } => "down",
+    };
+    match node.member.availability {
+        Availability::Active => state.to_owned(),
+        Availability::Cordoned => format!("{state}, cordoned"),
+        Availability::Drained => format!("{state}, drained"),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The explanation of one replica, stage by stage.
 
 use cluster::TaskId;
+use cluster::load::LoadView;
+use cluster::view::StackView;
 use serde::Serialize;
 
 /// The stages of one replica.
@@ -18,7 +20,7 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Stage {
-    /// `requested`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `paused`, `stopping` or
+    /// `requested`, `scaled`, `balanced`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `paused`, `stopping` or
     /// `next`.
     pub stage: &'static str,
     pub state: StageState,
@@ -72,7 +74,28 @@ impl Explanation {
         }
     }
 
-    fn blocker(&self) -> Option<&Stage> {
+    /// Adds the leader's reasons for the service's number of replicas, and for this one's share of connections.
+    pub fn add_load(&mut self, view: &StackView, load: &LoadView) {
+        let Some(task) = self.log else { return };
+        let service = view
+            .services
+            .values()
+            .find_map(|service| service.tasks.get(&task));
+        let texts = [
+            (
+                "scaled",
+                service.and_then(|view| load.scaling.get(&view.task.service)),
+            ),
+            ("balanced", load.shares.get(&task)),
+        ];
+        let stages = texts
+            .into_iter()
+            .filter_map(|(name, text)| Some(super::stage(name, StageState::Ok, text?)));
+        self.stages.splice(1..1, stages);
+    }
+
+    /// Returns the first stage that is not complete.
+    pub fn blocker(&self) -> Option<&Stage> {
         self.stages
             .iter()
             .find(|stage| stage.state != StageState::Ok)

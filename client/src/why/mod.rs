@@ -333,7 +333,7 @@ fn restarts(container: &ContainerStatus) -> String {
 }
 
 /// Returns how a container exited: `exited with code 3`, `killed by signal 9 (out of memory)`.
-fn exit_text(exit: &Exit) -> String {
+pub fn exit_text(exit: &Exit) -> String {
     let cause = match (exit.oom, exit.unhealthy) {
         (true, _) => " (out of memory)",
         (false, true) => " (stopped because it was unhealthy)",

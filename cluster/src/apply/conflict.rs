@@ -64,7 +64,18 @@ fn check_alone(request: &ApplyStack, mut claims: Claims) -> (Claims, Vec<Refusal
             .get(service)
             .copied()
             .unwrap_or_else(|| spec.replicas());
-        refusals.extend(check_replicas(&key, spec, replicas).err());
+        // A rollback or a commit keeps the nearest number in the range.
+        if request.note.origin == crate::RevisionOrigin::Up {
+            refusals.extend(super::autoscale::check_range(&key, spec, replicas).err());
+        }
+        refusals.extend(
+            check_replicas(
+                &key,
+                spec,
+                spec.autoscale().map_or(replicas, |rule| rule.max),
+            )
+            .err(),
+        );
         refusals.extend(check_attachments(&request.spec, &key, spec).err());
         refusals.extend(claims.add(key, spec).err());
     }

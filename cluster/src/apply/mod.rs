@@ -5,6 +5,7 @@
 
 mod address;
 mod allocate;
+mod autoscale;
 mod certificates;
 mod claims;
 mod conflict;
@@ -120,6 +121,7 @@ impl Step<'_> {
                 self.set_replica_run(&replicas, &action)
             }
             ChangeKind::Scale { replicas } => self.scale(&replicas),
+            ChangeKind::Autoscale { service, from, to } => self.autoscale(&service, from, to),
             ChangeKind::SetResource(action) => self.set_resource(action),
             ChangeKind::Membership(action) => self.change_membership(action),
             ChangeKind::Managers(action) => self.change_managers(action),

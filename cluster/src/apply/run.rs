@@ -328,6 +328,7 @@ impl Step<'_> {
         for (key, replicas) in replicas {
             let service = self.find_active_service(key)?;
             super::conflict::check_replicas(key, &service.spec, *replicas)?;
+            super::autoscale::check_range(key, &service.spec, *replicas)?;
         }
         let wanted = replicas.iter().filter(|(_, replicas)| **replicas > 0);
         self.check_ports_of_stopped(wanted.map(|(key, _)| key))?;

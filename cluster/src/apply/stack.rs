@@ -77,7 +77,11 @@ impl Step<'_> {
         new.replicas = match (scaled, old) {
             // The scheduler assigns the slots to nodes.
             (_, Some(old)) if spec.is_global() && old.spec.is_global() => old.replicas,
-            (Some(replicas), _) => replicas,
+            (Some(0), _) => 0,
+            (Some(replicas), _) => spec.within_range(replicas),
+            (None, Some(old)) if spec.autoscale().is_some() && !old.removing => {
+                spec.within_range(old.replicas)
+            }
             (None, Some(old)) if request.no_recreate && !old.removing => old.replicas,
             (None, _) => spec.replicas(),
         };

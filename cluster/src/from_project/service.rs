@@ -72,6 +72,8 @@ pub(super) fn service_spec(
     bind_ports(names, &mut spec)?;
     spec.hash_inserted_labels();
     spec.probe()?;
+    let rules = spec.compose.autoscale().and(spec.compose.balance());
+    rules.map_err(|error| error.to_string())?;
     spec.on_unhealthy()?;
     spec.check_deploy()?;
     spec.compose.effective_pull_policy()?;

@@ -14,6 +14,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::{Form, Object, Rule};
 use crate::merge::{into_build, into_names};
+use crate::project::{AUTOSCALE, BALANCE};
 use crate::yaml::node::{Entry, Node, Value};
 pub(crate) use lists::canonicalize_gpus_of;
 use lists::{
@@ -84,7 +85,8 @@ impl Canonical<'_> {
         let Some(map) = node.as_map_mut() else { return };
         map.retain(|key, entry| {
             let Some(rule) = object.field(key) else {
-                return lenient || (keeps_extensions && key.starts_with("x-"));
+                let is_rule = object.name == "deploy" && [AUTOSCALE, BALANCE].contains(&key);
+                return lenient || is_rule || (keeps_extensions && key.starts_with("x-"));
             };
             self.canonicalize(&mut entry.node, rule, &place.key(key))
         });

@@ -29,6 +29,12 @@ record! {
         pub rollback_config: Option<UpdateConfig>,
         /// How an update proceeds.
         pub update_config: Option<UpdateConfig>,
+        /// See [`super::Service::autoscale`].
+        #[serde(rename = "x-autoscale")]
+        pub autoscale: Option<serde_json::Value>,
+        /// See [`super::Service::balance`].
+        #[serde(rename = "x-balance")]
+        pub balance: Option<serde_json::Value>,
     }
 }
 

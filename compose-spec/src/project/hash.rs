@@ -28,7 +28,7 @@ fn fingerprint(service: &Service) -> String {
     if let Some(deploy) = &mut service.deploy {
         // These labels belong to the service, not to its containers.
         deploy.labels.clear();
-        deploy.replicas = None;
+        (deploy.replicas, deploy.autoscale, deploy.balance) = (None, None, None);
         deploy.update_config = None;
         deploy.rollback_config = None;
     }

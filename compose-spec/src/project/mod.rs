@@ -12,6 +12,7 @@ mod device;
 pub(crate) mod device_name;
 pub(crate) mod graph;
 mod hash;
+mod load_rules;
 mod log_driver;
 mod logging;
 mod network;
@@ -39,6 +40,8 @@ pub use deploy::{
 };
 pub use develop::{Develop, Hook, ServiceModel, Watch};
 pub use device::{BlkioConfig, Device, DeviceRequest, ThrottleDevice, WeightDevice};
+pub(crate) use load_rules::{AUTOSCALE, BALANCE};
+pub use load_rules::{Autoscale, Metric, RuleError};
 pub use logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_tag};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use object::{Config, FileReference, Model, Secret};

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use agent::Agent;
 use api::clients::Clients;
+use client::Client;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
 use gitops::Follower;
 use manager::{Group, Manager};
+use monitor::{Metrics, Monitor};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -30,6 +32,8 @@ pub(crate) struct Services {
     manager: Option<Manager>,
     /// Follows repositories; `None` on a worker.
     follower: Option<Follower>,
+    /// Scales services and sends notifications; `None` on a worker.
+    monitor: Option<Monitor>,
     agent: Agent,
     /// `None` on a single machine.
     identity: Option<api::SharedIdentity>,
@@ -85,11 +89,21 @@ impl Services {
         let users = tokio::spawn(async { tokio::join!(users, readers) });
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
-        let group = self.membership.group.clone();
-        let following = self
-            .follower
-            .clone()
-            .map(|follower| tokio::spawn(serve_sources(follower, group)));
+        let has_metrics = self.serve_metrics(dirs);
+        let following =
+            self.follower
+                .clone()
+                .zip(self.monitor.clone())
+                .map(|(follower, monitor)| {
+                    let client =
+                        Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
+                    tokio::spawn(manage(
+                        follower,
+                        monitor,
+                        client,
+                        self.membership.group.clone(),
+                    ))
+                });
         // A node of a cluster never exits for lack of work.
         let unused = self
             .manager
@@ -98,7 +112,8 @@ impl Services {
         let idle = async {
             match (unused, idle_limit) {
                 (Some(manager), Some(limit)) => {
-                    let is_needed = || docker.has_clients() || dirs.docker_api_in_use().exists();
+                    let is_needed =
+                        || has_metrics || docker.has_clients() || dirs.docker_api_in_use().exists();
                     idle_for(manager.idle(), clients.count(), limit, is_needed).await
                 }
                 _ => std::future::pending().await,
@@ -121,6 +136,20 @@ impl Services {
         self.shut_down().await;
         let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
         result
+    }
+
+    /// Serves `/metrics` if the user has asked for that, and returns whether that is so.
+    fn serve_metrics(&mut self, dirs: &Dirs) -> bool {
+        let metrics = Metrics {
+            dirs: dirs.clone(),
+            agent: self.agent.node_service(),
+            state: self.manager.as_ref().map(Manager::sources),
+            group: self.membership.group.clone(),
+            identity: self.identity.clone(),
+        };
+        client::engine::metrics::address(dirs)
+            .map(|address| self.tasks.spawn(metrics.serve(address)))
+            .is_some()
     }
 
     /// Waits until the server for users must stop.
@@ -149,25 +178,25 @@ impl Services {
     }
 }
 
-async fn serve_sources(follower: Follower, group: Option<Group>) {
-    tokio::join!(
-        follower.listen(),
-        follow_while_leading(follower.clone(), group)
-    );
-}
-
-/// Follows repositories whenever this manager is the leader.
-async fn follow_while_leading(follower: Follower, group: Option<Group>) {
-    let Some(group) = group else {
-        return follower.run().await;
+/// Receives webhooks. Whenever this manager is the leader, it also follows repositories and watches the cluster.
+async fn manage(follower: Follower, monitor: Monitor, client: Client, group: Option<Group>) {
+    let lead = || {
+        let (following, watching) = (follower.clone().run(), monitor.clone().lead(client.clone()));
+        async { _ = tokio::join!(following, watching) }
     };
-    loop {
-        let leader = group.leader();
-        tokio::select! {
-            () = follower.clone().run(), if group.is_leader() => return,
-            () = group.clone().leader_changes(leader) => {}
+    let while_leading = async {
+        let Some(group) = group else {
+            return lead().await;
+        };
+        loop {
+            let leader = group.leader();
+            tokio::select! {
+                () = lead(), if group.is_leader() => return,
+                () = group.clone().leader_changes(leader) => {}
+            }
         }
-    }
+    };
+    tokio::join!(follower.listen(), while_leading);
 }
 
 /// Waits until the manager has failed. Never returns on a worker.

@@ -4,7 +4,7 @@ use api::Router;
 use tonic::Code;
 
 /// The requests that change nothing, and return no file of a container, an image, a volume or the host.
-const READING: [(&str, &[&str]); 4] = [
+const READING: [(&str, &[&str]); 5] = [
     (
         "orc.control.v1.Control",
         &[
@@ -24,6 +24,7 @@ const READING: [(&str, &[&str]); 4] = [
             "Inspect",
             "Top",
             "Stats",
+            "WatchStats",
             "WatchPulls",
             "ImageList",
             "BuildLog",
@@ -31,6 +32,7 @@ const READING: [(&str, &[&str]); 4] = [
             "CheckPaths",
         ],
     ),
+    ("orc.control.v1.Monitor", &["Findings"]),
     ("orc.membership.v1.Membership", &["Describe"]),
     ("orc.sources.v1.Sources", &["List"]),
 ];

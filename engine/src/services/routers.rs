@@ -43,12 +43,12 @@ impl Services {
         let (Some(group), Some(identity)) = (manager.group(), self.identity.clone()) else {
             return router
                 .with_all(&control)
-                .with_all(&self.sources())
+                .with_all(&self.of_leader())
                 .with(node);
         };
         router
             .with_all(&group.up_to_date(control))
-            .with_all(&group.on_leader(self.sources()))
+            .with_all(&group.on_leader(self.of_leader()))
             .with(Forward::new(node, identity, membership.manager.clone()))
     }
 
@@ -68,7 +68,7 @@ impl Services {
             routers.strangers = routers.strangers.with_all(&group.renewal_service());
             routers.workers = routers.workers.with_all(&for_nodes);
             routers.managers = (routers.managers.with_all(&for_nodes))
-                .with_all(&group.on_leader(self.sources()))
+                .with_all(&group.on_leader(self.of_leader()))
                 .with_all(&group.replication_service())
                 .with(manager.control_service());
         }
@@ -97,9 +97,14 @@ impl Services {
         members
     }
 
-    fn sources(&self) -> Router {
-        let service = self.follower.clone().map(sources_server);
-        service.into_iter().fold(Router::new(), Router::with)
+    /// Returns the services for users that only the leader can provide.
+    fn of_leader(&self) -> Router {
+        match self.follower.clone().zip(self.monitor.clone()) {
+            Some((follower, monitor)) => Router::new()
+                .with(sources_server(follower))
+                .with(api::monitor_server(monitor)),
+            None => Router::new(),
+        }
     }
 }
 

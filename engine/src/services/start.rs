@@ -78,6 +78,9 @@ impl Services {
             follower: manager
                 .as_ref()
                 .map(|manager| Follower::new(LocalManager(manager.sources()), dirs.clone())),
+            monitor: manager
+                .as_ref()
+                .map(|manager| monitor::Monitor::new(manager.sources())),
             manager,
             agent,
             identity,

@@ -19,6 +19,7 @@ mod store;
 #[cfg(feature = "testing")]
 #[path = "../../../tests/tools/mod.rs"]
 mod testing;
+mod work;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -40,6 +41,12 @@ const TOOLS: &[Tool] = &[
         "[PORT]",
         "serve the name of this replica, /healthz, and /kv/KEY from $STORE",
         serve::run,
+    ),
+    tool(
+        "work",
+        "PORT MILLISECONDS [busy]",
+        "serve requests one at a time, and /metrics; PUT /milliseconds changes the time",
+        work::run,
     ),
     tool(
         "store",

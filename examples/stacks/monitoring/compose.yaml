@@ -1,5 +1,6 @@
-# Prometheus monitors the host, itself, and all replicas of a service, which it finds by name.
+# Prometheus monitors orc, the host, itself, and all replicas of a service, which it finds by name.
 #
+#     orc engine metrics 0.0.0.0:9323        # on each node; let only Prometheus through your firewall
 #     orc up -d --wait
 #     curl '127.0.0.1:9090/api/v1/query?query=up'
 #     xdg-open http://127.0.0.1:9090         # graphs, targets and alerts
@@ -19,6 +20,7 @@ services:
     configs:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
       - {source: alerts, target: /etc/prometheus/alerts.yml}
+    extra_hosts: ["host.docker.internal:host-gateway"]
     volumes: ["measured:/prometheus"]
     ports: ["127.0.0.1:9090:9090"] # for this host only, because there is no password
     read_only: true
@@ -58,6 +60,8 @@ configs:
       scrape_configs:
         - job_name: prometheus
           static_configs: [{targets: ["127.0.0.1:9090"]}]
+        - job_name: orc # on a cluster, list the addresses of all nodes
+          static_configs: [{targets: ["host.docker.internal:9323"]}]
         - job_name: node
           static_configs: [{targets: ["node:9100"]}]
         - job_name: app
@@ -69,6 +73,15 @@ configs:
         - name: stack
           rules:
             - {alert: Down, expr: up == 0, for: 30s, labels: {severity: page}}
+        - name: orc
+          rules:
+            - {alert: ReplicasMissing, expr: orc_service_replicas_ready < orc_service_replicas_wanted, for: 2m}
+            - {alert: KeepsRestarting, expr: "increase(orc_container_restarts_total[10m]) > 3"}
+            - {alert: MemoryNearLimit, expr: orc_container_memory_bytes / orc_container_memory_limit_bytes > 0.9, for: 5m}
+            - {alert: NodeLost, expr: orc_node_ready == 0, for: 30s}
+            - {alert: NoLeader, expr: orc_raft_has_leader == 0, for: 30s, labels: {severity: page}}
+            - {alert: CertificateExpires, expr: orc_certificate_expiry_timestamp_seconds - time() < 86400}
+            - {alert: CommitNotRunning, expr: 'orc_source_stack_state{state=~"rejected|rolled back|failed"}'}
 
   app:
     content: |

@@ -55,6 +55,11 @@ pub(crate) enum Command {
         #[arg(value_parser = ["native", "docker"])]
         name: Option<String>,
     },
+    /// Show or choose where this machine serves metrics for Prometheus
+    Metrics {
+        /// Address such as `127.0.0.1:9323` or `0.0.0.0:9323`, or `off` [default: show the current one]
+        address: Option<String>,
+    },
     /// Serve a client that has logged in with `ssh`; `orc -H` runs this
     Connect {
         /// Refuse all changes, and all access to files; for a forced command in `authorized_keys`
@@ -124,6 +129,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         Command::Backend { name } => {
             super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs, output))
         }
+        Command::Metrics { address } => metrics(address.as_deref(), &dirs, output),
         Command::Logs => {
             print_log(&dirs.log(), output)?;
             print_journal(&dirs)
@@ -139,6 +145,31 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             Ok(())
         }
     }
+}
+
+fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
+    if let Some(text) = address {
+        let parsed = text
+            .parse()
+            .ok()
+            .filter(|address: &std::net::SocketAddr| address.port() > 0);
+        if parsed.is_none() && text != "off" {
+            return Err(
+                Failure::new(format!("`{text}` is not an address with a port"))
+                    .hint("use `127.0.0.1:9323` for this machine only, or `0.0.0.0:9323`"),
+            );
+        }
+        super::runtime()?.block_on(refuse_newer_engine(dirs))?;
+        if client::engine::metrics::set(dirs, parsed)? {
+            engine::shutdown::restart(dirs)?;
+        }
+    }
+    output.line(
+        &client::engine::metrics::address(dirs).map_or("off".to_owned(), |address| {
+            format!("http://{address}/metrics")
+        }),
+    );
+    Ok(())
 }
 
 fn install(dirs: &Dirs, output: &Output) -> Outcome {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use client::cluster::{Revision, RevisionOrigin, Rollout, Timestamp, age, short_commit};
+use client::cluster::{Revision, Rollout, Timestamp, age};
 use serde_json::{Value, json};
 
 use super::ps;
@@ -13,6 +13,7 @@ use crate::output::table::Table;
 use crate::project;
 use client::Client;
 use client::failure::{Failure, Outcome};
+use client::history::{origin_text, result_parts};
 
 /// Flags of `orc history`.
 #[derive(Debug, clap::Args)]
@@ -77,7 +78,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     format!("r{}", revision.number),
                     age(now.ms_since(revision.at) / 1000),
                     revision.note.author.clone(),
-                    origin(&revision.note.origin),
+                    origin_text(&revision.note.origin),
                     revision.change.clone(),
                     revision.note.message.clone(),
                     result(&revision.rollout),
@@ -95,41 +96,20 @@ pub(super) fn no_history(stack: &str) -> Failure {
         .hint("it begins with the first `orc up`; `orc ls -a` lists the stacks")
 }
 
-fn origin(origin: &RevisionOrigin) -> String {
-    match origin {
-        RevisionOrigin::Up => "orc up".to_owned(),
-        RevisionOrigin::Rollback => "rollback".to_owned(),
-        RevisionOrigin::Source { source, commit } => {
-            format!("{source} {}", short_commit(commit))
-        }
-    }
-}
-
-/// Returns the result of a rollout in one word, and its reason.
-fn parts(rollout: &Rollout) -> (&'static str, &str) {
-    match rollout {
-        Rollout::Running(reason) => ("in progress", reason),
-        Rollout::Succeeded => ("succeeded", ""),
-        Rollout::Replaced => ("replaced", ""),
-        Rollout::Failed(reason) => ("failed", reason),
-        Rollout::RolledBack(reason) => ("rolled back", reason),
-    }
-}
-
 fn result(rollout: &Rollout) -> String {
-    match parts(rollout) {
+    match result_parts(rollout) {
         (word, "") => word.to_owned(),
         (word, reason) => format!("{word}: {reason}"),
     }
 }
 
 fn object(revision: &Revision) -> Value {
-    let (result, reason) = parts(&revision.rollout);
+    let (result, reason) = result_parts(&revision.rollout);
     json!({
         "Revision": format!("r{}", revision.number),
         "CreatedAt": ps::time(revision.at),
         "By": revision.note.author,
-        "From": origin(&revision.note.origin),
+        "From": origin_text(&revision.note.origin),
         "Change": revision.change,
         "Message": revision.note.message,
         "Result": result,

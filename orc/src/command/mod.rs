@@ -34,6 +34,7 @@ pub(crate) mod ls;
 mod moves;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod notify;
 pub(crate) mod pause;
 pub(crate) mod port;
 pub(crate) mod ps;
@@ -46,6 +47,7 @@ pub(crate) mod scale;
 pub(crate) mod secret;
 pub(crate) mod stats;
 pub(crate) mod top;
+pub(crate) mod ui;
 pub(crate) mod unshare;
 pub(crate) mod up;
 pub(crate) mod version;
@@ -154,6 +156,8 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Volume(command) => run_async(volume::run(&command, global, output)),
         Command::Docker(command) => run_async(docker::run(&command, global, output)),
         Command::Import(command) => run_async(import::run(&command, global, output)),
+        Command::Ui(args) => run_async(ui::run(&args, global, output)),
+        Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),
     }
 }

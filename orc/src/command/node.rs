@@ -14,6 +14,7 @@ use crate::output::table::Table;
 use client::Client;
 use client::docker::{joined, rfc3339};
 use client::failure::Outcome;
+pub(super) use client::membership::node_state as state;
 use client::membership::{find_node, short_address};
 use client::task_text::span;
 
@@ -251,19 +252,6 @@ fn list(cluster: &ClusterView, quiet: bool, format: &Form, output: &Output) -> O
 pub(super) fn address(node: &Node) -> Option<String> {
     let address = node.description.control?;
     Some(short_address(&address.to_string()))
-}
-
-pub(super) fn state(node: &Node) -> String {
-    let state = match node.state {
-        NodeState::Ready => "ready",
-        NodeState::Suspect { .. } => "suspect",
-        NodeState::Down { .. } => "down",
-    };
-    match node.member.availability {
-        Availability::Active => state.to_owned(),
-        Availability::Cordoned => format!("{state}, cordoned"),
-        Availability::Drained => format!("{state}, drained"),
-    }
 }
 
 /// Returns why a node is not ready, and what that means for its tasks.

@@ -43,6 +43,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
+    let load = match view
+        .services
+        .values()
+        .any(|service| service.spec.follows_load())
+    {
+        true => client.load().await,
+        false => Default::default(),
+    };
     let mut names = BTreeSet::new();
     let mut found = Vec::new();
     let selection = Selection::new(Some(&view), &args.services);
@@ -52,7 +60,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .filter(|slot| !selection.includes(name, *slot))
             .map(|slot| replica_name(name, slot))
             .collect();
-        for replica in explain(&view, name, &pulls, Timestamp(now_ms())) {
+        for mut replica in explain(&view, name, &pulls, Timestamp(now_ms())) {
+            replica.add_load(&view, &load);
             let wanted = !args.services.is_empty() || !replica.is_ok();
             if wanted && !excluded.contains(&replica.name) && names.insert(replica.name.clone()) {
                 found.push(replica);
@@ -86,6 +95,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     for replica in &found {
         output.explanation(replica, &lines(replica));
+    }
+    for (key, text) in load
+        .scaling
+        .iter()
+        .filter(|(key, _)| args.services.is_empty() && key.stack == view.name)
+    {
+        output.line(&format!("{} has {text}", key.service));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! Each virtual address (VIP) and each published port is one *entry* with an owner. Its backends are numbered 0..n.
 //! When a backend is removed, the last one takes its number. So at most four elements change, and all backends stay
-//! equally likely.
+//! equally likely. A backend with a weight has several numbers, and then the list is used as it is.
 
 pub(crate) mod balancer;
 pub(crate) mod conntrack;
@@ -30,16 +30,21 @@ pub(crate) struct BackendList {
 impl BackendList {
     /// Assigns numbers to the backends, and changes as few as possible.
     pub(crate) fn assign(&self, backends: &[IpAddr]) -> BackendList {
-        let of = |v4: bool| {
-            backends
-                .iter()
-                .copied()
-                .filter(move |ip| ip.is_ipv4() == v4)
-                .collect()
+        let of = |former: &[IpAddr], v4: bool| {
+            let all = backends.iter().copied().filter(|ip| ip.is_ipv4() == v4);
+            let (mut listed, distinct) = (Vec::from_iter(all.clone()), BTreeSet::from_iter(all));
+            listed.truncate(limits::MAX_BACKENDS);
+            let has_weights =
+                distinct.len() < listed.len() || BTreeSet::from_iter(former).len() < former.len();
+            if has_weights {
+                listed
+            } else {
+                assign(former, distinct)
+            }
         };
         BackendList {
-            v4: assign(&self.v4, of(true)),
-            v6: assign(&self.v6, of(false)),
+            v4: of(&self.v4, true),
+            v6: of(&self.v6, false),
         }
     }
 

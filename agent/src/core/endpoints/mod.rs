@@ -3,12 +3,14 @@
 //!
 //! As in Compose, names, published ports and virtual addresses lead to the ready tasks of a
 //! service, or to all running ones if none is ready. `tasks.NAME` always means all running tasks. On a cluster, virtual
-//! addresses prefer the ready tasks on this node; names and published ports lead to those of all nodes.
+//! addresses prefer the ready tasks on this node; names and published ports lead to those of all nodes. So do the virtual
+//! addresses of a service with weights.
 
 mod dns_view;
 mod names;
 mod overlay;
 pub(super) mod sync;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +44,8 @@ pub(super) struct NodeView<'a> {
     pub local: &'a BTreeMap<TaskId, LocalStatus>,
     /// Nodes that do not answer while no manager can say so.
     pub unreachable: &'a BTreeSet<NodeId>,
+    /// See [`cluster::load::Steering::weights`].
+    pub weights: &'a cluster::load::Weights,
     /// The networks that exist on this node.
     pub networks: &'a BTreeSet<NetworkName>,
 }
@@ -179,7 +183,9 @@ impl NodeView<'_> {
                 continue;
             }
             let targets = self.targets(service);
-            let nearest = self.nearest(&targets);
+            let weighted = weights::repeat(&targets, self.weights);
+            let nearest = weighted.clone().unwrap_or_else(|| self.nearest(&targets));
+            let targets = weighted.unwrap_or(targets);
             for (network, address) in &service.vips {
                 if !self.networks.contains(network) {
                     continue;

@@ -34,7 +34,7 @@ impl LocalTask {
     }
 
     /// Returns the address at which this node reaches the container.
-    fn address(&self) -> IpAddr {
+    pub(crate) fn address(&self) -> IpAddr {
         let first = self.task.as_ref().and_then(|task| task.endpoints.first());
         let shared = self
             .join_state

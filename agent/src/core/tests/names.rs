@@ -82,6 +82,7 @@ impl Scene {
         let networks = BTreeSet::from([network_name()]);
         look(&NodeView {
             unreachable: &BTreeSet::new(),
+            weights: &Default::default(),
             assigned: &self.assigned,
             node: NODE,
             local: &self.local,

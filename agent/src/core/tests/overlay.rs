@@ -71,6 +71,7 @@ fn only_members_of_a_network_reach_its_tasks() {
     let scene = cluster("(2R)");
     let view = NodeView {
         unreachable: &BTreeSet::new(),
+        weights: &Default::default(),
         assigned: &scene.assigned,
         node: NODE,
         local: &scene.local,

@@ -9,7 +9,7 @@ mod resources;
 use std::fmt::Display;
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::project::{Project, Service};
+use crate::project::{AUTOSCALE, BALANCE, Project, Service};
 use crate::yaml::node::Node;
 
 pub use resources::cpu_numbers;
@@ -44,6 +44,7 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
         checker.check_mac_addresses();
         checker.check_sysctls();
         checker.check_logging();
+        checker.check_load_rules();
     }
     findings
 }
@@ -94,6 +95,26 @@ impl Checker<'_> {
             });
         }
         text
+    }
+
+    fn check_load_rules(&mut self) {
+        for error in [self.service.autoscale().err(), self.service.balance().err()]
+            .into_iter()
+            .flatten()
+        {
+            let path = Vec::from_iter(error.path.iter().map(String::as_str));
+            self.add(&path, format!("service `{}`: {error}", self.name), "");
+        }
+        for rule in [AUTOSCALE, BALANCE]
+            .into_iter()
+            .filter(|rule| self.service.extensions.0.contains_key(*rule))
+        {
+            let message = format!("`{}` has no effect here", self.attribute(&[rule]));
+            let place = self.tree.locate(&["services", self.name, rule]);
+            self.findings.push(
+                Diagnostic::warning(Code::Suspicious, place, message).hint("move it into `deploy`"),
+            );
+        }
     }
 
     fn check_logging(&mut self) {

@@ -1,0 +1,273 @@
+//! Reads the metrics that the leader asks for, and takes its weights.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use api::convert::{from_json, to_json};
+use api::node::{LoadMessage, Usage};
+use cluster::TaskId;
+use cluster::compose_spec::Metric;
+use cluster::load::{Reading, Readings, STALE_MS, Steering, Weights};
+use futures_util::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use super::{Answers, NodeService};
+use crate::core::{AgentCore, Input};
+use crate::limits::{METRICS_PAGE_BYTES, METRICS_PAGE_TIME};
+use crate::run::Event;
+
+impl NodeService {
+    /// See `Steer` in `api/proto/node.proto`.
+    pub(super) fn follow_leader(
+        self,
+        mut messages: Streaming<LoadMessage>,
+    ) -> Answers<LoadMessage> {
+        let (answers, stream) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let silence = Duration::from_millis(STALE_MS);
+            while let Ok(Ok(Some(message))) = timeout(silence, messages.message()).await {
+                let Ok(Steering { queries, weights }) = from_json(&message.json, "a steering")
+                else {
+                    break;
+                };
+                self.set_weights(weights).await;
+                let json = to_json(&self.read_all(queries).await);
+                if answers
+                    .send_timeout(Ok(LoadMessage { json }), silence)
+                    .await
+                    .is_err()
+                {
+                    break;
+                }
+            }
+            self.set_weights(Weights::new()).await;
+        });
+        Box::pin(ReceiverStream::new(stream))
+    }
+
+    async fn set_weights(&self, weights: Weights) {
+        // An agent that is stopping changes no rules.
+        let _ = self.events.send(Event::News(Input::Weights(weights))).await;
+    }
+
+    async fn read_all(&self, queries: Vec<(TaskId, Metric)>) -> Readings {
+        if queries.is_empty() {
+            return Vec::new();
+        }
+        let processes = self.look(AgentCore::processes).await.unwrap_or_default();
+        let sampled = queries
+            .iter()
+            .filter(|(_, metric)| matches!(metric, Metric::Cpu | Metric::Memory));
+        let samples = self
+            .sample(sampled.map(|(task, _)| task.to_string()).collect())
+            .await;
+        let samples = BTreeMap::from_iter(samples.iter().map(|usage| (usage.task.as_str(), usage)));
+        let read = async |(task, metric): (TaskId, Metric)| {
+            let reading = self
+                .read(
+                    &metric,
+                    processes.get(&task).copied(),
+                    samples.get(task.to_string().as_str()).copied(),
+                )
+                .await;
+            (task, metric, reading)
+        };
+        join_all(queries.into_iter().map(read)).await
+    }
+
+    async fn read(
+        &self,
+        metric: &Metric,
+        process: Option<(u32, IpAddr)>,
+        usage: Option<&Usage>,
+    ) -> Result<Reading, String> {
+        let (value, is_counter, at_ms) = match (metric, process, usage) {
+            (Metric::Cpu, _, Some(usage)) => (usage.cpu_nanos as f64 / 1e9, true, usage.at_ms),
+            (Metric::Memory, _, Some(usage)) => (usage.memory_bytes as f64, false, usage.at_ms),
+            (Metric::Connections, Some((pid, _)), _) => {
+                let table =
+                    async |name| tokio::fs::read_to_string(format!("/proc/{pid}/net/{name}")).await;
+                let v4 = table("tcp")
+                    .await
+                    .map_err(|error| format!("cannot list its connections: {error}"))?;
+                (
+                    accepted(&(v4 + &table("tcp6").await.unwrap_or_default())) as f64,
+                    false,
+                    api::now_ms(),
+                )
+            }
+            (Metric::Own { port, path, name }, Some((_, address)), _) => {
+                let page =
+                    timeout(METRICS_PAGE_TIME, self.fetch((address, *port).into(), path)).await;
+                let page = page.unwrap_or_else(|_| {
+                    Err(std::io::Error::other(format!(
+                        "it takes longer than {METRICS_PAGE_TIME:?}"
+                    )))
+                });
+                let found = page
+                    .map_err(|error| error.to_string())
+                    .and_then(|answer| series(&answer, name));
+                let (value, is_counter) = found
+                    .map_err(|problem| format!("cannot read `{path}` on port {port}: {problem}"))?;
+                (value, is_counter, api::now_ms())
+            }
+            _ => return Err("its container does not run".to_owned()),
+        };
+        Ok(Reading {
+            value,
+            is_counter,
+            at_ms,
+        })
+    }
+
+    /// Returns the whole answer of a server. In HTTP/1.0, it has no chunks.
+    async fn fetch(&self, address: SocketAddr, path: &str) -> std::io::Result<String> {
+        let mut stream = self.net.connect(address).await?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: text/plain\r\nUser-Agent: orc\r\n\r\n").as_bytes()).await?;
+        let mut answer = Vec::new();
+        match stream
+            .take(METRICS_PAGE_BYTES + 1)
+            .read_to_end(&mut answer)
+            .await? as u64
+            > METRICS_PAGE_BYTES
+        {
+            true => Err(std::io::Error::other(format!(
+                "it has more than {}",
+                api::size_text(METRICS_PAGE_BYTES)
+            ))),
+            false => Ok(String::from_utf8_lossy(&answer).into_owned()),
+        }
+    }
+}
+
+/// Counts the established connections on listening ports, in the tables of `/proc/net/tcp` and `tcp6`.
+fn accepted(tables: &str) -> usize {
+    let ports = |wanted: &'static str| {
+        tables.lines().filter_map(move |line| {
+            let mut words = line.split_ascii_whitespace();
+            let (local, state) = (words.nth(1)?, words.nth(1)?);
+            Some(local.rsplit_once(':').filter(|_| state == wanted)?.1)
+        })
+    };
+    let listening = BTreeSet::from_iter(ports("0A"));
+    ports("01").filter(|port| listening.contains(port)).count()
+}
+
+/// Returns the sum of the series with a name in an answer for Prometheus, and whether they are counters.
+fn series(answer: &str, name: &str) -> Result<(f64, bool), String> {
+    let (head, page) = answer
+        .split_once("\r\n\r\n")
+        .or_else(|| answer.split_once("\n\n"))
+        .unwrap_or_default();
+    match head
+        .strip_prefix("HTTP/")
+        .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok())
+    {
+        Some(200) => {}
+        Some(status) => return Err(format!("the answer has status {status}")),
+        None => return Err("the answer is not HTTP".to_owned()),
+    }
+    let declared = head
+        .lines()
+        .filter_map(|line| line.split_once(':'))
+        .find(|(key, _)| key.eq_ignore_ascii_case("content-length"));
+    if declared
+        .and_then(|(_, length)| length.trim().parse().ok())
+        .is_some_and(|length: usize| page.len() < length)
+    {
+        return Err("the answer is incomplete".to_owned());
+    }
+    let (mut sum, mut is_counter) = (
+        None,
+        ["_total", "_count", "_sum"]
+            .iter()
+            .any(|end| name.ends_with(end)),
+    );
+    for line in page.lines().map(str::trim) {
+        if let Some(kind) = line
+            .strip_prefix("# TYPE ")
+            .and_then(|rest| rest.strip_prefix(name)?.strip_prefix(' '))
+        {
+            is_counter = kind == "counter" || is_counter && kind != "gauge";
+        }
+        let Some(rest) = line
+            .strip_prefix(name)
+            .filter(|rest| rest.starts_with([' ', '\t', '{']))
+        else {
+            continue;
+        };
+        // The values of labels can contain anything, but the rest of a line has no brace.
+        let number = rest
+            .rsplit('}')
+            .next()
+            .and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
+        sum = Some(sum.unwrap_or(0.0) + number.filter(|number| *number >= 0.0).unwrap_or(f64::NAN));
+    }
+    match sum {
+        Some(sum) if sum.is_finite() => Ok((sum, is_counter)),
+        Some(_) => Err(format!("`{name}` is negative, or not a number")),
+        None => Err(format!("the answer has no `{name}`")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_with_the_name_are_added_up() {
+        for (name, page, expect) in [
+            ("jobs", "jobs 4\njobs_done 9\n# jobs 7", Ok((4.0, false))),
+            (
+                "jobs",
+                "jobs{a=\"x} 9\"} 1.5 1700000000\r\njobs{a=\"y\"}\t2e0",
+                Ok((3.5, false)),
+            ),
+            ("jobs", "# TYPE jobs counter\njobs 4", Ok((4.0, true))),
+            (
+                "jobs_total",
+                "# TYPE jobs counter\njobs_total 4",
+                Ok((4.0, true)),
+            ),
+            (
+                "jobs_count",
+                "# TYPE jobs_count gauge\njobs_count 4",
+                Ok((4.0, false)),
+            ),
+            ("jobs", "jobs_total 4", Err("has no `jobs`")),
+            ("jobs", "jobs NaN", Err("not a number")),
+            ("jobs", "jobs +Inf", Err("not a number")),
+            ("jobs", "jobs{a=\"x\"} 5\njobs{a=\"y\"} -5", Err("negative")),
+        ] {
+            match (
+                series(&format!("HTTP/1.0 200 OK\r\n\r\n{page}"), name),
+                expect,
+            ) {
+                (Err(found), Err(expect)) => assert!(found.contains(expect), "{page}: {found}"),
+                (found, expect) => assert_eq!(found, expect.map_err(str::to_owned), "{page}"),
+            }
+        }
+        for (answer, expect) in [
+            ("HTTP/1.1 404 No\r\n\r\njobs 1", "the answer has status 404"),
+            ("SSH-2.0\r\n", "the answer is not HTTP"),
+            (
+                "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\njobs 1",
+                "the answer is incomplete",
+            ),
+        ] {
+            assert_eq!(series(answer, "jobs"), Err(expect.to_owned()));
+        }
+    }
+
+    #[test]
+    fn only_accepted_connections_count() {
+        let tables = "sl local_address rem_address st\n0: 0200000A:0050 0300000A:9000 01\n1: 0200000A:9001 0400000A:1538 01\n\
+                      2: 0200000A:0050 0300000A:9002 06\n0: 00000000000000000000000000000000:0050 0:0000 0A\n";
+        assert_eq!(accepted(tables), 1);
+    }
+}

@@ -1,0 +1,117 @@
+//! Requests about the load of services, and about the receivers of notifications.
+
+use api::control::{FindingsReply, FindingsRequest};
+use api::convert::from_json;
+use cluster::load::LoadView;
+use cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
+use tonic::transport::Uri;
+
+use crate::Client;
+use crate::failure::{Failure, Outcome};
+use crate::limits::{FINDINGS_ANSWER, RECEIVER_URL_BYTES, RECEIVERS};
+
+/// A receiver of notifications. Its URL is a secret.
+#[derive(Clone, Debug)]
+pub struct Receiver {
+    /// The host of its URL, with a number if several have that host.
+    pub name: String,
+    pub file: StoredFile,
+    /// The result of the last message from the current leader; may be empty.
+    pub delivery: String,
+}
+
+impl Client {
+    /// Returns nothing without a leader, or if that is too old to know.
+    async fn findings(&mut self) -> FindingsReply {
+        let reply =
+            tokio::time::timeout(FINDINGS_ANSWER, self.monitor.findings(FindingsRequest {})).await;
+        reply
+            .ok()
+            .and_then(Result::ok)
+            .map(tonic::Response::into_inner)
+            .unwrap_or_default()
+    }
+
+    /// Returns the reasons for the numbers of replicas, and for their shares of connections.
+    pub async fn load(&mut self) -> LoadView {
+        from_json(&self.findings().await.load_json, "the load").unwrap_or_default()
+    }
+
+    pub async fn receivers(&mut self) -> Outcome<Vec<Receiver>> {
+        let (files, mut deliveries) = (
+            self.resources().await?.files,
+            self.findings().await.deliveries,
+        );
+        let receivers = files.into_iter().filter_map(|view| {
+            let name = FileKind::Receiver.name_in(&view.key)?.to_owned();
+            Some(Receiver {
+                delivery: deliveries.remove(&name).unwrap_or_default(),
+                name,
+                file: view.file,
+            })
+        });
+        Ok(receivers.collect())
+    }
+
+    /// Adds a receiver unless one has this URL, and returns its name.
+    pub async fn add_receiver(&mut self, url: &str) -> Outcome<String> {
+        let uri = url.parse::<Uri>().ok().filter(|uri| {
+            url.len() <= RECEIVER_URL_BYTES && matches!(uri.scheme_str(), Some("http" | "https"))
+        });
+        let host = uri.as_ref().and_then(Uri::host).filter(|host| !host.is_empty()).ok_or_else(|| {
+            Failure::new("cannot add the receiver: its URL is not valid")
+                .hint(format!("it must begin with `https://` or `http://`, and have at most {RECEIVER_URL_BYTES} characters"))
+        })?;
+        let (known, digest) = (
+            self.receivers().await?,
+            crate::remote::sha256(url.as_bytes()),
+        );
+        if let Some(same) = known.iter().find(|receiver| receiver.file.digest == digest) {
+            return Ok(same.name.clone());
+        }
+        let mut names =
+            std::iter::once(host.to_owned()).chain((2..).map(|number| format!("{host}-{number}")));
+        let name = names.find(|name| known.iter().all(|receiver| receiver.name != *name));
+        let name = name.filter(|_| known.len() < RECEIVERS).ok_or_else(|| {
+            Failure::new(format!(
+                "there are already {RECEIVERS} receivers, which is the limit"
+            ))
+            .hint("remove one with `orc notify rm`")
+        })?;
+        let file = StoredFile {
+            digest: self.put_blob(url.as_bytes()).await?,
+            size: url.len() as u64,
+            created_at: Timestamp::default(),
+        };
+        self.set_resource(
+            &ResourceAction::CreateFile {
+                key: FileKind::Receiver.key(&name),
+                file,
+            },
+            "cannot add the receiver",
+        )
+        .await?;
+        Ok(name)
+    }
+
+    /// Removes the receiver with this name or URL, and returns its name.
+    pub async fn remove_receiver(&mut self, which: &str) -> Outcome<String> {
+        let digest = crate::remote::sha256(which.as_bytes());
+        let found = self
+            .receivers()
+            .await?
+            .into_iter()
+            .find(|receiver| receiver.name == which || receiver.file.digest == digest);
+        let name = found
+            .ok_or_else(|| {
+                Failure::new("there is no such receiver").hint("`orc notify ls` lists their names")
+            })?
+            .name;
+        self.set_resource(
+            &ResourceAction::RemoveFile(FileKind::Receiver.key(&name)),
+            "cannot remove the receiver",
+        )
+        .await?;
+        Ok(name)
+    }
+}

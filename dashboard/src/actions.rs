@@ -1,0 +1,146 @@
+//! Performs the actions of a page, with the same operations as the commands.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use client::Client;
+use client::failure::{Failure, Outcome};
+use client::history;
+use client::membership::find_node;
+use client::ops::lifecycle::{self, OneOffs, Target};
+use client::project::Stack;
+use client::report::Messages;
+use client::source::Sources;
+use client::stack_request::StackRequest;
+use cluster::{Availability, MembershipAction, Retry, RevisionOrigin, StackName, StopOptions};
+
+use crate::limits::ACTION_WAIT;
+use crate::{Fields, Ui};
+
+/// Answers with a sentence for the user.
+pub(crate) async fn perform(State(ui): State<Arc<Ui>>, form: String) -> (StatusCode, String) {
+    let running = tokio::spawn(async move { run(&ui, &Fields::parse(&form)).await });
+    match tokio::time::timeout(ACTION_WAIT, running).await {
+        Ok(Ok(Ok(text))) => (StatusCode::OK, text),
+        Ok(Ok(Err(failure))) => (StatusCode::CONFLICT, failure.in_one_line()),
+        Ok(Err(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Err(_) => (
+            StatusCode::ACCEPTED,
+            "This takes longer. The page shows its progress.".to_owned(),
+        ),
+    }
+}
+
+async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
+    let mut client = ui
+        .model
+        .borrow()
+        .client
+        .clone()
+        .ok_or_else(|| Failure::new("the engine does not answer"))?;
+    let (name, output) = (form.get("name"), Messages::default());
+    let stack = Stack {
+        name: form.get("stack").to_owned(),
+        ..Stack::default()
+    };
+    match form.get("action") {
+        "restart" => {
+            let mut target = Target::find(
+                &ui.dirs,
+                stack,
+                &[name.to_owned()],
+                OneOffs::Excluded,
+                false,
+            )
+            .await?;
+            target
+                .restart(StopOptions::default(), false, &output)
+                .await?;
+            Ok(format!("{name} has restarted."))
+        }
+        "scale" => {
+            let replicas = form
+                .get("replicas")
+                .parse()
+                .map_err(|_| Failure::new("the number of replicas is not valid"))?;
+            match lifecycle::scale(
+                &mut client,
+                &stack,
+                &[(name.to_owned(), replicas)],
+                false,
+                &output,
+            )
+            .await?
+            {
+                true => Ok(format!("{name} is scaled to {replicas}.")),
+                false => Err(Failure::new(format!("service `{name}` does not exist"))),
+            }
+        }
+        "rollback" => roll_back(&mut client, &stack.name, name, &output)
+            .await
+            .map(|()| format!("{name} is being restored.")),
+        "sync" => {
+            let retry = Retry {
+                stack: Some(StackName(stack.name)),
+                ..Retry::default()
+            };
+            let view = Sources::connect(&ui.dirs)
+                .await?
+                .sync(name, Some(&retry))
+                .await?
+                .next()
+                .await?;
+            Ok(format!(
+                "{name} is at {}.",
+                view.commit
+                    .as_ref()
+                    .map_or("no commit", |commit| cluster::short_commit(&commit.id))
+            ))
+        }
+        action @ ("drain" | "activate") => change_node(&mut client, action, name).await,
+        _ => Err(Failure::new("the action is unknown")),
+    }
+}
+
+async fn roll_back(client: &mut Client, stack: &str, revision: &str, output: &Messages) -> Outcome {
+    let found = client
+        .history(stack)
+        .await?
+        .ok_or_else(|| Failure::new(format!("stack `{stack}` has no history")))?;
+    let note = history::note(RevisionOrigin::Rollback, None);
+    let put = history::restore(
+        &found,
+        history::find(&found, stack, revision)?,
+        client.stack(stack).await?.as_ref(),
+        stack,
+        note,
+    );
+    let request = StackRequest::restoring(put);
+    request.check_ports(client, output).await?;
+    client.apply(&request.put, false).await.map(drop)
+}
+
+async fn change_node(client: &mut Client, action: &str, name: &str) -> Outcome<String> {
+    let node = find_node(&client.cluster().await?, name)?.node.id;
+    let (labels, resources) = Default::default();
+    let (change, result) = match action {
+        "drain" => (
+            MembershipAction::Drain { node, all: false },
+            "is drained; its tasks without data move away",
+        ),
+        _ => (
+            MembershipAction::SetNode {
+                node,
+                labels,
+                resources,
+                availability: Some(Availability::Active),
+            },
+            "gets new tasks again",
+        ),
+    };
+    client
+        .set_membership(&change, &format!("cannot {action} node {name}"))
+        .await?;
+    Ok(format!("{name} {result}."))
+}

@@ -1,0 +1,154 @@
+//! The web page of `orc ui`. It renders HTML from a copy of the state, and pushes it to the browser when that changes.
+//!
+//! The token is the first part of every path. A cookie would also go to all other servers on the host, such as containers.
+
+mod actions;
+mod guard;
+mod limits;
+mod live;
+mod logs;
+mod model;
+mod pages;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::DefaultBodyLimit;
+use axum::routing::{get, post};
+use axum::{Router, middleware};
+use client::Client;
+use client::engine::dirs::Dirs;
+use client::failure::{Context, Failure, Outcome};
+use client::report::Report;
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, watch};
+
+use crate::model::Model;
+
+/// A dashboard that listens.
+pub struct Dashboard {
+    listener: TcpListener,
+    link: String,
+    ui: Arc<Ui>,
+}
+
+/// The state that all requests share.
+struct Ui {
+    /// `/TOKEN`.
+    root: String,
+    /// The name of the engine's host.
+    host: String,
+    is_read_only: bool,
+    dirs: Dirs,
+    model: watch::Sender<Model>,
+    /// Has a receiver for each open page.
+    viewers: watch::Sender<()>,
+    /// A page has opened.
+    opened: Notify,
+}
+
+impl Dashboard {
+    /// Starts the engine if needed, and listens on a port of 127.0.0.1; 0 chooses a free one.
+    pub async fn open(
+        dirs: Dirs,
+        port: u16,
+        is_read_only: bool,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let mut client = Client::connect(&dirs).await?;
+        client.restart_if_outdated(output).await?;
+        if client.is_worker().await {
+            return Err(
+                Failure::new("cannot show the cluster: this node is a worker")
+                    .hint("run `orc ui` on a manager, or `orc -H ssh://MANAGER ui`"),
+            );
+        }
+        let doing = || format!("cannot listen on 127.0.0.1:{port}");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .await
+            .doing(doing)?;
+        let mut token = [0; 16];
+        rustix::rand::getrandom(&mut token, rustix::rand::GetRandomFlags::empty())
+            .doing(|| "cannot create a token".to_owned())?;
+        let root = format!("/{}", api::hex::encode(&token));
+        let own = || {
+            rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned()
+        };
+        let host = client::remote::current().map_or_else(own, |remote| remote.host.clone());
+        Ok(Self {
+            link: format!("http://{}{root}/", listener.local_addr().doing(doing)?),
+            listener,
+            ui: Arc::new(Ui {
+                root,
+                host,
+                is_read_only,
+                dirs,
+                model: watch::Sender::default(),
+                viewers: watch::Sender::default(),
+                opened: Notify::new(),
+            }),
+        })
+    }
+
+    #[must_use]
+    pub fn link(&self) -> &str {
+        &self.link
+    }
+
+    /// Never returns.
+    pub async fn serve(self) {
+        let file = |kind: &'static str, content: &'static str| {
+            get(async move || ([("content-type", kind)], content))
+        };
+        let router = Router::new()
+            .route("/{token}/", get(live::page))
+            .route("/{token}/stacks/{stack}", get(live::page))
+            .route("/{token}/stacks/{stack}/{tab}", get(live::page))
+            .route("/{token}/actions", post(actions::perform))
+            .route(
+                "/{token}/page.js",
+                file("text/javascript", include_str!("../assets/page.js")),
+            )
+            .route(
+                "/{token}/page.css",
+                file("text/css", include_str!("../assets/page.css")),
+            )
+            .route(
+                "/{token}/icon.svg",
+                file("image/svg+xml", include_str!("../assets/icon.svg")),
+            )
+            .layer(DefaultBodyLimit::max(limits::FORM_BYTES))
+            .layer(middleware::from_fn_with_state(
+                self.ui.clone(),
+                guard::check,
+            ))
+            .with_state(self.ui.clone());
+        let serving =
+            client::http::serve(self.listener, router, limits::CONNECTIONS, Duration::MAX);
+        tokio::join!(serving, self.ui.follow_state(), self.ui.follow_usage());
+    }
+}
+
+/// The fields of a query or a form.
+struct Fields(BTreeMap<String, String>);
+
+impl Fields {
+    fn parse(text: &str) -> Self {
+        Self(
+            form_urlencoded::parse(text.as_bytes())
+                .into_owned()
+                .collect(),
+        )
+    }
+
+    /// A missing field is empty.
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+}

@@ -1,0 +1,130 @@
+//! Keeps a copy of the state, and connects again when the engine was lost.
+
+use std::collections::BTreeMap;
+
+use api::control::WatchRequest;
+use api::convert::WatchUpdate;
+use client::Client;
+use client::failure::{Failure, Outcome};
+use client::source::Sources;
+use cluster::load::LoadView;
+use cluster::view::{ClusterView, Object, StackView};
+use cluster::{Node, NodeId, SourceView, StackName};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::Ui;
+use crate::limits::{DETAILS_PAUSE, RECONNECT};
+use crate::usage::Usage;
+
+/// Everything that pages show, except logs and revisions.
+#[derive(Default)]
+pub(crate) struct Model {
+    /// `None` while there is no connection.
+    pub(crate) client: Option<Client>,
+    /// Why the connection was lost.
+    pub(crate) lost: Option<String>,
+    /// Rises with each change of the state.
+    pub(crate) changes: u64,
+    pub(crate) stacks: BTreeMap<StackName, StackView>,
+    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    /// `None` on a single machine.
+    pub(crate) cluster: Option<ClusterView>,
+    pub(crate) sources: Vec<SourceView>,
+    pub(crate) load: LoadView,
+    pub(crate) usage: Usage,
+}
+
+impl Model {
+    fn apply(&mut self, update: WatchUpdate) {
+        let WatchUpdate::Objects(objects) = update else {
+            return client::watch::apply(&mut self.stacks, update);
+        };
+        for object in objects {
+            match object {
+                Object::Node(id, Some(node)) => _ = self.nodes.insert(id, node),
+                Object::Node(id, None) => _ = self.nodes.remove(&id),
+                Object::Network(..) | Object::Volume(..) => {}
+            }
+        }
+    }
+
+    /// Returns the source of a stack.
+    pub(crate) fn source_of(&self, stack: &StackName) -> Option<&SourceView> {
+        self.sources.iter().find(|source| {
+            source
+                .stacks
+                .get(stack)
+                .is_some_and(|followed| followed.is_owned)
+        })
+    }
+}
+
+impl Ui {
+    /// Never returns. It starts no engine, because the user may have stopped that on purpose.
+    pub(crate) async fn follow_state(&self) {
+        loop {
+            let changed = Notify::new();
+            let lost = match Client::running(&self.dirs).await {
+                Ok(Some(client)) => tokio::select! {
+                    lost = self.watch(client.clone(), &changed) => lost.err(),
+                    () = self.follow_details(client, &changed) => None,
+                },
+                other => other.err(),
+            };
+            let lost =
+                Some(lost.map_or("the engine does not run".to_owned(), Failure::in_one_line));
+            self.model.send_if_modified(|model| {
+                model.client = None;
+                std::mem::replace(&mut model.lost, lost) != model.lost
+            });
+            sleep(RECONNECT).await;
+        }
+    }
+
+    async fn watch(&self, mut client: Client, changed: &Notify) -> Outcome {
+        let failed = |status| client::refusal("cannot follow the engine", &status);
+        let mut events = client
+            .control
+            .watch(WatchRequest {
+                stack: None,
+                everything: true,
+            })
+            .await
+            .map_err(failed)?
+            .into_inner();
+        let mut updates = Vec::new();
+        while let Some(event) = events.message().await.map_err(failed)? {
+            match WatchUpdate::from_event(event).map_err(failed)? {
+                WatchUpdate::Synced => self.model.send_modify(|model| {
+                    if model.client.replace(client.clone()).is_none() {
+                        (model.stacks, model.nodes, model.lost) = Default::default();
+                    }
+                    updates.drain(..).for_each(|update| model.apply(update));
+                    model.stacks.remove(&StackName::standalone());
+                    model.changes += 1;
+                    changed.notify_one();
+                }),
+                update => updates.push(update),
+            }
+        }
+        Ok(())
+    }
+
+    async fn follow_details(&self, client: Client, changed: &Notify) {
+        loop {
+            changed.notified().await;
+            self.read_details(client.clone()).await;
+            sleep(DETAILS_PAUSE).await;
+        }
+    }
+
+    /// Reads what the managers know besides the stacks. Without a leader, the last answers stay.
+    pub(crate) async fn read_details(&self, mut client: Client) {
+        let cluster = client.cluster().await.ok();
+        self.model.send_modify(|model| model.cluster = cluster);
+        if let Ok(sources) = async { Sources::connect(&self.dirs).await?.list().await }.await {
+            self.model.send_modify(|model| model.sources = sources);
+        }
+    }
+}

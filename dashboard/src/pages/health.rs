@@ -1,0 +1,166 @@
+//! Sums the explanations of `orc why` up as one colour and one word.
+
+use client::pulls::Pulls;
+use client::why::{Explanation, StageState, explain};
+use cluster::view::{ServiceView, StackView, TaskView};
+use cluster::{RunState, SyncState, Timestamp};
+
+/// The colour of a state. The worst is the greatest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tone {
+    Idle,
+    Good,
+    Busy,
+    Bad,
+}
+
+impl Tone {
+    pub(super) fn class(self) -> &'static str {
+        ["idle", "good", "busy", "bad"][self as usize]
+    }
+
+    pub(super) fn of_stage(state: StageState) -> Self {
+        match state {
+            StageState::Ok => Self::Good,
+            StageState::Waiting => Self::Busy,
+            StageState::Failed => Self::Bad,
+        }
+    }
+
+    pub(super) fn of_sync(state: SyncState) -> Self {
+        match state {
+            SyncState::Rejected
+            | SyncState::RolledBack
+            | SyncState::Failed
+            | SyncState::Unhealthy
+            | SyncState::Unconfirmed => Self::Bad,
+            SyncState::Waiting
+            | SyncState::Applying
+            | SyncState::Updating
+            | SyncState::Removing => Self::Busy,
+            SyncState::Suspended | SyncState::Orphaned => Self::Idle,
+            SyncState::Healthy => Self::Good,
+        }
+    }
+
+    pub(super) fn of_task(view: &TaskView) -> Self {
+        let task = &view.task;
+        let has_failed = |container: &cluster::ContainerStatus| match container.is_alive() {
+            true => matches!(container.health, cluster::Health::Unhealthy { .. }),
+            false => container.exit.as_ref().is_some_and(|exit| exit.code != 0),
+        };
+        if task.desired != cluster::DesiredState::Run {
+            if task.is_alive() {
+                Self::Busy
+            } else {
+                Self::Idle
+            }
+        } else if task.has_completed() {
+            Self::Idle
+        } else if view.is_node_down
+            || task.problem().is_some()
+            || task.container().is_some_and(has_failed)
+        {
+            Self::Bad
+        } else if task.is_ready() && view.current {
+            Self::Good
+        } else {
+            Self::Busy
+        }
+    }
+}
+
+/// The state of a service.
+pub(super) struct Health {
+    pub(super) tone: Tone,
+    pub(super) word: &'static str,
+    pub(super) ready: usize,
+    pub(super) wanted: usize,
+    /// The replicas that are not as requested, the worst first.
+    pub(super) troubles: Vec<Explanation>,
+}
+
+impl Health {
+    pub(super) fn of(stack: &StackView, name: &str, service: &ServiceView, now: Timestamp) -> Self {
+        let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
+        let tasks = || {
+            service
+                .tasks
+                .values()
+                .filter(|view| is_started(&view.task.slot))
+        };
+        let wanted = (1..=service.replicas).filter(is_started).count();
+        let ready = tasks()
+            .filter(|view| view.task.is_ready_or_completed() && !view.is_node_down)
+            .count()
+            .min(wanted);
+        let is_updating = tasks().any(|view| !view.current && view.task.slot <= service.replicas);
+        let mut troubles = Vec::new();
+        if ready < wanted || is_updating {
+            let is_own = |replica: &Explanation| {
+                replica
+                    .name
+                    .rsplit_once('-')
+                    .is_some_and(|(service, _)| service == name)
+            };
+            let is_trouble = |replica: &Explanation| {
+                is_own(replica)
+                    && replica
+                        .blocker()
+                        .is_some_and(|stage| stage.stage != "requested")
+            };
+            troubles.extend(
+                explain(stack, name, &Pulls::default(), now)
+                    .into_iter()
+                    .filter(is_trouble),
+            );
+            troubles.sort_by_key(|replica| replica.state() != StageState::Failed);
+        }
+        let (tone, word) = match troubles.first() {
+            _ if service.removing || stack.removing => (Tone::Busy, "removing"),
+            _ if wanted == 0 => (Tone::Idle, "stopped"),
+            Some(replica) if replica.state() == StageState::Failed => (Tone::Bad, "failing"),
+            _ if is_updating => (Tone::Busy, "updating"),
+            _ if tasks().any(|view| view.waits.is_some()) || !service.pending.is_empty() => {
+                (Tone::Busy, "waiting")
+            }
+            _ if ready < wanted => (Tone::Busy, "starting"),
+            _ if tasks().all(|view| view.task.has_completed()) => (Tone::Idle, "completed"),
+            _ => (Tone::Good, "running"),
+        };
+        Self {
+            tone,
+            word,
+            ready,
+            wanted,
+            troubles,
+        }
+    }
+
+    /// Returns the state of each service of a stack, without one-offs.
+    pub(super) fn of_all(stack: &StackView, now: Timestamp) -> Vec<(&String, Self)> {
+        let services = stack
+            .services
+            .iter()
+            .filter(|(_, service)| service.spec.one_off.is_none());
+        services
+            .map(|(name, service)| (name, Self::of(stack, name, service, now)))
+            .collect()
+    }
+
+    /// Returns the state of a whole stack.
+    pub(super) fn sum(services: &[(&String, Self)]) -> Self {
+        let all = || services.iter().map(|(_, health)| health);
+        let (tone, word) = all()
+            .map(|health| (health.tone, health.word))
+            .max()
+            .unwrap_or((Tone::Idle, "empty"));
+        Self {
+            tone,
+            word,
+            ready: all().map(|health| health.ready).sum(),
+            wanted: all().map(|health| health.wanted).sum(),
+            troubles: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The revisions of a stack, each with its difference to the one before.
+
+use client::history::{self, ServiceChange};
+use client::task_text::span;
+use cluster::view::StackView;
+use cluster::{History, Revision, Rollout};
+use maud::{Markup, html};
+
+use super::View;
+use super::health::Tone;
+use super::parts::{Action, badge};
+
+impl View<'_> {
+    pub(super) fn revisions(&self, stack: &StackView) -> Markup {
+        let Some(history) = self.history else {
+            return html! { div.card.empty { h3 { "The stack has no revisions" } } };
+        };
+        html! {
+            section #revisions {
+                @for (index, revision) in history.revisions.iter().enumerate().rev() { (self.revision(stack, history, revision, history.revisions[..index].last())) }
+            }
+        }
+    }
+
+    fn revision(
+        &self,
+        stack: &StackView,
+        history: &History,
+        revision: &Revision,
+        before: Option<&Revision>,
+    ) -> Markup {
+        let (name, (result, reason)) = (
+            format!("r{}", revision.number),
+            history::result_parts(&revision.rollout),
+        );
+        let tone = match revision.rollout {
+            Rollout::Running(_) => Tone::Busy,
+            Rollout::Succeeded => Tone::Good,
+            Rollout::Replaced => Tone::Idle,
+            Rollout::Failed(_) | Rollout::RolledBack(_) => Tone::Bad,
+        };
+        let old = before
+            .map(|before| history::services_of(history, before))
+            .or((revision.number == 1).then(Default::default));
+        let changes = old
+            .map(|old| history::compare(&old, &history::services_of(history, revision)))
+            .unwrap_or_default();
+        let effect = "Its containers are updated to this revision, with its images, secrets and configs. Volumes keep their current data.";
+        html! {
+            article.card.revision data-revision=(name) {
+                header {
+                    h3 { (name) } (badge(tone, result))
+                    strong { (if revision.note.message.is_empty() { &revision.change } else { &revision.note.message }) }
+                    span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
+                    div.actions {
+                        @if history.newest().is_some_and(|newest| newest.number == revision.number) { span.tag { "current" } } @else {
+                            (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.name.0, name: &name, effect, replicas: None }))
+                        }
+                    }
+                }
+                p.note { (reason) }
+                @if !changes.is_empty() {
+                    table.diff { tbody { @for (service, change) in &changes { tr {
+                        th { (service) }
+                        td { @match change {
+                            ServiceChange::Added => ins { "added" },
+                            ServiceChange::Removed => del { "removed" },
+                            ServiceChange::Changed(all) => dl { @for difference in all { dt { (difference.attribute) } dd { (difference.text) } } },
+                        } }
+                    } } } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Sends the messages of [`News`] to the receivers. Each has a queue of its own, so a slow one delays nothing else.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{FileKind, State, Timestamp};
+use reqwest::StatusCode;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::Monitor;
+use crate::limits::{ATTEMPT_DELAYS, DELIVERY_TIME, LOOK_PAUSE, WAITING_MESSAGES};
+use crate::news::News;
+
+/// The digest of each receiver's URL, by its name.
+fn receivers(state: &State) -> BTreeMap<String, String> {
+    let files = state.files.iter();
+    files
+        .filter_map(|(key, file)| {
+            Some((
+                FileKind::Receiver.name_in(key)?.to_owned(),
+                file.digest.clone(),
+            ))
+        })
+        .collect()
+}
+
+impl Monitor {
+    pub(crate) async fn notify(&self) -> Result<(), Status> {
+        let (mut changes, mut news) = (self.state.changes().await?, None::<News>);
+        let (mut queues, mut tasks) = (
+            BTreeMap::<_, (mpsc::Sender<String>, AbortHandle)>::new(),
+            JoinSet::new(),
+        );
+        loop {
+            changes.mark_unchanged();
+            let now = Timestamp(api::now_ms());
+            let look = move |state: &State| {
+                let receivers = receivers(state);
+                let mut news =
+                    (!receivers.is_empty()).then(|| news.unwrap_or_else(|| News::of(state, now)));
+                let messages = news
+                    .as_mut()
+                    .map(|news| news.look(state, now))
+                    .unwrap_or_default();
+                (
+                    receivers,
+                    news,
+                    messages,
+                    state.cluster.as_ref().map(|cluster| cluster.id.clone()),
+                )
+            };
+            let (receivers, next, messages, cluster) = self.state.read(look).await?;
+            news = next;
+            queues
+                .extract_if(.., |(name, digest), _| receivers.get(name) != Some(digest))
+                .for_each(|(_, (_, task))| task.abort());
+            while tasks.try_join_next().is_some() {}
+            self.deliveries
+                .send_modify(|results| results.retain(|name, _| receivers.contains_key(name)));
+            for (index, message) in messages.iter().enumerate() {
+                let mut body = json!(message);
+                (body["id"], body["time"], body["cluster"]) = (
+                    json!(format!("{}-{index}", now.0)),
+                    json!(client::docker::rfc3339(now)),
+                    json!(cluster),
+                );
+                for receiver in receivers.clone() {
+                    let (queue, _) = queues.entry(receiver.clone()).or_insert_with(|| {
+                        let (queue, bodies) = mpsc::channel(WAITING_MESSAGES);
+                        (
+                            queue,
+                            tasks.spawn(self.clone().deliver(receiver.clone(), bodies)),
+                        )
+                    });
+                    if queue.try_send(body.to_string()).is_err() {
+                        tracing::warn!(
+                            "a notification for {} is dropped, because {WAITING_MESSAGES} are waiting",
+                            receiver.0
+                        );
+                    }
+                }
+            }
+            // Without receivers, the look is cheap, and the first must not miss what follows its addition.
+            if news.is_some() {
+                sleep(LOOK_PAUSE).await;
+            }
+            if !news.as_ref().is_some_and(News::needs_time) {
+                changes
+                    .changed()
+                    .await
+                    .map_err(|_| Status::unavailable("the manager has stopped"))?;
+            }
+        }
+    }
+
+    async fn deliver(self, (name, digest): (String, String), mut bodies: mpsc::Receiver<String>) {
+        while let Some(body) = bodies.recv().await {
+            for delay in ATTEMPT_DELAYS {
+                sleep(Duration::from_secs(delay)).await;
+                let result = self.post(&digest, body.clone()).await;
+                let text = result.as_ref().map_or_else(
+                    |(problem, _)| format!("failed: {problem}"),
+                    |()| "delivered".to_owned(),
+                );
+                if result.is_err() {
+                    tracing::warn!("a notification for {name} has {text}");
+                }
+                self.deliveries
+                    .send_modify(|results| drop(results.insert(name.clone(), text)));
+                if !matches!(result, Err((_, true))) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// An error has its reason, and whether to try again. A receiver that has not answered may have the message.
+    async fn post(&self, digest: &str, body: String) -> Result<(), (String, bool)> {
+        let url = self
+            .state
+            .blob(digest)
+            .await
+            .map_err(|_| ("this manager does not have the URL".to_owned(), true))?;
+        // An error means that the program has chosen a provider already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let send = async {
+            let builder = reqwest::Client::builder()
+                .redirect(reqwest::redirect::Policy::none())
+                .user_agent("orc");
+            let client = builder
+                .connect_timeout(DELIVERY_TIME / 2)
+                .timeout(DELIVERY_TIME)
+                .build()?;
+            client
+                .post(&*String::from_utf8_lossy(&url))
+                .header("content-type", "application/json")
+                .body(body)
+                .send()
+                .await
+        };
+        match send.await.map(|answer| answer.status()) {
+            Ok(status) if status.is_success() => Ok(()),
+            Ok(status) => Err((
+                format!("it answers {status}"),
+                status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
+            )),
+            Err(error) => {
+                let (is_unsent, error) = (error.is_connect(), error.without_url());
+                let causes =
+                    std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
+                        error.source()
+                    });
+                Err((
+                    causes.last().map(ToString::to_string).unwrap_or_default(),
+                    is_unsent,
+                ))
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! `orc notify`: manages the receivers of messages about nodes, services and commits.
+
+use std::io::Read;
+
+use client::Client;
+use client::docker::rfc3339;
+use client::failure::{Context, Outcome};
+use serde_json::json;
+
+use crate::global::Global;
+use crate::output::Output;
+use crate::output::form::Form;
+use crate::output::table::Table;
+
+/// The subcommands of `orc notify`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Post JSON to a URL when a node is lost, a service keeps failing, or a commit has a result
+    Add {
+        /// URL, such as the incoming webhook of a chat; `-` reads standard input
+        url: String,
+    },
+    /// List receivers, with the result of their last message
+    #[command(alias = "list")]
+    Ls {
+        /// Output format: table, json (one object per line), or a Go template like `{{.Name}}`
+        #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = Form::parse)]
+        format: Form,
+    },
+    /// Remove a receiver
+    #[command(alias = "remove")]
+    Rm {
+        /// Name or URL of the receiver
+        name: String,
+    },
+}
+
+/// Runs the subcommand.
+pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
+    let mut client = Client::connect(&global.dirs()?).await?;
+    match command {
+        Command::Add { url } => {
+            client.restart_if_outdated(output).await?;
+            let read = || {
+                std::io::read_to_string(
+                    std::io::stdin().take(2 * client::limits::RECEIVER_URL_BYTES as u64),
+                )
+            };
+            let url = if url == "-" {
+                read().doing(|| "cannot read the URL".to_owned())?
+            } else {
+                url.clone()
+            };
+            output.line(&client.add_receiver(url.trim()).await?);
+        }
+        Command::Rm { name } => output.line(&client.remove_receiver(name).await?),
+        Command::Ls { format } => {
+            let (mut table, mut rows) =
+                (Table::new(&["NAME", "CREATED", "LAST MESSAGE"]), Vec::new());
+            for receiver in client.receivers().await? {
+                let created = rfc3339(receiver.file.created_at);
+                rows.push(json!({"Name": receiver.name, "CreatedAt": created, "LastMessage": receiver.delivery}));
+                table.row([receiver.name, created, receiver.delivery]);
+            }
+            format.listing(&rows, &table, output)?;
+        }
+    }
+    Ok(())
+}

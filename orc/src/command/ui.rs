@@ -1,0 +1,27 @@
+//! `orc ui`: serves the dashboard, and prints its link.
+
+use client::failure::Outcome;
+use dashboard::Dashboard;
+
+use crate::global::Global;
+use crate::output::Output;
+
+/// Flags of `orc ui`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Port on 127.0.0.1 [default: a free one]
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    port: u16,
+    /// Offer no actions, and refuse all changes
+    #[arg(long)]
+    read_only: bool,
+}
+
+/// Serves until the user ends it.
+pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let dashboard = Dashboard::open(global.dirs()?, args.port, args.read_only, output).await?;
+    output.line(dashboard.link());
+    output.note("Open this link in a browser, and keep it to yourself. Ctrl-C ends the dashboard.");
+    dashboard.serve().await;
+    Ok(())
+}

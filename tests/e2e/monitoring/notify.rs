@@ -1,0 +1,107 @@
+//! Notifications about services and commits.
+
+use crate::support::{GitServer, Machine, Receiver, eventually};
+
+#[test]
+fn a_failing_service_causes_one_message_and_its_recovery_another() {
+    let machine = Machine::new("notify-service");
+    let receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 1);
+    // This one accepts connections, and never answers.
+    let _slow = machine.listen("127.0.0.1:7001");
+    assert_eq!(
+        machine.run("notify add http://127.0.0.1:7001/").ok(),
+        "127.0.0.1"
+    );
+    for _ in 0..2 {
+        assert_eq!(
+            machine.run("notify add http://127.0.0.1:7000/CANARY").ok(),
+            "127.0.0.1-2"
+        );
+    }
+    machine
+        .run("notify add ftp://x/CANARY")
+        .exits(1)
+        .says("must begin with")
+        .never_says("CANARY");
+    let file = "services:
+  db: {image: orc/demo, command: demo exit 3 1, restart: always, deploy: {replicas: 2}}
+  web: {image: orc/demo, command: demo exit 4 1, restart: always, depends_on: [db]}";
+    machine.compose(file).run("up -d");
+    assert!(
+        receiver
+            .gets(&["service_failing work/db"])
+            .contains("keeps failing: exited with code 3")
+    );
+    eventually("the result is listed", || {
+        machine
+            .run("notify ls")
+            .never_says("CANARY")
+            .stdout
+            .contains("delivered")
+    });
+    machine
+        .run("engine logs")
+        .says("it answers 503")
+        .never_says("CANARY");
+    machine
+        .compose(
+            &file
+                .replace("exit 3 1", "sleep")
+                .replace("exit 4 1", "sleep"),
+        )
+        .run("up -d")
+        .ok();
+    receiver.gets(&["service_recovered work/db"]);
+    assert_eq!(machine.run("secret ls -q").ok(), "");
+    machine.run("notify rm 127.0.0.1").ok();
+    machine.run("notify rm http://127.0.0.1:7000/CANARY").ok();
+    machine
+        .run("notify rm 127.0.0.1")
+        .exits(1)
+        .says("no such receiver");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn each_commit_causes_one_message() {
+    let machine = Machine::new("notify-commits");
+    let (receiver, server) = (
+        Receiver::new(machine.listen("127.0.0.1:7000"), 0),
+        GitServer::local(&machine),
+    );
+    machine.run("notify add http://127.0.0.1:7000/").ok();
+    let push = |command: &str, subject| {
+        for stack in ["a", "b"] {
+            machine.file(
+                &format!("source/{stack}/compose.yaml"),
+                &format!("services: {{web: {{image: orc/demo, command: {command}}}}}"),
+            );
+        }
+        server.commit(subject)
+    };
+    machine.file("source/orc.yaml", "stacks: {a: , b: }");
+    let first = push("demo sleep", "Start <!channel>");
+    machine.orc(&["git", "add", &server.url]).ok();
+    assert_eq!(
+        receiver.gets(&["commit_applied infra"]),
+        format!(
+            "Commit {} of infra (Start ‹!channel›) is applied: a; b",
+            &first[..7]
+        )
+    );
+    push("[", "Break the syntax");
+    assert!(
+        receiver
+            .gets(&["commit_rejected infra"])
+            .contains("a/compose.yaml:1:")
+    );
+    push("demo exit 1", "Crash");
+    assert!(
+        receiver
+            .gets(&["commit_rolled_back infra"])
+            .contains("is rolled back: a: ")
+    );
+    machine.run("engine restart").ok();
+    push("demo sleep 999", "Repair");
+    receiver.gets(&["commit_applied infra"]);
+}

@@ -1,0 +1,207 @@
+//! `orc ui`, and a real Chromium in the network of a machine, driven through WebDriver.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use serde_json::{Value, json};
+
+use super::{Machine, eventually, eventually_some};
+
+const DRIVER: &str = "127.0.0.1:9515";
+
+/// A running `orc ui`.
+pub(crate) struct Dashboard<'a> {
+    machine: &'a Machine,
+    process: Child,
+    pub(crate) link: String,
+}
+
+impl<'a> Dashboard<'a> {
+    pub(crate) fn start(machine: &'a Machine, args: &[&str]) -> Self {
+        let mut process = machine
+            .orc_command(args)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("orc starts");
+        let link = BufReader::new(process.stdout.as_mut().expect("a pipe"))
+            .lines()
+            .next();
+        Self {
+            machine,
+            process,
+            link: link.expect("a link").expect("text"),
+        }
+    }
+
+    /// Sends a request with `curl`, and returns the status and the headers.
+    pub(crate) fn ask(&self, url: &str, flags: &[&str]) -> String {
+        self.machine
+            .program(Path::new("curl"), &[&["-sSi", url], flags].concat())
+            .ok()
+            .to_owned()
+    }
+}
+
+impl Drop for Dashboard<'_> {
+    fn drop(&mut self) {
+        stop(self.machine, &mut self.process, "orc ui");
+    }
+}
+
+/// `nsenter` passes no signal on, so this ends the program inside the machine.
+fn stop(machine: &Machine, process: &mut Child, command: &str) {
+    for pid in machine.pids_of(command) {
+        let _ = machine.shell(&format!("kill -KILL {pid}"));
+    }
+    let _ = process.kill();
+    let _ = process.wait();
+}
+
+pub(crate) struct Browser<'a> {
+    machine: &'a Machine,
+    driver: Child,
+    session: String,
+}
+
+impl<'a> Browser<'a> {
+    pub(crate) fn start(machine: &'a Machine) -> Self {
+        skip::unless_installed(&["chromium", "chromedriver", "curl"]);
+        let mut driver = machine.command(Path::new("chromedriver"));
+        let driver = driver
+            .arg("--port=9515")
+            .env("TMPDIR", machine.work())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("chromedriver starts");
+        let mut browser = Self {
+            machine,
+            driver,
+            session: String::new(),
+        };
+        let mut flags = vec![
+            "--headless",
+            "--disable-gpu",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--window-size=1280,900",
+        ];
+        // Chromium refuses to run as root with its sandbox.
+        flags.extend((machine.shell("id -u").ok() == "0").then_some("--no-sandbox"));
+        let options = json!({"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "SEVERE"}});
+        let session = eventually_some("the browser starts", || {
+            browser
+                .call("", &json!({"capabilities": {"alwaysMatch": options}}))
+                .ok()
+        });
+        browser.session = format!("/{}", session["sessionId"].as_str().expect("an id"));
+        browser
+    }
+
+    fn call(&self, path: &str, body: &Value) -> Result<Value, String> {
+        let url = format!("{DRIVER}/session{}{path}", self.session);
+        let answer = self.machine.program(
+            Path::new("curl"),
+            &["-sS", "--fail-with-body", "--json", &body.to_string(), &url],
+        );
+        match answer.code {
+            0 => Ok(answer.json().remove(0)["value"].take()),
+            _ => Err(answer.stdout + &answer.stderr),
+        }
+    }
+
+    pub(crate) fn open(&self, url: &str) {
+        self.call("/url", &json!({"url": url}))
+            .expect("the page loads");
+    }
+
+    /// Returns the value of an expression in the page.
+    pub(crate) fn eval(&self, expression: &str) -> Value {
+        self.call(
+            "/execute/sync",
+            &json!({"script": format!("return {expression}"), "args": []}),
+        )
+        .expect("the script runs")
+    }
+
+    /// Returns the visible text of the elements that match a selector.
+    pub(crate) fn text(&self, selector: &str) -> String {
+        let texts = format!(
+            "[...document.querySelectorAll({})].map(element => element.innerText ?? element.textContent).join(' ')",
+            json!(selector)
+        );
+        Vec::from_iter(
+            self.eval(&texts)
+                .as_str()
+                .unwrap_or_default()
+                .split_whitespace(),
+        )
+        .join(" ")
+    }
+
+    pub(crate) fn shows(&self, selector: &str, text: &str) {
+        eventually(&format!("`{selector}` shows `{text}`"), || {
+            self.text(selector).contains(text)
+        });
+    }
+
+    /// Sends a command to an element, as soon as that takes it.
+    fn on(&self, selector: &str, command: &str, body: &Value) {
+        eventually(&format!("`{selector}` takes a {command}"), || {
+            let found = self
+                .call(
+                    "/element",
+                    &json!({"using": "css selector", "value": selector}),
+                )
+                .unwrap_or_default();
+            let id = found
+                .as_object()
+                .and_then(|found| found.values().next()?.as_str());
+            id.is_some_and(|id| self.call(&format!("/element/{id}/{command}"), body).is_ok())
+        });
+    }
+
+    pub(crate) fn click(&self, selector: &str) {
+        self.on(selector, "click", &json!({}));
+    }
+
+    /// Types keys into an element. `\n` is Enter.
+    pub(crate) fn press(&self, selector: &str, keys: &str) {
+        self.on(
+            selector,
+            "value",
+            &json!({"text": keys.replace('\n', "\u{e007}")}),
+        );
+    }
+
+    /// Confirms the action of the button with this label, and waits for its result.
+    pub(crate) fn perform(&self, label: &str, result: &str) {
+        self.click(&format!("button[aria-label='{label}']"));
+        self.shows("dialog[open]", &format!("{label}?"));
+        self.click("#confirm");
+        self.shows("#toast, #refusal", result);
+    }
+
+    /// Checks that no script has failed, and that the content policy has blocked nothing.
+    pub(crate) fn has_no_errors(&self) {
+        let entries = self
+            .call("/se/log", &json!({"type": "browser"}))
+            .expect("the browser has a log");
+        assert!(
+            entries
+                .as_array()
+                .expect("a list")
+                .iter()
+                .all(|entry| entry["source"] == "network"),
+            "{entries}"
+        );
+    }
+}
+
+impl Drop for Browser<'_> {
+    fn drop(&mut self) {
+        stop(self.machine, &mut self.driver, "chrom");
+    }
+}
