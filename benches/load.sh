@@ -22,6 +22,8 @@ scale() {
     on n2 wrk -t1 -c1 -d20 -H 'Connection: close' http://10.0.0.12:8080/ >requests &
     sleep 1
     on n1 pkill -KILL -f 'engine run'
+    sleep 3
+    quiet on n1 orc engine restart
     while (($(now) - from < 50000000)); do
         count=$(on n2 orc -p autoscale ps -q | wc -l)
         [ "$count" = "$last" ] || echo "after $((($(now) - from) / 1000)) ms: $count replicas; $(on n2 orc -p autoscale why | tail -1)"
@@ -52,7 +54,7 @@ balance() {
 
 sample() {
     local engine before link pid from times=()
-    echo "services: {idle: {image: orc/demo, command: demo sleep, scale: 200, deploy: {placement: {constraints: [node.hostname == n1]}}}}" >many.yaml
+    echo "services: {idle: {image: orc/demo, command: demo sleep, scale: 200}}" >many.yaml
     quiet on n1 orc -p many -f many.yaml up -d
     engine=$(on n1 pgrep -f 'engine run')
     used() { on n1 cat "/proc/$engine/stat" | awk '{ print $14 + $15 }'; }
@@ -76,8 +78,11 @@ sample() {
         sleep 0.3
     done
     row "a killed container reaches the page" ms "${times[@]}"
+    on n1 pkill -f 'orc ui'
+    quiet on n1 orc -p many down
 }
 
+[ $# -gt 0 ] || set -- sample balance scale
+[[ $* != *sample* ]] || sample
 cluster
-[ $# -gt 0 ] || set -- balance scale sample
-for part in "$@"; do "$part"; done
+for part in "$@"; do [ "$part" = sample ] || "$part"; done

@@ -11,6 +11,7 @@ use api::node::{LogLine, LogsRequest};
 use cluster::view::{StackView, TaskView};
 use cluster::{NodeId, Task, TaskId};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
@@ -59,6 +60,8 @@ pub struct Lines {
     open: usize,
     /// The reasons why the logs of some nodes are missing.
     missing: Vec<Failure>,
+    /// They end with this value, even if no line arrives.
+    readers: JoinSet<()>,
 }
 
 impl Lines {
@@ -76,6 +79,7 @@ impl Lines {
             opened_ms: now_ms(),
             open: 0,
             missing: Vec::new(),
+            readers: JoinSet::new(),
         }
     }
 
@@ -115,6 +119,7 @@ impl Lines {
 
     /// Requests the logs of tasks, which come from each node in the order of time.
     fn request(&mut self, tasks: &[&TaskView]) {
+        while self.readers.try_join_next().is_some() {}
         let mut by_node = BTreeMap::<NodeId, Vec<&TaskView>>::new();
         for task in tasks {
             by_node.entry(task.task.node).or_default().push(task);
@@ -132,7 +137,7 @@ impl Lines {
             let doing = format!("cannot read the logs of {}", names.join(", "));
             let (client, task) = (self.client.clone(), tasks[0].clone());
             let (to, receiver) = mpsc::channel(QUEUE);
-            tokio::spawn(
+            self.readers.spawn(
                 node::Reader {
                     client,
                     task,
@@ -148,7 +153,7 @@ impl Lines {
         }
         self.open += 1;
         let (follow, sender) = (self.query.follow, self.sender.clone());
-        tokio::spawn(async move {
+        self.readers.spawn(async move {
             if follow {
                 merge::as_they_come(streams, &sender).await;
             } else {
@@ -204,17 +209,24 @@ impl Lines {
             .any(|source| !source.task.node.is_empty())
     }
 
-    /// Prints a line unless it was printed before.
-    pub fn print(&mut self, line: &LogLine, printer: &mut dyn Printer) {
-        if self
+    /// Notes a line, and returns whether it is new. A reader that connects again can repeat lines.
+    pub fn is_new(&mut self, line: &LogLine) -> bool {
+        let is_new = self
             .printed
             .get(&line.task)
-            .is_some_and(|(seq, _)| line.seq <= *seq)
-        {
+            .is_none_or(|(seq, _)| line.seq > *seq);
+        if is_new {
+            self.printed
+                .insert(line.task.clone(), (line.seq, line.at_ms));
+        }
+        is_new
+    }
+
+    /// Prints a line unless it was printed before.
+    pub fn print(&mut self, line: &LogLine, printer: &mut dyn Printer) {
+        if !self.is_new(line) {
             return;
         }
-        self.printed
-            .insert(line.task.clone(), (line.seq, line.at_ms));
         let source = self.sources.get(&line.task);
         let name = source.map_or(line.task.as_str(), |source| &source.name);
         printer.line(name, &time(line), &line.line);

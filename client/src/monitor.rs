@@ -32,8 +32,11 @@ impl Client {
             .unwrap_or_default()
     }
 
-    /// Returns the reasons for the numbers of replicas, and for their shares of connections.
-    pub async fn load(&mut self) -> LoadView {
+    /// Returns the reasons for the numbers of replicas, and for their shares of connections. The leader is only asked if `is_needed`.
+    pub async fn load(&mut self, is_needed: bool) -> LoadView {
+        if !is_needed {
+            return LoadView::default();
+        }
         from_json(&self.findings().await.load_json, "the load").unwrap_or_default()
     }
 

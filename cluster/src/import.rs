@@ -63,6 +63,14 @@ impl State {
 impl Import {
     /// Returns the version that a cluster needs to take these stacks.
     pub(crate) fn needed_version(&self) -> ClusterVersion {
+        if self
+            .stacks
+            .values()
+            .flat_map(|stack| stack.services.values())
+            .any(|service| service.spec.follows_load())
+        {
+            return ClusterVersion::LOAD;
+        }
         let standalone = self.stacks.get(&StackName::standalone());
         if standalone
             .is_some_and(|stack| !stack.services.is_empty() || !stack.docker_grants.is_empty())

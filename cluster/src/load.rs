@@ -69,3 +69,13 @@ impl ServiceSpec {
             .map_or(replicas, |rule| replicas.clamp(rule.min, rule.max))
     }
 }
+
+impl crate::view::StackView {
+    /// Returns whether any of its services scales or balances by a metric.
+    #[must_use]
+    pub fn follows_load(&self) -> bool {
+        self.services
+            .values()
+            .any(|service| service.spec.follows_load())
+    }
+}

@@ -74,7 +74,7 @@ async fn follow(ui: &Ui, client: Client, place: &Place, events: &Events) {
             }
             line = lines.next(), if lines.is_open() => match line {
                 Ok(line) => {
-                    waiting.extend(line.filter(|line| search.is_empty() || String::from_utf8_lossy(&line.line).to_lowercase().contains(&search)));
+                    waiting.extend(line.filter(|line| lines.is_new(line)).filter(|line| search.is_empty() || String::from_utf8_lossy(&line.line).to_lowercase().contains(&search)));
                     skipped += waiting.drain(..waiting.len().saturating_sub(LINES_AT_ONCE)).count() as u64;
                     for failure in lines.take_missing() {
                         events.send("lines", &json!({"note": failure.in_one_line(), "lines": []})).await;

@@ -122,7 +122,8 @@ impl Ui {
     /// Reads what the managers know besides the stacks. Without a leader, the last answers stay.
     pub(crate) async fn read_details(&self, mut client: Client) {
         let cluster = client.cluster().await.ok();
-        self.model.send_modify(|model| model.cluster = cluster);
+        self.model
+            .send_modify(|model| model.cluster = cluster.or(model.cluster.take()));
         if let Ok(sources) = async { Sources::connect(&self.dirs).await?.list().await }.await {
             self.model.send_modify(|model| model.sources = sources);
         }

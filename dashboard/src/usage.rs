@@ -133,22 +133,17 @@ impl Ui {
         loop {
             let (client, follows_load, has_details) = {
                 let model = self.model.borrow();
-                let mut services = model
-                    .stacks
-                    .values()
-                    .flat_map(|stack| stack.services.values());
                 (
                     model.client.clone(),
-                    services.any(|service| service.spec.follows_load()),
+                    model
+                        .stacks
+                        .values()
+                        .any(cluster::view::StackView::follows_load),
                     model.cluster.is_some() || !model.sources.is_empty(),
                 )
             };
             if let Some(mut client) = client {
-                let load = if follows_load {
-                    client.load().await
-                } else {
-                    Default::default()
-                };
+                let load = client.load(follows_load).await;
                 self.model.send_modify(|model| model.load = load);
                 if has_details {
                     self.read_details(client).await;

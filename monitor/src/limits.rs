@@ -9,6 +9,8 @@ pub(crate) const READINGS_WAIT: Duration = Duration::from_millis(1_500);
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// A container that has restarted after a failure still counts as failing for this long.
 pub(crate) const RECOVERY_MS: u64 = 10_000;
+/// A service that crashes again within this time has the same problem.
+pub(crate) const RELAPSE_MS: u64 = 30_000;
 /// How long a service must fail before a message says so. One crash takes less.
 pub(crate) const FAILING_MS: u64 = 15_000;
 /// The characters of a message's text.

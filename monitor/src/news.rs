@@ -8,7 +8,7 @@ use cluster::{
 };
 use serde::Serialize;
 
-use crate::limits::{FAILING_MS, RECOVERY_MS, TEXT_CHARS};
+use crate::limits::{FAILING_MS, RECOVERY_MS, RELAPSE_MS, TEXT_CHARS};
 
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -76,12 +76,24 @@ impl Message {
     }
 }
 
+/// How each service fails at the moment.
+type Failures<'a> = BTreeMap<&'a ServiceKey, String>;
+
+#[derive(Debug)]
+struct Failing {
+    /// `None` once a message has said so.
+    since: Option<Timestamp>,
+    last_seen: Timestamp,
+    /// Whether a container runs again after a crash, so that time alone can end the problem.
+    has_restarted: bool,
+}
+
 /// The problems and commits that receivers know.
 #[derive(Debug, Default)]
 pub(crate) struct News {
+    has_begun: bool,
     lost: BTreeMap<NodeId, String>,
-    /// Since when each service fails; `None` once a message has said so.
-    failing: BTreeMap<ServiceKey, Option<Timestamp>>,
+    failing: BTreeMap<ServiceKey, Failing>,
     /// The last result for each stack of each source, with the digest of its files. The empty name means the whole source.
     results: BTreeMap<String, BTreeMap<String, (Event, String)>>,
 }
@@ -91,13 +103,18 @@ impl News {
     pub(crate) fn of(state: &State, now: Timestamp) -> Self {
         let mut news = Self::default();
         news.look(state, now);
-        news.failing.values_mut().for_each(|since| *since = None);
+        news.has_begun = true;
+        news.failing
+            .values_mut()
+            .for_each(|failing| failing.since = None);
         news
     }
 
     /// Returns whether a message may become due although the state stays the same.
     pub(crate) fn needs_time(&self) -> bool {
-        !self.failing.is_empty()
+        self.failing
+            .values()
+            .any(|failing| failing.since.is_some() || failing.has_restarted)
     }
 
     pub(crate) fn look(&mut self, state: &State, now: Timestamp) -> Vec<Message> {
@@ -154,7 +171,22 @@ impl News {
         let failures = BTreeMap::from_iter(
             tasks.filter_map(|task| Some((&task.service, failure(task, now)?))),
         );
-        self.failing.retain(|key, since| {
+        self.end_failures(state, &failures, now, messages);
+        self.begin_failures(state, &failures, now, messages);
+    }
+
+    fn end_failures(
+        &mut self,
+        state: &State,
+        failures: &Failures<'_>,
+        now: Timestamp,
+        messages: &mut Vec<Message>,
+    ) {
+        self.failing.retain(|key, failing| {
+            let is_back = |container: &cluster::ContainerStatus| {
+                container.restarts > 0 && container.is_alive()
+            };
+            failing.has_restarted = state.tasks_of(key).filter_map(Task::container).any(is_back);
             let service = state.service(key).filter(|service| {
                 service.run == RunState::Started && service.replicas > 0 && !service.removing
             });
@@ -165,7 +197,12 @@ impl News {
             };
             messages.push(match service {
                 _ if failures.contains_key(key) => return true,
-                _ if since.is_some() => return false,
+                Some(_)
+                    if failing.has_restarted && now.ms_since(failing.last_seen) < RELAPSE_MS =>
+                {
+                    return true;
+                }
+                _ if failing.since.is_some() => return false,
                 None => Message::new(
                     Event::ServiceStopped,
                     key,
@@ -180,7 +217,16 @@ impl News {
             });
             false
         });
-        for (key, reason) in &failures {
+    }
+
+    fn begin_failures(
+        &mut self,
+        state: &State,
+        failures: &Failures<'_>,
+        now: Timestamp,
+        messages: &mut Vec<Message>,
+    ) {
+        for (key, reason) in failures {
             // The message about the commit, or about the other service, names the cause.
             let is_guarded = state
                 .histories
@@ -193,7 +239,15 @@ impl News {
                 .flat_map(|service| service.spec.compose.depends_on.keys());
             let is_effect = is_guarded
                 || needed.any(|name| failures.contains_key(&ServiceKey::new(&key.stack, name)));
-            let since = self.failing.entry((*key).clone()).or_insert(Some(now));
+            let new = Failing {
+                since: Some(now),
+                last_seen: now,
+                has_restarted: true,
+            };
+            let Failing {
+                since, last_seen, ..
+            } = self.failing.entry((*key).clone()).or_insert(new);
+            *last_seen = now;
             if is_effect {
                 *since = since.and(Some(now));
             } else if since
@@ -241,7 +295,11 @@ impl News {
                 SyncState::RolledBack => Event::CommitRolledBack,
                 SyncState::Failed => Event::CommitFailed,
                 SyncState::Healthy | SyncState::Unhealthy => Event::CommitApplied,
-                SyncState::Applying | SyncState::Updating => return None,
+                SyncState::Applying | SyncState::Updating
+                    if followed.is_progressing && self.has_begun =>
+                {
+                    return None;
+                }
                 _ => continue,
             };
             let text = if event == Event::CommitApplied {
@@ -276,13 +334,13 @@ impl News {
     }
 }
 
-/// Returns how a task that should run fails. The text quotes no output of the container.
+/// Returns how a task that should run fails. The text quotes no command or output, which can hold passwords.
 fn failure(task: &Task, now: Timestamp) -> Option<String> {
     if task.desired != DesiredState::Run {
         return None;
     }
-    if let Some(problem) = task.problem() {
-        return Some(problem.message.clone());
+    if task.problem().is_some() {
+        return Some("it cannot start; `orc why` has the reason".to_owned());
     }
     let container = task.container()?;
     if container.is_alive() && matches!(container.health, Health::Unhealthy { .. }) {
@@ -295,9 +353,5 @@ fn failure(task: &Task, now: Timestamp) -> Option<String> {
         && container
             .started_at
             .is_some_and(|at| now.ms_since(at) < RECOVERY_MS);
-    (is_down || is_back).then(|| {
-        exit.error
-            .clone()
-            .unwrap_or_else(|| client::why::exit_text(exit))
-    })
+    (is_down || is_back).then(|| client::why::exit_text(exit))
 }

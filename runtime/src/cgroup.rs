@@ -3,7 +3,7 @@
 //! libcontainer creates them and writes the limits. This module does the rest: it lists, kills, freezes and counts
 //! processes, and removes the groups.
 
-mod counters;
+pub(crate) mod counters;
 pub(crate) mod device;
 pub(crate) mod family;
 mod parent;

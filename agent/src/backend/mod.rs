@@ -8,6 +8,7 @@ pub(crate) mod docker;
 mod exec_events;
 mod native;
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -126,7 +127,8 @@ pub(crate) trait Backend: Send + Sync {
 
     async fn processes(&self, id: &str) -> Result<Vec<ProcessStatus>>;
 
-    async fn stats(&self, id: &str) -> Result<Stats>;
+    /// Returns the usage of those containers that run.
+    async fn stats(&self, ids: Vec<String>) -> BTreeMap<String, Stats>;
 
     /// Returns the container's files, whether it runs or not.
     async fn files(&self, id: &str) -> Result<Box<dyn Files>>;

@@ -1,5 +1,7 @@
 //! The built-in back end, which calls the `runtime` crate.
 
+use std::collections::BTreeMap;
+
 use images::CommitOptions;
 use images::copy::Tree;
 use runtime::{
@@ -125,8 +127,8 @@ impl Backend for Runtime {
         Runtime::processes(self, id).await
     }
 
-    async fn stats(&self, id: &str) -> Result<Stats> {
-        Runtime::stats(self, id).await
+    async fn stats(&self, ids: Vec<String>) -> BTreeMap<String, Stats> {
+        Runtime::stats(self, ids).await
     }
 
     async fn files(&self, id: &str) -> Result<Box<dyn Files>> {

@@ -64,17 +64,12 @@ impl NodeService {
         }
         let (mut samples, now) = (self.samples.lock().await, api::now_ms());
         samples.retain(|_, usage| usage.at_ms.abs_diff(now) < SAMPLE_FRESH_MS);
-        for task in &tasks {
-            if samples.contains_key(task) {
-                continue;
-            }
-            // A container that has exited meanwhile uses nothing.
-            let Ok(stats) = self.runtime.stats(task).await else {
-                continue;
-            };
+        let stale = tasks.iter().filter(|task| !samples.contains_key(*task));
+        let taken = self.runtime.stats(stale.cloned().collect()).await;
+        for (task, stats) in taken {
             let usage = Usage {
                 task: task.clone(),
-                at_ms: api::now_ms(),
+                at_ms: now,
                 cpu_nanos: stats.cpu_nanos,
                 memory_bytes: stats.memory_bytes,
                 memory_limit_bytes: stats.memory_limit_bytes,
@@ -84,7 +79,7 @@ impl NodeService {
                 received_bytes: stats.received_bytes,
                 sent_bytes: stats.sent_bytes,
             };
-            samples.insert(task.clone(), usage);
+            samples.insert(task, usage);
         }
         tasks
             .iter()

@@ -70,7 +70,7 @@ fn listed() -> Vec<(Scenario, Vec<String>)> {
 }
 
 fn is_supported(attribute: &str) -> bool {
-    let own = attribute.starts_with("services.*.x-");
+    let own = attribute.contains(".x-");
     own || support(attribute, Target::Node)
         .is_some_and(|support| matches!(support, Support::Supported | Support::Requires(_)))
 }

@@ -74,12 +74,7 @@ pub(super) fn usage_cells(series: Option<&Series>, whole: Option<(f64, f64)>) ->
 }
 
 pub(super) fn size(bytes: f64) -> String {
-    let mebibytes = bytes / f64::from(1 << 20);
-    match mebibytes {
-        ..10.0 => format!("{mebibytes:.1} MiB"),
-        ..1000.0 => format!("{mebibytes:.0} MiB"),
-        _ => format!("{:.1} GiB", mebibytes / 1024.0),
-    }
+    api::size_text(bytes as u64)
 }
 
 /// Without a `top`, the plot fits its values, but shows those below `small` as small.

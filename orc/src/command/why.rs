@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::cluster::{TaskId, Timestamp};
+use client::cluster::{ServiceKey, TaskId, Timestamp};
 use serde_json::json;
 
 use super::ps::Format;
@@ -43,14 +43,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
-    let load = match view
-        .services
-        .values()
-        .any(|service| service.spec.follows_load())
-    {
-        true => client.load().await,
-        false => Default::default(),
-    };
+    let load = client.load(view.follows_load()).await;
     let mut names = BTreeSet::new();
     let mut found = Vec::new();
     let selection = Selection::new(Some(&view), &args.services);
@@ -96,11 +89,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     for replica in &found {
         output.explanation(replica, &lines(replica));
     }
-    for (key, text) in load
-        .scaling
-        .iter()
-        .filter(|(key, _)| args.services.is_empty() && key.stack == view.name)
-    {
+    let is_shown = |key: &ServiceKey| args.services.is_empty() && key.stack == view.name;
+    for (key, text) in load.scaling.iter().filter(|(key, _)| is_shown(key)) {
         output.line(&format!("{} has {text}", key.service));
     }
     Ok(())

@@ -33,8 +33,11 @@ impl Backends {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
+        // A backend with a weight is listed several times.
+        let mut seen = std::collections::BTreeSet::new();
         (0..list.len())
             .map(|offset| list[first.wrapping_add(offset) % list.len()])
+            .filter(|backend| seen.insert(*backend))
             .collect()
     }
 }

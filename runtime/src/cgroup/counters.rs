@@ -1,6 +1,7 @@
 //! Reads a container's resource usage from cgroup counters, which v1 and v2 name differently.
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use super::Cgroup;
@@ -18,8 +19,7 @@ impl Cgroup {
 
     fn legacy(&self) -> Stats {
         let text = |controller: &str, file: &str| {
-            let directory = self.controller(controller)?;
-            fs::read_to_string(directory.join(file)).ok()
+            Some(read_counters(&self.controller(controller)?.join(file)))
         };
         let number =
             |controller: &str, file: &str| text(controller, file)?.trim().parse::<u64>().ok();
@@ -41,7 +41,7 @@ impl Cgroup {
 }
 
 fn unified(directory: &Path) -> Stats {
-    let text = |file: &str| fs::read_to_string(directory.join(file)).unwrap_or_default();
+    let text = |file: &str| read_counters(&directory.join(file));
     let used: u64 = text("memory.current").trim().parse().unwrap_or(0);
     let io = text("io.stat");
     let total = |key: &str| {
@@ -61,6 +61,22 @@ fn unified(directory: &Path) -> Stats {
         written_bytes: total("wbytes="),
         ..Stats::default()
     }
+}
+
+/// Returns the text of a file of the kernel; nothing if it is missing. `read_to_string` would need three more calls for
+/// each file, which double the cost of a sample.
+pub(crate) fn read_counters(path: &Path) -> String {
+    let (mut text, mut part) = (Vec::new(), [0; 4096]);
+    if let Ok(mut file) = File::open(path) {
+        while let Ok(count) = file.read(&mut part) {
+            text.extend(&part[..count]);
+            // The kernel hands over whole lines, and only stops early if the next one does not fit.
+            if count < part.len() / 2 {
+                break;
+            }
+        }
+    }
+    String::from_utf8(text).unwrap_or_default()
 }
 
 /// Returns the number after `key` at the beginning of a line.

@@ -1,12 +1,15 @@
 //! Inspects containers: their files, processes and resource usage.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags};
 use serde_json::{Map, Value, json};
 
+use super::watch::Entry;
 use super::{Runtime, blocking, create, stopped};
+use crate::cgroup::counters::read_counters;
 use crate::error::{Error, Result};
 use crate::status::{FoundState, ProcessStatus, Stats};
 use images::CommitOptions;
@@ -135,22 +138,30 @@ impl Runtime {
         .await
     }
 
-    /// Returns the container's current resource usage.
-    ///
-    /// # Errors
-    /// [`Error::NotRunning`].
-    pub async fn stats(&self, id: &str) -> Result<Stats> {
-        let pid = self.running(id)?.pid;
-        let cgroup = self.inner.cgroup(id)?;
-        blocking(move || {
+    /// Returns the current resource usage of those containers that run.
+    pub async fn stats(&self, ids: Vec<String>) -> BTreeMap<String, Stats> {
+        let running = ids.into_iter().filter_map(|id| {
+            Some((
+                self.running(&id).ok()?.pid,
+                self.inner.find_entry(&id).ok()?,
+            ))
+        });
+        let (running, inner) = (Vec::from_iter(running), self.inner.clone());
+        let read = move |(pid, entry): (u32, Arc<Entry>)| {
+            let cgroup = entry.cgroup.get_or_init(|| inner.cgroup(&entry.id).ok());
             let (received_bytes, sent_bytes) = network_bytes(pid);
-            Ok(Stats {
-                received_bytes,
-                sent_bytes,
-                ..cgroup.stats()
-            })
-        })
-        .await
+            Some((
+                entry.id.clone(),
+                Stats {
+                    received_bytes,
+                    sent_bytes,
+                    ..cgroup.as_ref()?.stats()
+                },
+            ))
+        };
+        blocking(move || Ok(running.into_iter().filter_map(read).collect()))
+            .await
+            .unwrap_or_default()
     }
 }
 
@@ -171,7 +182,7 @@ pub(super) fn root_of(pid: u32) -> Result<OwnedFd> {
 /// Returns the bytes received and sent in the network namespace of a process; 0 if it has ended.
 #[must_use]
 pub fn network_bytes(pid: u32) -> (u64, u64) {
-    traffic(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
+    traffic(&read_counters(format!("/proc/{pid}/net/dev").as_ref()))
 }
 
 /// Adds up the bytes received and sent by all interfaces except `lo`, from the table in `/proc/<pid>/net/dev`.

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Child;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::sync::watch;
@@ -23,6 +23,8 @@ pub(super) struct Entry {
     /// Held while the container is created, started or removed.
     pub(super) lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) state: watch::Sender<FoundState>,
+    /// Kept for samples, because it takes longer to find than to read.
+    pub(super) cgroup: OnceLock<Option<Cgroup>>,
     /// An attach request from before the start. The next shim receives it.
     early_attach: Mutex<Option<UnixStream>>,
 }
@@ -34,6 +36,7 @@ impl Entry {
             id: id.to_owned(),
             lock: Arc::default(),
             state,
+            cgroup: OnceLock::new(),
             early_attach: Mutex::default(),
         }
     }

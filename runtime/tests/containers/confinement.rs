@@ -281,7 +281,7 @@ async fn processor_time_is_limited_and_measured() {
             .ok()
     });
     assert!(quotas.unwrap().starts_with("20000"));
-    let stats = runtime.stats("c").await.unwrap();
+    let stats = runtime.stats(vec!["c".into()]).await["c"];
     assert_eq!((stats.pids, stats.memory_limit_bytes), (1, Some(64 << 20)));
     assert!(stats.memory_bytes > 0 && stats.cpu_nanos > 0, "{stats:?}");
     runtime.remove("c").await.unwrap();

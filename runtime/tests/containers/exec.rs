@@ -192,7 +192,7 @@ async fn timeouts_kill_a_command_with_its_children() {
 /// Waits until the container has the given number of processes.
 async fn wait_for_pids(runtime: &runtime::Runtime, expect: u64) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-    while runtime.stats("c").await.unwrap().pids != expect {
+    while runtime.stats(vec!["c".into()]).await["c"].pids != expect {
         assert!(
             std::time::Instant::now() < deadline,
             "the container never had {expect} processes"

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::compose_spec::{Autoscale, Metric};
 use cluster::load::{LoadView, Readings, Weights};
-use cluster::{ChangeKind, NodeId, RunState, ServiceKey, State, TaskId};
+use cluster::{ChangeKind, DesiredState, NodeId, RunState, ServiceKey, State, TaskId};
 
 use self::balance::Balancer;
 use self::scale::Scaler;
@@ -23,7 +23,7 @@ use self::series::Series;
 pub struct Watched {
     key: ServiceKey,
     replicas: u32,
-    /// Whether it has exactly the ready tasks that it should have.
+    /// Whether all its tasks are ready and current. Replicas that find no node do not count, or it could never shrink.
     is_steady: bool,
     autoscale: Option<Autoscale>,
     balance: Option<Metric>,
@@ -50,7 +50,11 @@ impl Watched {
             );
             Self {
                 replicas: service.replicas,
-                is_steady: ready.len() == service.started_slots().count()
+                is_steady: ready.len()
+                    == state
+                        .tasks_of(&key)
+                        .filter(|task| task.desired == DesiredState::Run)
+                        .count()
                     && ready.iter().all(|task| service.is_current(task)),
                 autoscale: service.spec.autoscale(),
                 balance: service.spec.compose.balance().ok().flatten(),
@@ -116,16 +120,21 @@ impl Follower {
         for service in services {
             let (mut scaler, mut balancer) =
                 before.services.remove(&service.key).unwrap_or_default();
-            let values = |metric: &Metric| {
+            let values = |metric: &Metric, read: fn(&Series, u64) -> series::Value<'_>| {
                 Vec::from_iter(
                     service
                         .tasks
                         .iter()
-                        .map(|(task, _)| self.series[&(*task, metric.clone())].value(now_ms)),
+                        .map(|(task, _)| read(&self.series[&(*task, metric.clone())], now_ms)),
                 )
             };
             if let Some(rule) = &service.autoscale {
-                let (to, text) = scaler.decide(rule, service, &values(&rule.metric), now_ms);
+                let (to, text) = scaler.decide(
+                    rule,
+                    service,
+                    &values(&rule.metric, Series::last_value),
+                    now_ms,
+                );
                 decisions.view.scaling.insert(service.key.clone(), text);
                 let change = ChangeKind::Autoscale {
                     service: service.key.clone(),
@@ -137,7 +146,12 @@ impl Follower {
                     .extend((to != service.replicas).then_some(change));
             }
             if let Some(metric) = &service.balance {
-                balancer.decide(metric, service, &values(metric), &mut decisions);
+                balancer.decide(
+                    metric,
+                    service,
+                    &values(metric, Series::value),
+                    &mut decisions,
+                );
             }
             self.services
                 .insert(service.key.clone(), (scaler, balancer));

@@ -42,6 +42,13 @@ impl Series {
         (self.value, self.problem) = (value.map(|value| (value, now_ms)).or(self.value), None);
     }
 
+    /// Unlike [`Series::value`], it does not bridge a failed reading. An overloaded replica often gives none.
+    pub(super) fn last_value(&self, now_ms: u64) -> Value<'_> {
+        self.problem
+            .as_deref()
+            .map_or_else(|| self.value(now_ms), Err)
+    }
+
     pub(super) fn value(&self, now_ms: u64) -> Value<'_> {
         match (self.value, &self.problem) {
             (Some((value, at)), _) if now_ms < at + STALE_MS => Ok(value),

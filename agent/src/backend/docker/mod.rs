@@ -374,8 +374,12 @@ impl Backend for Docker {
         self.top(id).await
     }
 
-    async fn stats(&self, id: &str) -> Result<Stats> {
-        self.sample(id).await
+    async fn stats(&self, ids: Vec<String>) -> BTreeMap<String, Stats> {
+        let mut samples = BTreeMap::new();
+        for id in ids {
+            samples.extend(self.sample(&id).await.map(|stats| (id, stats)));
+        }
+        samples
     }
 
     async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)> {

@@ -8,6 +8,7 @@ mod resources;
 
 use std::fmt::Display;
 
+use crate::Metric;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::project::{AUTOSCALE, BALANCE, Project, Service};
 use crate::yaml::node::Node;
@@ -104,6 +105,27 @@ impl Checker<'_> {
         {
             let path = Vec::from_iter(error.path.iter().map(String::as_str));
             self.add(&path, format!("service `{}`: {error}", self.name), "");
+        }
+        let metrics = [
+            self.service
+                .autoscale()
+                .ok()
+                .flatten()
+                .map(|rule| rule.metric),
+            self.service.balance().ok().flatten(),
+        ];
+        if self.service.network_mode.as_deref() == Some("host")
+            && metrics.contains(&Some(Metric::Connections))
+        {
+            let message = format!(
+                "service `{}` cannot follow its connections, because it shares the host's network",
+                self.name
+            );
+            self.add(
+                &["network_mode"],
+                message,
+                "use `cpu`, `memory` or a metric of its own",
+            );
         }
         for rule in [AUTOSCALE, BALANCE]
             .into_iter()
