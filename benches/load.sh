@@ -83,6 +83,6 @@ sample() {
 }
 
 [ $# -gt 0 ] || set -- sample balance scale
-[[ $* != *sample* ]] || sample
+[[ $* != *sample* ]] || sample "$@"
 cluster
 for part in "$@"; do [ "$part" = sample ] || "$part"; done

@@ -4,6 +4,7 @@
 //! messages for the user, and [`exec_session::Console`] is the user's side of an interactive command.
 
 pub mod activity;
+pub mod audit;
 pub mod build;
 pub mod bundle;
 pub mod certificates;

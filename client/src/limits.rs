@@ -109,3 +109,17 @@ pub(crate) const RECEIVERS: usize = 16;
 pub const RECEIVER_URL_BYTES: usize = 2048;
 /// How long the leader may take to add its findings to an answer.
 pub(crate) const FINDINGS_ANSWER: Duration = Duration::from_secs(2);
+
+/// Parts of an image archive that are buffered while they are sent.
+pub(crate) const ARCHIVE_QUEUE: usize = 4;
+/// The bytes of all files in a squashfs, as for a layer.
+pub(crate) const SQUASHFS_BYTES: u64 = 128 << 30;
+/// How many times larger than a squashfs its files may be, once they exceed [`SQUASHFS_RATIO_FROM`] bytes.
+pub(crate) const SQUASHFS_RATIO: u64 = 250;
+pub(crate) const SQUASHFS_RATIO_FROM: u64 = 256 << 20;
+/// The bytes of small files that stay in memory while a squashfs is read.
+pub(crate) const SQUASHFS_CACHE_BYTES: usize = 128 << 20;
+/// The descriptors of a SIF.
+pub(crate) const SIF_DESCRIPTORS: u64 = 4096;
+/// The bytes of a file that describes an image or a bundle.
+pub(crate) const DESCRIPTION_BYTES: usize = 1 << 20;

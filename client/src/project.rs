@@ -20,11 +20,11 @@ pub fn request(options: LoadRequest) -> Outcome<LoadRequest> {
     let mut env = environment();
     // In jobs of cron and services of systemd, `PWD` may be missing or wrong.
     env.insert("PWD".to_owned(), working_dir.display().to_string());
-    Ok(LoadRequest {
+    Ok(crate::ops::offline::with_settings(LoadRequest {
         working_dir,
         env,
         ..options
-    })
+    }))
 }
 
 /// The entry in the environment of a request that marks it for the Docker back end. No shell can set this name.

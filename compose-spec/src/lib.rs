@@ -135,6 +135,7 @@ mod request;
 mod support;
 mod yaml;
 
+pub use check::lint::is_engine_socket;
 pub use check::preflight::cpu_numbers;
 #[expect(deprecated)]
 pub use deprecated::defined;
@@ -148,7 +149,7 @@ pub use project::device_name::is_device_name;
 pub use project::graph::{Cycle, DependencyGraph};
 pub use project::signal::signal_number;
 pub use project::*;
-pub use read::discover::{NAME_HINT, is_project_name};
+pub use read::discover::{NAME_HINT, default_files, is_project_name};
 pub use read::files::{Files, MemoryFiles};
 pub use request::{LoadRequest, Loaded, Unset, Variable};
 pub use support::{

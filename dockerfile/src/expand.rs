@@ -2,7 +2,7 @@
 //!
 //! The rules are those of the Dockerfile reference, section "Environment replacement".
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{MAX_EXPANSION_DEPTH, MAX_WORD_BYTES};
 
@@ -35,6 +35,24 @@ pub(crate) fn expand(
     let mut expander = Expander::new(word, escape, variables, Mode::Word, 0);
     expander.run(&[])?;
     Ok(expander.out)
+}
+
+/// Returns the value of a word of the shell; `None` if that needs more than quotes and variables.
+#[must_use]
+pub fn expand_word(word: &str, variables: &BTreeMap<String, String>) -> Option<String> {
+    struct Map<'a>(&'a BTreeMap<String, String>);
+    impl Variables for Map<'_> {
+        fn get(&self, name: &str) -> Option<&str> {
+            self.0.get(name).map(String::as_str)
+        }
+    }
+    let is_plain = !word.contains('`') && !word.contains("$(");
+    Some(
+        expand(word, '\\', &Map(variables))
+            .ok()
+            .filter(|_| is_plain)?
+            .text,
+    )
 }
 
 /// Expands a text in which quotes have no meaning: the content of a heredoc.

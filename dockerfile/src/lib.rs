@@ -29,6 +29,7 @@ mod words;
 
 pub use config::{Healthcheck, ImageConfig};
 pub use diagnostic::{Diagnostic, Location, Severity, did_you_mean};
+pub use expand::expand_word;
 pub use ignore::IgnoreFile;
 pub use instruction::{Dockerfile, Stage};
 pub use mode::Mode;

@@ -6,10 +6,11 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, build, cluster, commit, completion, config, context, cp, diff, docker, down, engine,
-    events, exec, export, git, graph, history, image, images, import, join, kill, leave, lifecycle,
-    login, logs, ls, network, node, notify, pause, port, ps, pull, push, rollback, run, scale,
-    secret, stats, top, ui, unshare, up, version, volume, volumes, wait, watch, why,
+    attach, audit, build, bundle, cluster, commit, completion, config, context, cp, diff, docker,
+    down, engine, events, exec, export, git, graph, history, image, images, import, join, kill,
+    leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps, pull, push,
+    rollback, run, scale, secret, stats, top, ui, unshare, up, version, volume, volumes, wait,
+    watch, why,
 };
 use crate::global::Global;
 use crate::help;
@@ -189,6 +190,10 @@ pub(crate) enum Command {
     Volume(volume::Command),
     /// Show stacks, nodes and their problems on a live web page
     Ui(ui::Args),
+    /// Check a file or a running stack against rules for safety
+    Audit(audit::Args),
+    /// Pack a project and its images for a site without a network
+    Bundle(bundle::Args),
     /// Send messages about lost nodes, failing services and commits
     #[command(subcommand)]
     Notify(notify::Command),

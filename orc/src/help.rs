@@ -33,7 +33,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "exec", "run", "attach", "cp", "top", "stats", "port", "events",
         ],
     ),
-    ("Compose file", &["config", "graph"]),
+    ("Compose file", &["config", "graph", "audit", "bundle"]),
     (
         "Images, volumes and networks",
         &[

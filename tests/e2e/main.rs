@@ -6,6 +6,7 @@ extern crate skip;
 
 mod addresses;
 mod attributes;
+mod audit;
 mod building;
 mod cluster;
 mod commands;
@@ -33,6 +34,7 @@ mod monitoring;
 mod mounts;
 mod names;
 mod networks;
+mod offline;
 mod output;
 mod outside;
 mod placement;

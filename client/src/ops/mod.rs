@@ -7,6 +7,8 @@ pub mod down;
 pub mod images;
 pub mod import;
 pub mod lifecycle;
+pub mod load;
+pub mod offline;
 pub mod transfer;
 pub mod up;
 pub mod volume;

@@ -11,7 +11,7 @@ use crate::bundle::Content;
 use crate::limits::SENT_FILES;
 
 /// Returns the files, links and directories below a path, and the path itself, as relative paths. Parents come first.
-pub(super) fn list(top: &Path, ignore: &IgnoreFile) -> io::Result<BTreeMap<PathBuf, Metadata>> {
+pub(crate) fn list(top: &Path, ignore: &IgnoreFile) -> io::Result<BTreeMap<PathBuf, Metadata>> {
     let (mut found, mut next) = (BTreeMap::new(), vec![(PathBuf::new(), top.metadata()?)]);
     while let Some((path, metadata)) = next.pop() {
         let entries = metadata
@@ -40,7 +40,7 @@ pub(super) fn list(top: &Path, ignore: &IgnoreFile) -> io::Result<BTreeMap<PathB
 }
 
 /// Passes the content of an entry of [`list`] on.
-pub(super) fn read(
+pub(crate) fn read(
     top: &Path,
     path: &Path,
     metadata: &Metadata,

@@ -5,7 +5,7 @@
 
 mod address;
 pub mod contexts;
-mod files;
+pub(crate) mod files;
 pub(crate) mod mounts;
 mod ssh;
 pub(crate) mod upload;

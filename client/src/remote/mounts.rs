@@ -18,7 +18,11 @@ use crate::host::Findings;
 use crate::limits::MOUNTED_BYTES;
 
 /// Returns the path on this host that a mount means, if it does. `${PWD}/data` is absolute, and still belongs to the project.
-fn own_path<'a>(project: &'a Project, directory: &Path, mount: &'a Mount) -> Option<&'a Path> {
+pub(crate) fn own_path<'a>(
+    project: &'a Project,
+    directory: &Path,
+    mount: &'a Mount,
+) -> Option<&'a Path> {
     let source = match (mount.kind, mount.source.as_ref()?) {
         (MountKind::Bind, source) => source,
         (MountKind::Volume, key) => project.volumes.get(key)?.driver_opts.get("device")?,

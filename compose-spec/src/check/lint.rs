@@ -141,6 +141,12 @@ const ENGINE_SOCKETS: [&str; 4] = [
     "/engine.sock",
 ];
 
+/// Returns whether a path is that of a socket which controls a container engine.
+#[must_use]
+pub fn is_engine_socket(path: &str) -> bool {
+    ENGINE_SOCKETS.iter().any(|socket| path.ends_with(socket))
+}
+
 /// Warns about mounts that give a container root access to the host, no matter how it is confined.
 fn check_host_access(service: &Node, report: &mut Report) {
     for volume in service
@@ -170,9 +176,7 @@ fn check_host_access(service: &Node, report: &mut Report) {
             Some("/") if !read_only => "mount",
             // orc answers at these paths, and only lets the container read. `up` says so if a real Docker is there.
             Some("/var/run/docker.sock" | "/run/docker.sock" | "/run/orc/docker.sock") => continue,
-            Some(source) if ENGINE_SOCKETS.iter().any(|socket| source.ends_with(socket)) => {
-                "socket"
-            }
+            Some(source) if is_engine_socket(source) => "socket",
             _ => continue,
         };
         report.add(

@@ -32,6 +32,7 @@ struct Source {
     text: String,
     /// Whether its lines must not be printed.
     private: bool,
+    is_compose: bool,
 }
 
 impl Sources {
@@ -44,8 +45,19 @@ impl Sources {
             shown,
             text,
             private: false,
+            is_compose: false,
         });
         FileId(id)
+    }
+
+    pub(crate) fn mark_as_compose(&mut self, file: FileId) {
+        self.sources[file.0 as usize].is_compose = true;
+    }
+
+    /// Returns whether a text is a Compose file, and not a file of variables or labels.
+    #[must_use]
+    pub fn is_compose(&self, file: FileId) -> bool {
+        self.get(file).is_some_and(|source| source.is_compose)
     }
 
     /// Returns the path for messages, relative to the working directory if that is shorter.

@@ -8,6 +8,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::cast;
 use crate::read::environment::Environment;
+use crate::read::files::Files;
 use crate::read::include::Scope;
 use crate::read::interpolate::{Context, Uses, interpolate};
 use crate::read::loader::Loader;
@@ -30,6 +31,24 @@ const OVERRIDES: &[&str] = &[
     "docker-compose.override.yml",
     "docker-compose.override.yaml",
 ];
+
+/// Returns the Compose file in a directory or its nearest parent, and the override file beside it.
+#[must_use]
+pub fn default_files(start: &Path, files: &dyn Files) -> Option<Vec<PathBuf>> {
+    start.ancestors().find_map(|directory| {
+        let first = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| directory.join(name))
+                .find(|path| files.is_file(path))
+        };
+        Some(
+            std::iter::once(first(NAMES)?)
+                .chain(first(OVERRIDES))
+                .collect(),
+        )
+    })
+}
 
 /// The files and variables of a project.
 pub(crate) struct Found {
@@ -158,16 +177,8 @@ impl Loader<'_> {
             return Some(files.collect());
         }
         let start = directory.unwrap_or(here);
-        for directory in start.ancestors() {
-            let first = |names: &[&str]| {
-                names
-                    .iter()
-                    .map(|name| directory.join(name))
-                    .find(|path| self.files.is_file(path))
-            };
-            if let Some(found) = first(NAMES) {
-                return Some(std::iter::once(found).chain(first(OVERRIDES)).collect());
-            }
+        if let Some(found) = default_files(start, self.files) {
+            return Some(found);
         }
         let message = format!(
             "no Compose file found in {} or its parent directories",

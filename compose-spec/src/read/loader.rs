@@ -132,6 +132,7 @@ impl<'a> Loader<'a> {
         origin: Origin,
     ) -> Option<Vec<Node>> {
         let file = self.read(path, what, at)?;
+        self.sources.mark_as_compose(file);
         self.origins.insert(file, origin);
         if let Some(at) = at {
             let how = if what == EXTENDED {

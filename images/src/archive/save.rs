@@ -32,6 +32,9 @@ impl ImageStore {
             written: BTreeSet::new(),
         };
         writer.bytes(OCI_LAYOUT, OCI_LAYOUT_CONTENT.as_bytes())?;
+        // Apptainer creates no directories by itself.
+        writer.bytes("blobs/", &[])?;
+        writer.bytes("blobs/sha256/", &[])?;
         let (mut docker, mut oci) = (Vec::new(), Vec::new());
         for (id, (record, names)) in &images {
             let mut config = self.blobs().read(id, limits::CONFIG_BYTES)?;
@@ -176,9 +179,13 @@ impl<W: Write> Writer<W> {
     /// Writes a file without time and owner, so that the same images always result in the same archive.
     fn entry(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<()> {
         let mut header = Header::new_ustar();
-        header.set_entry_type(EntryType::Regular);
+        let (kind, mode) = match name.ends_with('/') {
+            true => (EntryType::Directory, 0o755),
+            false => (EntryType::Regular, 0o644),
+        };
+        header.set_entry_type(kind);
         header.set_size(size);
-        header.set_mode(0o644);
+        header.set_mode(mode);
         header.set_mtime(0);
         self.tar
             .append_data(&mut header, name, content)

@@ -51,11 +51,14 @@ pub(crate) enum Command {
         #[arg(required = true)]
         references: Vec<String>,
     },
-    /// Load images from an archive of `docker save` or an OCI archive
+    /// Load images from an archive of `docker save`, an OCI archive, a SIF or a squashfs
     Load {
         /// File to read [default: standard input]
         #[arg(short, long, value_name = "FILE")]
         input: Option<PathBuf>,
+        /// Name for the image of a SIF or a squashfs [default: that of the file, with the tag `sif` or `squashfs`]
+        #[arg(short, long, value_name = "NAME")]
+        tag: Option<String>,
     },
     /// Save images to an archive
     Save {
@@ -116,7 +119,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 .missing(&nodes.failures("cannot pull on all nodes"))
                 .and(pulled)
         }
-        Command::Load { input } => archive::load(&mut client, input.as_ref(), output).await,
+        Command::Load { input, tag } => {
+            archive::load(&mut client, input.as_deref(), tag.as_deref(), output).await
+        }
         Command::Save {
             output: file,
             references,

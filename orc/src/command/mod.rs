@@ -1,7 +1,9 @@
 //! One file per command. Each has a function that takes its flags, the global flags and the output.
 
 pub(crate) mod attach;
+pub(crate) mod audit;
 pub(crate) mod build;
+pub(crate) mod bundle;
 pub(crate) mod cluster;
 pub(crate) mod commit;
 pub(crate) mod completion;
@@ -156,6 +158,8 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Volume(command) => run_async(volume::run(&command, global, output)),
         Command::Docker(command) => run_async(docker::run(&command, global, output)),
         Command::Import(command) => run_async(import::run(&command, global, output)),
+        Command::Audit(args) => run_async(audit::run(&args, global, output)),
+        Command::Bundle(args) => run_async(bundle::run(&args, global, output)),
         Command::Ui(args) => run_async(ui::run(&args, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),

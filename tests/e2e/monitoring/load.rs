@@ -31,7 +31,7 @@ services:
 fn connect(machine: &Machine, count: usize) -> Vec<TcpStream> {
     machine.in_network(|| {
         (0..count)
-            .map(|_| TcpStream::connect("127.0.0.1:8080").expect("the answer is a number"))
+            .map(|_| TcpStream::connect("127.0.0.1:8080").expect("the port is open"))
             .collect()
     })
 }

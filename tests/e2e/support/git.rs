@@ -61,10 +61,7 @@ impl<'a> GitServer<'a> {
 impl Machine {
     /// Installs the real `sops` and `age-keygen` on the machine.
     pub(crate) fn install_sops(&self) {
-        let script =
-            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/git/install-sops"));
-        let programs = super::images::create(script, "sops")
-            .unwrap_or_else(|| skip::needs("`sops` from conda-forge"));
+        let programs = super::conda(&["go-sops", "age"]);
         self.shell(&format!(
             "mount -t tmpfs none /usr/local/sbin && cp '{}'/* /usr/local/sbin",
             programs.display()

@@ -119,3 +119,14 @@ fn answer(
     }
     Ok(())
 }
+
+/// Returns the directory with the programs of packages from conda-forge.
+pub(crate) fn conda(packages: &[&str]) -> PathBuf {
+    let mut script = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/e2e/support/install-conda"
+    ));
+    script.args(packages);
+    create(script, packages[0])
+        .unwrap_or_else(|| skip::needs(&format!("`{}` from conda-forge", packages[0])))
+}

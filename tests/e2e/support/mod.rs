@@ -23,6 +23,7 @@ pub(crate) use cluster::Cluster;
 pub(crate) use docker::{Dockerd, tools};
 pub(crate) use git::{GitDaemon, GitServer};
 pub(crate) use http::{Response, get};
+pub(crate) use images::conda;
 pub(crate) use load::Load;
 pub(crate) use machine::Machine;
 pub(crate) use outcome::Outcome;

@@ -1,35 +1,21 @@
 //! `orc image load` and `orc image save`: archives of images.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use client::api::node::ImageBytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::io::AsyncWriteExt;
 
 use crate::output::{Output, raw};
 use client::Client;
 use client::failure::{Context, Failure, Outcome};
 
-/// Parts of an archive that are buffered while they are sent.
-const QUEUE: usize = 4;
-
-/// Loads images from an archive, and prints their names.
-pub(super) async fn load(client: &mut Client, input: Option<&PathBuf>, output: &Output) -> Outcome {
-    let source: Box<dyn AsyncRead + Send + Unpin> = match input {
-        Some(path) => {
-            let file = tokio::fs::File::open(path).await;
-            Box::new(file.doing(|| format!("cannot open `{}`", path.display()))?)
-        }
-        None => Box::new(tokio::io::stdin()),
-    };
-    let (sender, receiver) = mpsc::channel(QUEUE);
-    let reading = tokio::spawn(read_archive(source, sender));
-    let loaded = client.load_images(ReceiverStream::new(receiver)).await;
-    reading
-        .await
-        .doing(|| "cannot read the archive".to_owned())??;
-    for image in loaded? {
+/// Loads images from a file, and prints their names.
+pub(super) async fn load(
+    client: &mut Client,
+    input: Option<&Path>,
+    name: Option<&str>,
+    output: &Output,
+) -> Outcome {
+    for image in client::ops::load::load(client, input, name, output).await? {
         image
             .references
             .iter()
@@ -39,25 +25,6 @@ pub(super) async fn load(client: &mut Client, input: Option<&PathBuf>, output: &
         }
     }
     Ok(())
-}
-
-async fn read_archive(
-    mut source: Box<dyn AsyncRead + Send + Unpin>,
-    to: mpsc::Sender<ImageBytes>,
-) -> Outcome {
-    loop {
-        let mut data = Vec::with_capacity(client::api::limits::CHUNK_BYTES);
-        let length = (&mut source)
-            .take(client::api::limits::CHUNK_BYTES as u64)
-            .read_to_end(&mut data)
-            .await;
-        // If the engine closed the connection, its reply contains the reason.
-        if length.doing(|| "cannot read the archive".to_owned())? == 0
-            || to.send(ImageBytes { data }).await.is_err()
-        {
-            return Ok(());
-        }
-    }
 }
 
 /// Writes an archive of images.

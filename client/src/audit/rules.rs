@@ -1,0 +1,358 @@
+//! The rules of the audit.
+
+use std::path::{Component, Path, PathBuf};
+
+use compose_spec::{Device, MountKind, Network, ResourceLimits, Service};
+
+use super::Risk::{self, High, Low, Medium};
+use super::{Volumes, access};
+
+/// The rules that a Compose file cannot answer.
+pub const NOT_CHECKED: [&str; 7] = [
+    "whether images have valid signatures",
+    "whether images are recent, have few packages, and no build tools",
+    "whether the layers of images contain passwords",
+    "whether the host's network is apart from that of the containers",
+    "whether the host's system and orc are up to date",
+    "whether sensitive services have their own machine",
+    "whether SELinux or a similar system is active",
+];
+
+/// Mounts of the first three, of anything in them, and of anything that contains one of the list.
+const HOST_DIRECTORIES: [&str; 8] = [
+    "/dev", "/proc", "/sys", "/boot", "/etc", "/root", "/run", "/var/run",
+];
+/// The last words of names of variables that hold secrets.
+const SECRET_WORDS: [&str; 9] = [
+    "PASSWORD",
+    "PASSWD",
+    "PASS",
+    "PASSPHRASE",
+    "SECRET",
+    "TOKEN",
+    "KEY",
+    "APIKEY",
+    "CREDENTIALS",
+];
+
+pub(super) struct Subject<'a> {
+    pub(super) service: &'a Service,
+    pub(super) networks: Vec<&'a Network>,
+    pub(super) volume: Volumes<'a>,
+}
+
+pub(super) struct Rule {
+    pub(super) name: &'static str,
+    pub(super) risk: Risk,
+    pub(super) message: &'static str,
+    pub(super) fix: &'static str,
+    /// Returns the attributes that break the rule.
+    pub(super) find: fn(&Subject<'_>) -> Vec<String>,
+}
+
+pub(super) const RULES: [Rule; 16] = [
+    Rule {
+        name: "privileged",
+        risk: High,
+        message: "it can do everything that root on the host can",
+        fix: "privileged: false",
+        find: |it| it.with_access(&["privileged", "pre_start", "post_start", "pre_stop"]),
+    },
+    Rule {
+        name: "unconfined",
+        risk: High,
+        message: "it can use parts of the kernel that let containers escape",
+        fix: "security_opt: [no-new-privileges]",
+        find: |it| it.with_access(&["security_opt"]),
+    },
+    Rule {
+        name: "added-capabilities",
+        risk: High,
+        message: "it has capabilities that reach beyond the container",
+        fix: "cap_add: []   # or only such as CHOWN, SETUID, SETGID, NET_BIND_SERVICE",
+        find: |it| it.with_access(&["cap_add"]),
+    },
+    Rule {
+        name: "host-mount",
+        risk: High,
+        message: "it sees the system of the host",
+        fix: "volumes: [\"/srv/only-what-it-needs:/data:ro\"]",
+        find: |it| {
+            it.mounts(|source| {
+                let is_below = HOST_DIRECTORIES[..3]
+                    .iter()
+                    .any(|directory| source.starts_with(directory));
+                is_below
+                    || HOST_DIRECTORIES
+                        .iter()
+                        .any(|directory| Path::new(directory).starts_with(source))
+            })
+        },
+    },
+    Rule {
+        name: "engine-socket",
+        risk: High,
+        message: "it sees all containers; with Docker's own socket or full access, it controls the host",
+        fix: "use_api_socket: false   # and remove the mount of the socket",
+        find: |it| {
+            [
+                it.mounts(|source| compose_spec::is_engine_socket(&source.to_string_lossy())),
+                it.with_access(&["use_api_socket"]),
+            ]
+            .concat()
+        },
+    },
+    Rule {
+        name: "host-network",
+        risk: High,
+        message: "it reaches all that listens on the host, or in a container of another stack",
+        fix: "ports: [\"8080:8080\"]   # in place of `network_mode`",
+        find: |it| it.with_access(&["network_mode"]),
+    },
+    Rule {
+        name: "host-namespace",
+        risk: High,
+        message: "it shares processes, memory or names with the host, or with a container of another stack",
+        fix: "# remove the attribute",
+        find: |it| it.with_access(&["pid", "ipc", "uts", "cgroup", "userns_mode"]),
+    },
+    Rule {
+        name: "password-in-variable",
+        risk: High,
+        message: "its value is visible to all who can inspect the service or its image, and often reaches logs",
+        fix: "secrets: [password]   # and read /run/secrets/password; many images take NAME_FILE",
+        find: |it| {
+            let arguments = it
+                .service
+                .build
+                .iter()
+                .flat_map(|build| &build.args)
+                .map(|pair| ("build.args", pair));
+            let all = it
+                .service
+                .environment
+                .iter()
+                .map(|pair| ("environment", pair))
+                .chain(arguments);
+            let secret = all.filter(|(_, (name, value))| {
+                value.as_ref().is_some_and(|value| is_secret(name, value))
+            });
+            secret
+                .map(|(list, (name, _))| format!("{list}.{name}"))
+                .collect()
+        },
+    },
+    Rule {
+        name: "wide-device",
+        risk: Medium,
+        message: "it gets a whole group of devices, or may create their files",
+        fix: "devices: [\"/dev/ttyUSB0:/dev/ttyUSB0:rw\"]   # one device; `r` if it only reads",
+        find: |it| {
+            let is_wide = |device: &Device| {
+                device.source.starts_with('/')
+                    && (Path::new(&device.source).is_dir()
+                        || device
+                            .permissions
+                            .as_ref()
+                            .is_none_or(|access| access.contains('m')))
+            };
+            let rules = it
+                .service
+                .device_cgroup_rules
+                .iter()
+                .map(|rule| rule.contains('*') || rule.starts_with('a'));
+            [
+                items("devices", it.service.devices.iter().map(is_wide)),
+                items("device_cgroup_rules", rules),
+            ]
+            .concat()
+        },
+    },
+    Rule {
+        name: "root-user",
+        risk: Medium,
+        message: "it runs as root unless its image says otherwise; on an engine of root, that is root of the host",
+        fix: "user: \"65534:65534\"",
+        find: |it| {
+            let user = it
+                .service
+                .user
+                .as_deref()
+                .and_then(|user| user.split(':').next())
+                .unwrap_or_default();
+            when(
+                "user",
+                user.is_empty() || user == "root" || user.parse() == Ok(0_u32),
+            )
+        },
+    },
+    Rule {
+        name: "default-capabilities",
+        risk: Medium,
+        message: "it keeps capabilities that most programs do not need",
+        fix: "cap_drop: [ALL]",
+        find: |it| {
+            when(
+                "cap_drop",
+                !it.service
+                    .cap_drop
+                    .iter()
+                    .any(|name| name.eq_ignore_ascii_case("all")),
+            )
+        },
+    },
+    Rule {
+        name: "unpinned-image",
+        risk: Medium,
+        message: "the tag can move to another program",
+        fix: "image: NAME@sha256:DIGEST   # `orc config --resolve-image-digests` prints it",
+        find: |it| {
+            let is_local =
+                it.service.build.is_some() || it.service.pull_policy.as_deref() == Some("never");
+            when(
+                "image",
+                !is_local
+                    && it
+                        .service
+                        .image
+                        .as_ref()
+                        .is_some_and(|image| !image.contains("sha256:") && image != "orc/demo"),
+            )
+        },
+    },
+    Rule {
+        name: "no-limits",
+        risk: Medium,
+        message: "it can use all memory or all processors of the host",
+        fix: "deploy: {resources: {limits: {memory: 256M, cpus: 1}}}",
+        find: |it| {
+            let limits = it
+                .service
+                .deploy
+                .as_ref()
+                .and_then(|deploy| deploy.resources.as_ref()?.limits.as_ref());
+            let ResourceLimits { memory, cpus, .. } = limits.cloned().unwrap_or_default();
+            let has_cpus = cpus.or(it.service.cpus).is_some_and(|cpus| cpus > 0.0)
+                || it.service.cpu_quota > Some(0);
+            let has_memory = memory
+                .or(it.service.mem_limit)
+                .is_some_and(|bytes| bytes.0 > 0);
+            when("deploy.resources.limits", !has_memory || !has_cpus)
+        },
+    },
+    Rule {
+        name: "writable-root",
+        risk: Low,
+        message: "an intruder can change its programs",
+        fix: "read_only: true   # with `tmpfs: [/tmp]` for temporary files",
+        find: |it| when("read_only", !it.service.read_only),
+    },
+    Rule {
+        name: "open-network",
+        risk: Low,
+        message: "it publishes no port, but can connect to other hosts",
+        fix: "networks: [back]   # with `internal: true` on that network; or `network_mode: none`",
+        find: |it| {
+            when(
+                "networks",
+                it.service.ports.is_empty() && it.networks.iter().any(|network| !network.internal),
+            )
+        },
+    },
+    Rule {
+        name: "local-logs",
+        risk: Low,
+        message: "its logs stay on the host, where an intruder can change them",
+        fix: "logging: {driver: syslog, options: {syslog-address: \"udp://logs.example.org:514\"}}",
+        find: |it| {
+            let is_sent = it.service.logging.as_ref().is_some_and(|logging| {
+                match logging.driver.as_deref() {
+                    None | Some("json-file" | "local" | "none" | "journald") => false,
+                    Some("syslog") => logging
+                        .options
+                        .get("syslog-address")
+                        .is_some_and(|address| !address.starts_with("unix")),
+                    Some(_) => true,
+                }
+            });
+            when("logging", !is_sent)
+        },
+    },
+];
+
+impl Subject<'_> {
+    /// Returns those of the attributes that give access to the host.
+    fn with_access(&self, attributes: &[&str]) -> Vec<String> {
+        let all = access::privileges(self.service)
+            .into_iter()
+            .chain(access::host_objects(self.service, Path::new("/")));
+        all.filter(|(name, is_used)| *is_used && attributes.contains(name))
+            .map(|(name, _)| name.to_owned())
+            .collect()
+    }
+
+    /// Returns the mounts whose path on the host matches.
+    fn mounts(&self, matches: impl Fn(&Path) -> bool) -> Vec<String> {
+        let sources =
+            self.service
+                .volumes
+                .iter()
+                .map(|mount| match (mount.kind, mount.source.as_ref()?) {
+                    (MountKind::Bind, source) => Some(source),
+                    (MountKind::Volume, key) => (self.volume)(key)?
+                        .driver_opts
+                        .get("device")
+                        .filter(|_| (self.volume)(key).is_some_and(is_bound)),
+                    _ => None,
+                });
+        items(
+            "volumes",
+            sources.map(|source| source.is_some_and(|source| matches(&without_dots(source)))),
+        )
+    }
+}
+
+fn is_bound(volume: &compose_spec::Volume) -> bool {
+    volume
+        .driver_opts
+        .get("o")
+        .is_some_and(|options| options.contains("bind"))
+}
+
+fn without_dots(path: &str) -> PathBuf {
+    let mut clean = PathBuf::new();
+    Path::new(path).components().for_each(|part| {
+        if part == Component::ParentDir {
+            _ = clean.pop()
+        } else {
+            clean.push(part)
+        }
+    });
+    clean
+}
+
+fn when(attribute: &str, is_broken: bool) -> Vec<String> {
+    Vec::from_iter(is_broken.then(|| attribute.to_owned()))
+}
+
+fn items(list: &str, are_broken: impl Iterator<Item = bool>) -> Vec<String> {
+    are_broken
+        .enumerate()
+        .filter(|(_, is_broken)| *is_broken)
+        .map(|(index, _)| format!("{list}.{index}"))
+        .collect()
+}
+
+fn is_secret(name: &str, value: &str) -> bool {
+    let name = name.to_uppercase();
+    let last = name.rsplit(['_', '-', '.']).next().unwrap_or_default();
+    let is_named =
+        (SECRET_WORDS.contains(&last) || last.ends_with("PASSWORD")) && !name.contains("PUBLIC");
+    let is_setting = value.is_empty()
+        || value.starts_with('/')
+        || ["0", "1", "yes", "no", "true", "false"].contains(&value.to_lowercase().as_str());
+    let login = value
+        .split_once("://")
+        .and_then(|(_, rest)| rest.split('/').next()?.rsplit_once('@'));
+    is_named && !is_setting || login.is_some_and(|(login, _)| login.contains(':'))
+}

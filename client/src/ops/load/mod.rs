@@ -1,0 +1,134 @@
+//! Loads images from a file. A SIF or a squashfs becomes an archive on its way, so the engine only reads archives.
+
+mod launch;
+mod sif;
+mod squashfs;
+
+use std::fs::File;
+use std::io::{self, BufWriter, Read, Seek, Write};
+use std::path::Path;
+
+use api::limits::CHUNK_BYTES;
+use api::node::{Image, ImageBytes};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::Client;
+use crate::failure::{Context, Failure, Outcome};
+use crate::limits::{ARCHIVE_QUEUE, SQUASHFS_BYTES};
+use crate::report::Report;
+
+/// The reader of a squashfs calls itself for each level of directories.
+const STACK_BYTES: usize = 256 << 20;
+
+/// Loads the images of a file, or else of standard input. `name` is for a SIF or a squashfs, which has none.
+pub async fn load(
+    client: &mut Client,
+    path: Option<&Path>,
+    name: Option<&str>,
+    output: &dyn Report,
+) -> Outcome<Vec<Image>> {
+    let shown = path.map_or("the input".to_owned(), |path| {
+        format!("`{}`", path.display())
+    });
+    let doing = || format!("cannot load {shown}");
+    let stdin = || {
+        std::os::fd::AsFd::as_fd(&io::stdin())
+            .try_clone_to_owned()
+            .map(File::from)
+    };
+    let (mut file, mut head) = (
+        path.map_or_else(stdin, File::open).doing(doing)?,
+        Vec::new(),
+    );
+    (&file)
+        .take(sif::HEADER_BYTES)
+        .read_to_end(&mut head)
+        .doing(doing)?;
+    let is_sif = sif::is_header(&head);
+    if !is_sif && !head.starts_with(b"hsqs") {
+        if name.is_some() {
+            return Err(Failure::new(format!("{shown} is not a SIF or a squashfs"))
+                .hint("leave out `--tag`; an archive contains the names of its images"));
+        }
+        return send(client, &doing(), move |to| {
+            io::copy(&mut head.chain(file), to).map(drop)
+        })
+        .await;
+    }
+    if !file.metadata().doing(doing)?.is_file() {
+        file = spool(head.chain(file)).doing(doing)?;
+    }
+    let source = match is_sif {
+        true => sif::read(&file).map_err(|failure| failure.while_doing(&doing()))?,
+        false => squashfs::Source::default(),
+    };
+    if source.has_others {
+        output.warning(&format!(
+            "{shown} also has an overlay or a data partition, which is not loaded"
+        ));
+    }
+    let tag = if is_sif { "sif" } else { "squashfs" };
+    let name = name.map(str::to_owned).or_else(|| default_name(path?, tag));
+    send(client, &doing(), move |to| {
+        source.write_archive(&file, name, to)
+    })
+    .await
+}
+
+fn spool(pipe: impl Read) -> io::Result<File> {
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut pipe.take(SQUASHFS_BYTES), &mut file)?;
+    file.rewind().map(|()| file)
+}
+
+/// Names an image after its file. The tag is not `latest`, which would replace an image from a registry.
+fn default_name(path: &Path, tag: &str) -> Option<String> {
+    let stem = path.file_stem()?.to_string_lossy().to_lowercase();
+    let words = stem.split(|c: char| !c.is_ascii_alphanumeric());
+    let name = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+    (!name.is_empty()).then(|| format!("{name}:{tag}"))
+}
+
+/// Loads the archive that `write` creates on another thread.
+pub(super) async fn send(
+    client: &mut Client,
+    doing: &str,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+) -> Outcome<Vec<Image>> {
+    let ((parts, archive), (report, mut written)) =
+        (mpsc::channel(ARCHIVE_QUEUE), oneshot::channel());
+    let thread = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(move || {
+            let mut to = BufWriter::with_capacity(CHUNK_BYTES, Parts(parts));
+            // The result must be there before the engine sees the end of the archive.
+            let _ = report.send(write(&mut to).and_then(|()| to.flush()));
+        });
+    thread.doing(|| doing.to_owned())?;
+    let loaded = client.load_images(ReceiverStream::new(archive)).await;
+    match written.try_recv() {
+        // If the engine has closed the connection, its reply contains the reason.
+        Ok(Err(error)) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Failure::new(doing).because(&error))
+        }
+        _ => loaded,
+    }
+}
+
+struct Parts(mpsc::Sender<ImageBytes>);
+
+impl Write for Parts {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let data = bytes[..bytes.len().min(CHUNK_BYTES)].to_vec();
+        let count = data.len();
+        self.0
+            .blocking_send(ImageBytes { data })
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! Restores the files and images of a bundle.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dockerfile::IgnoreFile;
+use sha2::{Digest, Sha256};
+
+use super::{CHECKED_FROM, CHECKSUM, FILES, INDEX, Index, Shown, VERSION};
+use crate::Client;
+use crate::failure::{Context, Failure, Outcome};
+use crate::files::read_at_most;
+use crate::limits::DESCRIPTION_BYTES;
+use crate::progress::{Board, Status};
+use crate::remote::files;
+use crate::report::Report;
+
+/// Holds the files until the images are loaded. After a crash, the next attempt replaces it.
+const PARTIAL: &str = ".orc-bundle.partial";
+
+/// Checks the whole bundle before it changes anything. Without `force`, it replaces no file that differs.
+pub async fn extract(
+    client: &mut Client,
+    bundle: &Path,
+    directory: &Path,
+    force: bool,
+    output: &dyn Report,
+) -> Outcome<Index> {
+    let label = bundle.display().to_string();
+    let board = Arc::new(Board::new(output.progress(), [label.as_str()].into_iter()));
+    let doing = || format!("cannot extract `{label}`");
+    let (partial, is_new) = (directory.join(PARTIAL), !directory.exists());
+    let work = async {
+        let file = File::open(bundle).doing(doing)?;
+        let shown = |from, text| Shown::new(file.try_clone()?, from, (&board, bundle), text);
+        board.show(&label, "checking", String::new(), Status::Working);
+        let expected = next(
+            &mut tar::Archive::new(&file).entries().doing(doing)?,
+            CHECKSUM,
+        )
+        .and_then(|entry| read_at_most(entry, 64));
+        let expected = expected.map_err(|_| {
+            Failure::new(format!("`{label}` is not a bundle"))
+                .hint("write one with `orc bundle -o FILE`")
+        })?;
+        if shown(CHECKED_FROM, "checking")
+            .doing(doing)?
+            .checksum()
+            .await
+            .doing(doing)?
+            .as_bytes()
+            != expected
+        {
+            return Err(Failure::new(format!(
+                "`{label}` is damaged or incomplete; nothing was changed"
+            ))
+            .hint("copy it again"));
+        }
+        let (index, images_from) = unpack(&file, &partial).doing(doing)?;
+        let moves = plan(&partial, directory, force)?;
+        if !index.images.is_empty() {
+            let mut images = shown(images_from, "loading").doing(doing)?;
+            crate::ops::load::send(client, &doing(), move |to| {
+                io::copy(&mut images, to).map(drop)
+            })
+            .await?;
+        }
+        for path in &moves {
+            fs::rename(partial.join(path), directory.join(path))
+                .doing(|| format!("cannot write `{}`", directory.join(path).display()))?;
+        }
+        let plural = if index.images.len() == 1 { "" } else { "s" };
+        board.show(
+            &label,
+            "extracted",
+            format!("{} image{plural}", index.images.len()),
+            Status::Done,
+        );
+        Ok(index)
+    };
+    let shown = async {
+        work.await
+            .inspect_err(|_| board.show(&label, "failed", String::new(), Status::Failed))
+    };
+    let result = board.during(shown).await;
+    // Both may be missing.
+    let _ = fs::remove_dir_all(&partial);
+    if is_new && result.is_err() {
+        let _ = fs::remove_dir(directory);
+    }
+    result
+}
+
+fn next<'a, R: Read>(
+    entries: &mut tar::Entries<'a, R>,
+    name: &str,
+) -> io::Result<tar::Entry<'a, R>> {
+    let entry = entries
+        .next()
+        .transpose()?
+        .filter(|entry| *entry.path_bytes() == *name.as_bytes());
+    entry.ok_or_else(|| io::Error::other(format!("it has no `{name}`")))
+}
+
+/// Returns the index, and the position of the images.
+fn unpack(mut file: &File, partial: &Path) -> io::Result<(Index, u64)> {
+    file.rewind()?;
+    let mut archive = tar::Archive::new(file);
+    let mut entries = archive.entries()?;
+    next(&mut entries, CHECKSUM)?;
+    let index: serde_json::Value = serde_json::from_slice(&read_at_most(
+        next(&mut entries, INDEX)?,
+        DESCRIPTION_BYTES,
+    )?)?;
+    if index["version"] != VERSION {
+        return Err(io::Error::other("a newer orc has written it"));
+    }
+    let files = next(&mut entries, FILES)?;
+    let end = files.raw_file_position() + files.size().next_multiple_of(512);
+    let _ = fs::remove_dir_all(partial);
+    fs::create_dir_all(partial)?;
+    // It creates nothing outside the directory, no devices, and no set-id bits.
+    tar::Archive::new(files).unpack(partial)?;
+    Ok((serde_json::from_value(index)?, end))
+}
+
+/// Returns the paths to move. A directory that is new moves as a whole.
+fn plan(partial: &Path, directory: &Path, force: bool) -> Outcome<Vec<PathBuf>> {
+    let doing = || format!("cannot compare the files in `{}`", directory.display());
+    let (mut moves, mut conflicts) = (Vec::<PathBuf>::new(), Vec::new());
+    for (path, new) in files::list(partial, &IgnoreFile::default())
+        .doing(doing)?
+        .into_iter()
+        .skip(1)
+    {
+        let target = directory.join(&path);
+        match target.symlink_metadata() {
+            _ if moves.last().is_some_and(|parent| path.starts_with(parent)) => {}
+            Ok(old) if old.is_dir() != new.is_dir() => {
+                return Err(Failure::new(format!(
+                    "`{}` is a directory either here or in the bundle, but not in both",
+                    target.display()
+                ))
+                .hint("move it away, or extract to another directory"));
+            }
+            Ok(old)
+                if old.is_dir()
+                    || identity(&target, &old).doing(doing)?
+                        == identity(&partial.join(&path), &new).doing(doing)? => {}
+            Ok(_) if !force => conflicts.push(target.display().to_string()),
+            _ => moves.push(path),
+        }
+    }
+    match conflicts.is_empty() {
+        true => Ok(moves),
+        false => Err(Failure::new(
+            "some files differ from those in the bundle; nothing was changed",
+        )
+        .causes(conflicts.into_iter().take(20))
+        .hint("replace them with `--force`; all other files stay")),
+    }
+}
+
+/// Returns the target of a link, and the digest of a file.
+fn identity(path: &Path, found: &Metadata) -> io::Result<(Option<PathBuf>, Vec<u8>)> {
+    let mut hash = Sha256::new();
+    if found.is_file() {
+        io::copy(&mut File::open(path)?, &mut hash)?;
+    }
+    Ok((path.read_link().ok(), hash.finalize().to_vec()))
+}

@@ -1,0 +1,122 @@
+//! `orc audit`: checks a file or a running stack against rules for safety.
+
+use anstyle::AnsiColor;
+use serde_json::json;
+
+use super::ps::Format;
+use crate::global::Global;
+use crate::output::{Output, paint};
+use crate::project;
+use client::Client;
+use client::audit::{self, ACCEPT, Finding, NOT_CHECKED, Risk};
+use client::failure::{Failure, Outcome};
+
+/// The exit code if there are findings. Errors have 1.
+const HAS_FINDINGS: u8 = 2;
+
+/// Flags of `orc audit`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Check the stack as it runs; `-p NAME` without `-f` does so too
+    #[arg(long)]
+    running: bool,
+    /// Exit with code 2 for findings of this risk or a higher one
+    #[arg(long, value_name = "RISK", value_parser = ["low", "medium", "high"], default_value = "low")]
+    fail_on: String,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let findings = if args.running || global.project_name.is_some() && global.files.is_empty() {
+        let name = project::stack(global, output)?.name;
+        let mut client = Client::connect(&global.dirs()?).await?;
+        let missing = || {
+            Failure::new(format!("stack `{name}` is not running"))
+                .hint("check its file with `orc -f FILE audit`")
+        };
+        let view = client.stack(&name).await?.ok_or_else(missing)?;
+        audit::of_stack(&mut client, &view).await?
+    } else {
+        audit::of_files(&project::load_briefly(
+            &project::request(global, &[])?,
+            output,
+        )?)?
+    };
+    match args.format {
+        Format::Json => {
+            output.line(&json!({"Findings": findings, "NotChecked": NOT_CHECKED}).to_string())
+        }
+        Format::Table => print(&findings, output),
+    }
+    let fails = |finding: &Finding| {
+        [Risk::Low, Risk::Medium, Risk::High]
+            .into_iter()
+            .any(|risk| look(risk).0 == args.fail_on && finding.risk >= risk)
+    };
+    match findings
+        .iter()
+        .any(|finding| finding.accepted.is_none() && fails(finding))
+    {
+        true => Err(Failure::Exit(HAS_FINDINGS)),
+        false => Ok(()),
+    }
+}
+
+fn look(risk: Risk) -> (&'static str, AnsiColor) {
+    match risk {
+        Risk::High => ("high", AnsiColor::Red),
+        Risk::Medium => ("medium", AnsiColor::Yellow),
+        Risk::Low => ("low", AnsiColor::Blue),
+    }
+}
+
+/// Lists the places of each rule together. It quotes no line, because that could hold a password.
+fn print(findings: &[Finding], output: &Output) {
+    let place = |finding: &Finding| {
+        let line = finding
+            .file
+            .as_ref()
+            .zip(finding.line)
+            .map(|(file, line)| format!("{file}:{line}: "));
+        format!(
+            "{}{}.{}",
+            line.unwrap_or_default(),
+            finding.service,
+            finding.attribute
+        )
+    };
+    let (mut open, accepted): (Vec<_>, Vec<_>) = findings
+        .iter()
+        .partition(|finding| finding.accepted.is_none());
+    open.sort_by_key(|finding| (std::cmp::Reverse(finding.risk), finding.rule));
+    for same in open.chunk_by(|one, other| one.rule == other.rule) {
+        let (first, (risk, color)) = (same[0], look(same[0].risk));
+        output.painted_line(
+            &paint(risk, color, output.color()),
+            &format!(" {}: {}", first.rule, first.message),
+        );
+        same.iter()
+            .for_each(|finding| output.line(&format!("  {}", place(finding))));
+        output.line(&format!("  fix: {}", first.fix));
+        output.line("");
+    }
+    for finding in &accepted {
+        output.line(&format!(
+            "accepted {}: {}: {}",
+            finding.rule,
+            place(finding),
+            finding.accepted.as_deref().unwrap_or_default()
+        ));
+    }
+    output.line("not checked:");
+    NOT_CHECKED
+        .iter()
+        .for_each(|text| output.line(&format!("  {text}")));
+    output.line("");
+    output.line(&match open.len() {
+        0 => "no findings".to_owned(),
+        count => format!("{count} finding{}; to accept one, give its service `deploy: {{labels: {{{ACCEPT}RULE: REASON}}}}`", if count == 1 { "" } else { "s" }),
+    });
+}

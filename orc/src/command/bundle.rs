@@ -1,0 +1,98 @@
+//! `orc bundle`: carries a project and its images to a site without a network.
+
+use std::path::PathBuf;
+
+use crate::global::Global;
+use crate::output::Output;
+use crate::project;
+use client::Client;
+use client::failure::Outcome;
+use client::ops::offline::{self, Index, Options};
+
+/// Flags of `orc bundle`.
+#[derive(Debug, clap::Args)]
+#[command(subcommand_negates_reqs = true)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// File to write
+    #[arg(short, long, value_name = "FILE", required = true)]
+    output: Option<PathBuf>,
+    /// Include `.env`, environment files and the files of secrets
+    #[arg(long)]
+    with_secrets: bool,
+    /// Use the images that were built before
+    #[arg(long)]
+    no_build: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Restore the files of a bundle, and load its images
+    Extract {
+        /// Replace files that differ
+        #[arg(long)]
+        force: bool,
+        /// The bundle
+        bundle: PathBuf,
+        /// Directory for the files
+        directory: PathBuf,
+    },
+}
+
+pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let mut client = Client::connect(&global.dirs()?).await?;
+    if let Some(Command::Extract {
+        force,
+        bundle,
+        directory,
+    }) = &args.command
+    {
+        let index = offline::extract(&mut client, bundle, directory, *force, output).await?;
+        list_missing(
+            "The stack needs these, which are not in the bundle:",
+            &index,
+            output,
+        );
+        let (directory, flags) = (
+            PathBuf::from_iter(directory.iter().chain(&index.directory)),
+            index.flags.iter().map(|flag| format!(" {flag}")),
+        );
+        output.line(&format!(
+            "Start it in `{}` with `orc{} up -d`.",
+            directory.display(),
+            String::from_iter(flags)
+        ));
+        return Ok(());
+    }
+    let options = Options {
+        output: args.output.clone().unwrap_or_default(),
+        with_secrets: args.with_secrets,
+        no_build: args.no_build,
+    };
+    let index = offline::create(
+        &mut client,
+        project::request(global, &[])?,
+        &options,
+        output,
+    )
+    .await?;
+    list_missing("The other side must supply these:", &index, output);
+    Ok(())
+}
+
+fn list_missing(title: &str, index: &Index, output: &Output) {
+    if !index.missing.is_empty() {
+        output.line(title);
+    }
+    let width = index
+        .missing
+        .iter()
+        .map(|(name, _)| name.chars().count())
+        .max()
+        .unwrap_or(0);
+    index
+        .missing
+        .iter()
+        .for_each(|(name, reason)| output.line(&format!("  {name:width$}   {reason}")));
+}

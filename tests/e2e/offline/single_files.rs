@@ -1,0 +1,113 @@
+//! `orc image load` with the images of Apptainer and enroot.
+
+use crate::support::{Machine, conda};
+
+#[test]
+fn a_sif_of_redis_answers_as_a_service() {
+    let machine = Machine::with_images("sif");
+    machine.run("image pull redis:7").ok();
+    machine.run("image save -o redis.tar redis:7").ok();
+    machine.run("image rm redis:7").ok();
+    let build = "apptainer --quiet build --mksquashfs-args '-comp gzip -Xcompression-level 1' redis.sif docker-archive:redis.tar";
+    machine
+        .shell(&format!(
+            "PATH='{}':$PATH HOME=$PWD APPTAINER_CACHEDIR=$PWD APPTAINER_TMPDIR=$PWD {build}",
+            conda(&["apptainer"]).display()
+        ))
+        .ok();
+    machine
+        .run("image load -i redis.sif")
+        .exits(0)
+        .says("loaded redis:sif");
+    machine.compose("services: {cache: {image: 'redis:sif', healthcheck: {test: redis-cli ping, interval: 200ms}}}");
+    machine.run("up -d --wait").ok();
+    machine
+        .run("exec -T cache redis-cli incr visits")
+        .exits(0)
+        .says("1");
+    machine
+        .run("exec -T cache redis-cli save")
+        .exits(0)
+        .says("OK");
+
+    machine.shell("head -c 1000000 redis.sif >short.sif").ok();
+    machine
+        .run("image load -i short.sif")
+        .exits(1)
+        .says("truncated");
+    // Real encryption needs devices of the kernel, so this only changes the type of the root's file system.
+    let mut sif = std::fs::read(machine.work().join("redis.sif")).expect("it exists");
+    let root = (4096..)
+        .step_by(585)
+        .find(|at| sif[*at..].starts_with(&[4, 0x40]))
+        .expect("it has a root");
+    sif[root + 201] = 5;
+    std::fs::write(machine.work().join("secret.sif"), sif).expect("write it");
+    machine
+        .run("image load -i secret.sif")
+        .exits(1)
+        .says("encrypted");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_squashfs_keeps_its_files_its_command_and_its_variables() {
+    skip::unless_installed(&["mksquashfs"]);
+    let machine = Machine::with_images("squashfs");
+    machine
+        .compose("services: {cache: {image: 'redis:7'}}")
+        .run("up -d")
+        .ok();
+    machine.run("export cache -o root.tar").ok();
+    machine.run("down -v").ok();
+    machine.shell("mkdir root && tar -xf root.tar -C root").ok();
+    machine
+        .file("root/etc/rc", "exec redis-server --port \"$PORT\" \"$@\"")
+        .file("root/etc/environment", "PORT=7000");
+    machine
+        .shell("mksquashfs root My_Redis.sqsh -comp lzo -Xalgorithm lzo1x_1 -noD -quiet")
+        .ok();
+    machine
+        .run("image load -i My_Redis.sqsh")
+        .exits(0)
+        .says("loaded my-redis:squashfs");
+    machine.compose("services: {cache: {image: 'my-redis:squashfs', healthcheck: {test: redis-cli -p $$PORT ping, interval: 200ms}}}");
+    machine.run("up -d --wait").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn each_compression_gives_the_same_files_and_bad_files_give_errors() {
+    skip::unless_installed(&["mksquashfs"]);
+    let machine = Machine::new("squashfs-kinds");
+    let files = "mkdir -p root/d && cd root/d && seq 100000 >long && ln long hard && ln -s long soft && : >empty && truncate -s 1M holes && echo x >>holes";
+    machine
+        .shell(&format!(
+            "{files} && echo a >$(printf %0200d 1) && chmod 4750 long"
+        ))
+        .ok();
+    let orc = machine.orc_path();
+    machine.compose("services: {app: {image: 'plain:1', command: none}}");
+    for compression in ["gzip", "zstd", "xz", "lzo", "lz4"] {
+        machine.shell(&format!(
+            "set -e; rm -rf copy; mksquashfs root a.sqsh -noappend -all-root -quiet -comp {compression}; cat a.sqsh | {orc} image load -t plain:1
+             {orc} create --force-recreate; {orc} cp -a app:/d copy; diff -r root/d copy; test -L copy/soft"
+        )).ok();
+    }
+    machine.shell("head -c 3000 a.sqsh >short; { head -c 60 a.sqsh; tail -c +61 a.sqsh | tr '\\0-\\376' '\\1-\\377'; } >damaged").ok();
+    machine
+        .shell("truncate -s 1G root/zeros && mksquashfs root bomb -quiet")
+        .ok();
+    for (file, message) in [
+        ("short", "truncated"),
+        ("damaged", "damaged"),
+        ("bomb", "exceed 256.0 MiB"),
+        ("compose.yaml -t a", "not a SIF"),
+    ] {
+        machine
+            .run(&format!("image load -i {file}"))
+            .exits(1)
+            .says(message);
+    }
+    machine.leaves_nothing();
+}
