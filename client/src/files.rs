@@ -38,6 +38,17 @@ impl DiskFiles {
     }
 }
 
+/// Returns the way from a directory to a path: `data`, `../shared`.
+pub fn relative(path: &Path, base: &Path) -> String {
+    let common = path.iter().zip(base).take_while(|(a, b)| a == b).count();
+    let mut way: PathBuf = base.iter().skip(common).map(|_| "..").collect();
+    way.extend(path.iter().skip(common));
+    match way.as_os_str().is_empty() {
+        true => ".".to_owned(),
+        false => way.display().to_string(),
+    }
+}
+
 impl compose_spec::Files for DiskFiles {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         if path == Path::new("-") {

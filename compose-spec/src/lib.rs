@@ -135,6 +135,7 @@ mod request;
 mod support;
 mod yaml;
 
+pub use canonical::short_syntax::clean_path;
 pub use check::lint::is_engine_socket;
 pub use check::preflight::cpu_numbers;
 #[expect(deprecated)]

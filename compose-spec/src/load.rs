@@ -52,6 +52,7 @@ pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
         add_origins(finding, &origins);
         add_include_chain(finding, &mut loader.included_from);
     }
+    loaded.fixed_paths = loader.origins.fixed.take();
     loaded.sources = loader.sources;
     hide_files_outside(&mut loaded, request, files);
     loaded

@@ -88,6 +88,8 @@ pub struct Loaded {
     pub unstartable: Vec<Diagnostic>,
     /// The values that lack a variable, or an optional environment file.
     pub unset: Vec<Unset>,
+    /// The paths of the host that the files give as absolute ones or with `~`. They do not move with the project.
+    pub fixed_paths: BTreeSet<PathBuf>,
     /// The project before services were selected; `None` if no build refers to a service or network.
     pub(crate) unselected: Option<Project>,
     /// The merged files, used only for their locations.

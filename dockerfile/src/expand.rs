@@ -37,7 +37,7 @@ pub(crate) fn expand(
     Ok(expander.out)
 }
 
-/// Returns the value of a word of the shell; `None` if that needs more than quotes and variables.
+/// Returns the value of a word of the shell; `None` if that needs more than quotes and these variables.
 #[must_use]
 pub fn expand_word(word: &str, variables: &BTreeMap<String, String>) -> Option<String> {
     struct Map<'a>(&'a BTreeMap<String, String>);
@@ -50,7 +50,7 @@ pub fn expand_word(word: &str, variables: &BTreeMap<String, String>) -> Option<S
     Some(
         expand(word, '\\', &Map(variables))
             .ok()
-            .filter(|_| is_plain)?
+            .filter(|found| is_plain && found.undefined.is_empty())?
             .text,
     )
 }

@@ -4,6 +4,7 @@
 #     sbatch job.sh BUNDLE SERVICE [DIRECTORY]
 #
 # DIRECTORY receives the project's files, and keeps what the stack writes to its relative mounts. Put `.env` and secrets there.
+# COMPOSE_PROFILES enables profiles.
 # Images, containers and volumes are on the node's own disk, and go with the job.
 #SBATCH --job-name=orc
 #SBATCH --nodes=1
@@ -30,7 +31,7 @@ trap clean_up EXIT
 trap 'exit 143' TERM
 
 orc bundle extract "$bundle" "$project"
-cd "$project"
+cd "$(find "$project" -name compose.bundle.yaml -printf %h -quit)"
 # bash only handles signals between commands, and in `wait`.
 orc up --exit-code-from "$service" &
 wait $!

@@ -1,6 +1,6 @@
 //! The rules of the audit.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use compose_spec::{Device, MountKind, Network, ResourceLimits, Service};
 
@@ -18,10 +18,23 @@ pub const NOT_CHECKED: [&str; 7] = [
     "whether SELinux or a similar system is active",
 ];
 
-/// Mounts of the first three, of anything in them, and of anything that contains one of the list.
-const HOST_DIRECTORIES: [&str; 8] = [
-    "/dev", "/proc", "/sys", "/boot", "/etc", "/root", "/run", "/var/run",
+/// A container must get nothing in these.
+const HOST_PRIVATE: [&str; 12] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/etc/shadow",
+    "/etc/ssh",
+    "/root/.ssh",
+    "/run/containerd",
+    "/run/podman",
+    "/var/lib/containerd",
+    "/var/lib/docker",
+    "/var/lib/orc",
+    "/var/run/containerd",
 ];
+/// It may get single files in these.
+const HOST_SYSTEM: [&str; 4] = ["/boot", "/run/orc", "/usr/bin", "/var/run/orc"];
 /// The last words of names of variables that hold secrets.
 const SECRET_WORDS: [&str; 9] = [
     "PASSWORD",
@@ -79,13 +92,13 @@ pub(super) const RULES: [Rule; 16] = [
         fix: "volumes: [\"/srv/only-what-it-needs:/data:ro\"]",
         find: |it| {
             it.mounts(|source| {
-                let is_below = HOST_DIRECTORIES[..3]
-                    .iter()
-                    .any(|directory| source.starts_with(directory));
+                let is_below = HOST_PRIVATE.iter().any(|path| source.starts_with(path))
+                    && source != Path::new("/dev/null");
                 is_below
-                    || HOST_DIRECTORIES
+                    || HOST_PRIVATE
                         .iter()
-                        .any(|directory| Path::new(directory).starts_with(source))
+                        .chain(&HOST_SYSTEM)
+                        .any(|path| Path::new(path).starts_with(source))
             })
         },
     },
@@ -107,14 +120,25 @@ pub(super) const RULES: [Rule; 16] = [
         risk: High,
         message: "it reaches all that listens on the host, or in a container of another stack",
         fix: "ports: [\"8080:8080\"]   # in place of `network_mode`",
-        find: |it| it.with_access(&["network_mode"]),
+        find: |it| {
+            [
+                it.with_access(&["network_mode"]),
+                when(
+                    "networks",
+                    it.networks
+                        .iter()
+                        .any(|network| network.name.as_deref() == Some("host")),
+                ),
+            ]
+            .concat()
+        },
     },
     Rule {
         name: "host-namespace",
         risk: High,
-        message: "it shares processes, memory or names with the host, or with a container of another stack",
+        message: "it shares processes, memory, names or mounts with the host, or with a container of another stack",
         fix: "# remove the attribute",
-        find: |it| it.with_access(&["pid", "ipc", "uts", "cgroup", "userns_mode"]),
+        find: |it| it.with_access(&["pid", "ipc", "uts", "cgroup", "userns_mode", "volumes_from"]),
     },
     Rule {
         name: "password-in-variable",
@@ -134,9 +158,8 @@ pub(super) const RULES: [Rule; 16] = [
                 .iter()
                 .map(|pair| ("environment", pair))
                 .chain(arguments);
-            let secret = all.filter(|(_, (name, value))| {
-                value.as_ref().is_some_and(|value| is_secret(name, value))
-            });
+            let secret = all
+                .filter(|(_, (name, value))| is_secret(name, value.as_deref().unwrap_or_default()));
             secret
                 .map(|(list, (name, _))| format!("{list}.{name}"))
                 .collect()
@@ -307,7 +330,9 @@ impl Subject<'_> {
                 });
         items(
             "volumes",
-            sources.map(|source| source.is_some_and(|source| matches(&without_dots(source)))),
+            sources.map(|source| {
+                source.is_some_and(|source| matches(compose_spec::clean_path(source).as_ref()))
+            }),
         )
     }
 }
@@ -317,18 +342,6 @@ fn is_bound(volume: &compose_spec::Volume) -> bool {
         .driver_opts
         .get("o")
         .is_some_and(|options| options.contains("bind"))
-}
-
-fn without_dots(path: &str) -> PathBuf {
-    let mut clean = PathBuf::new();
-    Path::new(path).components().for_each(|part| {
-        if part == Component::ParentDir {
-            _ = clean.pop()
-        } else {
-            clean.push(part)
-        }
-    });
-    clean
 }
 
 fn when(attribute: &str, is_broken: bool) -> Vec<String> {
@@ -346,10 +359,13 @@ fn items(list: &str, are_broken: impl Iterator<Item = bool>) -> Vec<String> {
 fn is_secret(name: &str, value: &str) -> bool {
     let name = name.to_uppercase();
     let last = name.rsplit(['_', '-', '.']).next().unwrap_or_default();
-    let is_named =
-        (SECRET_WORDS.contains(&last) || last.ends_with("PASSWORD")) && !name.contains("PUBLIC");
-    let is_setting = value.is_empty()
-        || value.starts_with('/')
+    let is_named = (SECRET_WORDS.contains(&last)
+        || last.ends_with("PASSWORD")
+        || name.contains("SECRET_KEY_B")
+        || name.ends_with("_PWD"))
+        && !name.contains("PUBLIC");
+    // An empty value counts, because CI often lacks the variable that sets it.
+    let is_setting = value.starts_with('/')
         || ["0", "1", "yes", "no", "true", "false"].contains(&value.to_lowercase().as_str());
     let login = value
         .split_once("://")

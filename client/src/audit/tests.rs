@@ -38,95 +38,97 @@ fn audit(attributes: &str) -> Outcome<Vec<Finding>> {
     of_files(&loaded)
 }
 
+/// A rule, attributes that break it, and similar ones that do not.
+const TABLE: &[(&str, &str, &str)] = &[
+    ("privileged", "privileged: true", "privileged: false"),
+    (
+        "privileged",
+        "post_start: [{command: x, privileged: true}]",
+        "post_start: [{command: x}]",
+    ),
+    (
+        "unconfined",
+        "security_opt: ['seccomp=unconfined']",
+        "security_opt: [no-new-privileges]",
+    ),
+    (
+        "added-capabilities",
+        "cap_add: [SYS_ADMIN]",
+        "cap_add: [cap_chown]",
+    ),
+    (
+        "host-mount",
+        "volumes: ['/:/host:ro']",
+        "volumes: ['/etc/localtime:/etc/localtime:ro']",
+    ),
+    (
+        "host-mount",
+        "volumes: ['/srv/../sys/fs:/x']",
+        "volumes: ['/system:/x', './dev:/y']",
+    ),
+    ("host-mount", "volumes: ['top:/x']", "volumes: ['disk:/x']"),
+    (
+        "engine-socket",
+        "volumes: ['/var/run/docker.sock:/s:ro']",
+        "volumes: ['/run/app.sock:/s']",
+    ),
+    (
+        "engine-socket",
+        "use_api_socket: true",
+        "use_api_socket: false",
+    ),
+    ("host-network", "network_mode: host", "network_mode: none"),
+    ("host-namespace", "pid: host", "ipc: shareable"),
+    (
+        "password-in-variable",
+        "environment: [DB_PASSWORD=x]",
+        "environment: {DB_PASSWORD_FILE: x, ALLOW_EMPTY_PASSWORD: 'yes', TLS_KEY: /k, MONKEY: x}",
+    ),
+    (
+        "password-in-variable",
+        "environment: {DB: 'postgres://u:p@db/x'}",
+        "environment: {DB: 'postgres://u@db:1/a:b@c'}",
+    ),
+    (
+        "password-in-variable",
+        "build: {args: {NPM_TOKEN: x}}",
+        "build: {args: {VERSION: x}}",
+    ),
+    (
+        "wide-device",
+        "devices: [/dev/null]",
+        "devices: ['/dev/null:/dev/null:r']",
+    ),
+    (
+        "wide-device",
+        "device_cgroup_rules: ['c 188:* rw']",
+        "device_cgroup_rules: ['c 188:0 rw']",
+    ),
+    ("root-user", "user: '0:5'", "user: 'app:0'"),
+    (
+        "default-capabilities",
+        "cap_drop: !override [MKNOD]",
+        "cap_drop: !override [all]",
+    ),
+    ("unpinned-image", "image: redis:7", "image: orc/demo"),
+    ("no-limits", "cpus: 0", "cpus: 0.5"),
+    ("no-limits", "mem_limit: 0", "mem_limit: 1g"),
+    ("writable-root", "read_only: false", "read_only: true"),
+    (
+        "open-network",
+        "networks: [open]",
+        "{networks: [open], ports: [80]}",
+    ),
+    (
+        "local-logs",
+        "logging: !override {driver: local}",
+        "logging: !override {driver: fluentd}",
+    ),
+];
+
 #[test]
 fn each_rule_has_a_file_that_breaks_it_and_one_that_does_not() {
-    let table = [
-        ("privileged", "privileged: true", "privileged: false"),
-        (
-            "privileged",
-            "post_start: [{command: x, privileged: true}]",
-            "post_start: [{command: x}]",
-        ),
-        (
-            "unconfined",
-            "security_opt: ['seccomp=unconfined']",
-            "security_opt: [no-new-privileges]",
-        ),
-        (
-            "added-capabilities",
-            "cap_add: [SYS_ADMIN]",
-            "cap_add: [cap_chown]",
-        ),
-        (
-            "host-mount",
-            "volumes: ['/:/host:ro']",
-            "volumes: ['/etc/localtime:/etc/localtime:ro']",
-        ),
-        (
-            "host-mount",
-            "volumes: ['/srv/../sys/fs:/x']",
-            "volumes: ['/system:/x', './dev:/y']",
-        ),
-        ("host-mount", "volumes: ['top:/x']", "volumes: ['disk:/x']"),
-        (
-            "engine-socket",
-            "volumes: ['/var/run/docker.sock:/s:ro']",
-            "volumes: ['/run/app.sock:/s']",
-        ),
-        (
-            "engine-socket",
-            "use_api_socket: true",
-            "use_api_socket: false",
-        ),
-        ("host-network", "network_mode: host", "network_mode: none"),
-        ("host-namespace", "pid: host", "ipc: shareable"),
-        (
-            "password-in-variable",
-            "environment: [DB_PASSWORD=x]",
-            "environment: {DB_PASSWORD_FILE: x, ALLOW_EMPTY_PASSWORD: 'yes', TLS_KEY: /k, MONKEY: x}",
-        ),
-        (
-            "password-in-variable",
-            "environment: {DB: 'postgres://u:p@db/x'}",
-            "environment: {DB: 'postgres://u@db:1/a:b@c'}",
-        ),
-        (
-            "password-in-variable",
-            "build: {args: {NPM_TOKEN: x}}",
-            "build: {args: {VERSION: x}}",
-        ),
-        (
-            "wide-device",
-            "devices: [/dev/null]",
-            "devices: ['/dev/null:/dev/null:r']",
-        ),
-        (
-            "wide-device",
-            "device_cgroup_rules: ['c 188:* rw']",
-            "device_cgroup_rules: ['c 188:0 rw']",
-        ),
-        ("root-user", "user: '0:5'", "user: 'app:0'"),
-        (
-            "default-capabilities",
-            "cap_drop: !override [MKNOD]",
-            "cap_drop: !override [all]",
-        ),
-        ("unpinned-image", "image: redis:7", "image: orc/demo"),
-        ("no-limits", "cpus: 0", "cpus: 0.5"),
-        ("no-limits", "mem_limit: 0", "mem_limit: 1g"),
-        ("writable-root", "read_only: false", "read_only: true"),
-        (
-            "open-network",
-            "networks: [open]",
-            "{networks: [open], ports: [80]}",
-        ),
-        (
-            "local-logs",
-            "logging: !override {driver: local}",
-            "logging: !override {driver: fluentd}",
-        ),
-    ];
-    for (rule, breaks, keeps) in table {
+    for (rule, breaks, keeps) in TABLE.iter().copied() {
         let found = audit(breaks).unwrap();
         assert_eq!(
             Vec::from_iter(found.iter().map(|finding| finding.rule)),
@@ -146,7 +148,7 @@ fn each_rule_has_a_file_that_breaks_it_and_one_that_does_not() {
     assert!(
         RULES
             .iter()
-            .all(|rule| table.iter().any(|(name, ..)| *name == rule.name))
+            .all(|rule| TABLE.iter().any(|(name, ..)| *name == rule.name))
     );
 }
 

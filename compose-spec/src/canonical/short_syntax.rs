@@ -212,7 +212,8 @@ pub(crate) fn mount_target(text: &str) -> String {
 }
 
 /// Removes `.`, `..`, doubled and trailing slashes from a path, like Go's `path.Clean`.
-pub(crate) fn clean_path(path: &str) -> String {
+#[must_use]
+pub fn clean_path(path: &str) -> String {
     let below = path.strip_prefix('/');
     if below
         .unwrap_or(path)

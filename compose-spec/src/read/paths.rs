@@ -1,6 +1,7 @@
 //! Makes relative paths absolute. A path is relative to the project directory of its file, or in an extended file to
 //! that file's directory. So the base depends on the location of the text.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -24,6 +25,8 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origins {
     by_file: BTreeMap<FileId, Origin>,
+    /// See `Loaded::fixed_paths`.
+    pub(crate) fixed: RefCell<BTreeSet<PathBuf>>,
 }
 
 impl Origins {
@@ -48,6 +51,9 @@ impl Origins {
             return text.to_owned();
         };
         let text = expand_home(text, &origin.environment);
+        if is_absolute(&text) {
+            self.fixed.borrow_mut().insert(clean_path(&text).into());
+        }
         match &origin.base {
             Some(base) if !is_absolute(&text) => join(base, &text),
             Some(_) => text,

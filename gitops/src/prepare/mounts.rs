@@ -1,6 +1,7 @@
 //! Replaces relative bind mounts: they become paths in the working directory of the source. Committed files that no
 //! container can change need none, and run on any node.
 
+pub(super) use client::files::relative;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -235,16 +236,5 @@ impl Mounts {
             packing.await.doing(doing)?.doing(doing)?;
         }
         Ok(())
-    }
-}
-
-/// Returns the way from a directory to a path: `data`, `../shared`.
-pub(super) fn relative(path: &Path, base: &Path) -> String {
-    let common = path.iter().zip(base).take_while(|(a, b)| a == b).count();
-    let mut way: PathBuf = base.iter().skip(common).map(|_| "..").collect();
-    way.extend(path.iter().skip(common));
-    match way.as_os_str().is_empty() {
-        true => ".".to_owned(),
-        false => way.display().to_string(),
     }
 }

@@ -39,10 +39,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let view = client.stack(&name).await?.ok_or_else(missing)?;
         audit::of_stack(&mut client, &view).await?
     } else {
-        audit::of_files(&project::load_briefly(
-            &project::request(global, &[])?,
-            output,
-        )?)?
+        let mut request = project::request(global, &[])?;
+        request
+            .profiles
+            .extend(global.profiles.is_empty().then(|| "*".to_owned()));
+        audit::of_files(&project::load_briefly(&request, output)?)?
     };
     match args.format {
         Format::Json => {
@@ -50,14 +51,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         Format::Table => print(&findings, output),
     }
-    let fails = |finding: &Finding| {
-        [Risk::Low, Risk::Medium, Risk::High]
-            .into_iter()
-            .any(|risk| look(risk).0 == args.fail_on && finding.risk >= risk)
+    let least = match args.fail_on.as_str() {
+        "high" => Risk::High,
+        "medium" => Risk::Medium,
+        _ => Risk::Low,
     };
     match findings
         .iter()
-        .any(|finding| finding.accepted.is_none() && fails(finding))
+        .any(|finding| finding.accepted.is_none() && finding.risk >= least)
     {
         true => Err(Failure::Exit(HAS_FINDINGS)),
         false => Ok(()),

@@ -43,8 +43,8 @@ services:
     env_file: app.env
     environment: {WORD: $WORD, PASSED: }
     secrets: [token]
-    volumes: ['.:/app:ro', './data:/data', '/etc/passwd:/host:ro']
-secrets: {token: {file: token}}
+    volumes: ['.:/app:ro', './data:/data', '/etc/passwd:/host:ro', '~/keys:/keys:ro', './data/rows:/rows:ro']
+secrets: {token: {file: token}, unused: {file: old}}
 ";
 
 fn shop(name: &str) -> Machine {
@@ -65,6 +65,9 @@ fn shop(name: &str) -> Machine {
         ("shop/token", "swordfish-4"),
         ("shop/data/rows", "swordfish-5"),
         ("shop/conf/app.conf", "first"),
+        ("shop/old", "swordfish-6"),
+        ("shop/.env.prod", "A=swordfish-7"),
+        ("../keys/id", "swordfish-5"),
     ] {
         machine.file(file, text);
     }
@@ -76,6 +79,8 @@ const BUNDLE: &str = "-f shop/base.yaml -f shop/prod.yaml bundle -o shop.tar";
 #[test]
 fn secrets_and_data_stay_out_unless_asked_for() {
     let (home, site) = (shop("bundle-secrets"), Machine::new("bundle-secrets-site"));
+    home.run("-f shop/base.yaml bundle -o shop/earlier.tar --with-secrets")
+        .ok();
     let listed = home.run(BUNDLE);
     for missing in [
         "./.env",
@@ -100,6 +105,7 @@ fn secrets_and_data_stay_out_unless_asked_for() {
     site.run("bundle extract shop.tar there")
         .exits(0)
         .says("there/shop");
+    site.file("there/shop/data/rows", "");
     let script = "cd there/shop && ORC up -d && ORC exec -T app demo env STAGE && ORC exec -T app demo env WORD && ORC run --rm -T tool && ORC down";
     site.shell(&script.replace("ORC", &site.orc_path()))
         .exits(0)

@@ -158,6 +158,7 @@ mod tests {
             ("#!/bin/sh\n\n  export A=\"${A:-\"x y\"}\"", Some("x y")),
             ("B=b\nexport B\nexport A=/opt/$B:'$B'", Some("/opt/b:$B")),
             ("export A=$(date)", None),
+            ("export A=$HOME/lib", None),
             ("export A=\"1\" B=\"2\"", None),
             ("A=1; B=2", None),
             ("A=1\n. /opt/conda/activate", None),

@@ -1,43 +1,17 @@
 //! Decides which files go into a bundle, and what the other side must supply.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use compose_spec::{Files, LoadRequest, Loaded, MountKind, Project};
+use compose_spec::{LoadRequest, Loaded, MountKind, Project};
 use dockerfile::IgnoreFile;
 
-use super::SETTINGS;
+use super::{CHECKSUM, SETTINGS};
 use crate::bundle::{Content, append};
-use crate::files::DiskFiles;
+use crate::files::{DiskFiles, relative};
 use crate::remote::{files, mounts::own_path};
-
-/// Notes the secrets, configs and environment files that have absolute paths. They belong to the host.
-pub(super) struct Watched(pub(super) DiskFiles, pub(super) RefCell<BTreeSet<PathBuf>>);
-
-impl Files for Watched {
-    fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-        self.0.read(path, limit)
-    }
-
-    fn is_file(&self, path: &Path) -> bool {
-        self.0.is_file(path)
-    }
-
-    fn is_dir(&self, path: &Path) -> bool {
-        self.0.is_dir(path)
-    }
-
-    fn real_path(&self, path: &Path) -> PathBuf {
-        self.0.real_path(path)
-    }
-
-    fn announce_absolute(&self, path: &Path) {
-        self.1.borrow_mut().insert(path.to_owned());
-    }
-}
 
 /// Why a file stays out.
 const SECRET: &str = "may hold secrets";
@@ -51,69 +25,113 @@ pub(super) struct Contents {
     pub(super) directory: PathBuf,
     included: BTreeSet<PathBuf>,
     excluded: BTreeMap<PathBuf, &'static str>,
+    /// The files that stay out of mounted directories. Those of other profiles count too.
+    hidden: Vec<PathBuf>,
     with_secrets: bool,
+}
+
+/// Returns the files that a project names, each with its reason to stay out.
+fn named(project: &Project, directory: &Path) -> Vec<(PathBuf, Option<&'static str>)> {
+    let services = project.services.values();
+    let secrets = project.secrets.values().flat_map(|secret| &secret.file);
+    let secrets = secrets.chain(
+        services
+            .clone()
+            .flat_map(|service| &service.env_file)
+            .map(|file| &file.path),
+    );
+    let configs = project.configs.values().flat_map(|config| &config.file);
+    let mounts = services
+        .flat_map(|service| &service.volumes)
+        .filter_map(|mount| match own_path(project, directory, mount) {
+            Some(path) => Some((path.to_owned(), (!mount.read_only).then_some(DATA))),
+            None => Some((
+                mount
+                    .source
+                    .as_ref()
+                    .filter(|_| mount.kind == MountKind::Bind)?
+                    .into(),
+                Some(HOST),
+            )),
+        });
+    (secrets.map(|file| (file.into(), Some(SECRET))))
+        .chain(configs.map(|file| (file.into(), None)))
+        .chain(mounts)
+        .collect()
+}
+
+fn with_all_profiles(request: &LoadRequest) -> Option<Project> {
+    let everything = LoadRequest {
+        profiles: vec!["*".to_owned()],
+        all_resources: true,
+        no_env_resolution: true,
+        no_consistency: true,
+        ..request.clone()
+    };
+    compose_spec::load(&everything, &DiskFiles::new(request)).project
 }
 
 impl Contents {
     pub(super) fn of(
         loaded: &Loaded,
         project: &Project,
-        absolute: &BTreeSet<PathBuf>,
+        request: &LoadRequest,
         with_secrets: bool,
     ) -> Self {
-        let directory = &loaded.project_directory;
+        let (everything, directory) = (with_all_profiles(request), &loaded.project_directory);
+        let everything = everything.as_ref().unwrap_or(project);
+        let applies = |reason: &&str| *reason != SECRET || !with_secrets;
+        let hidden = named(everything, directory)
+            .into_iter()
+            .filter(|(path, reason)| {
+                // Everything would count as data if a service can write to the whole project.
+                reason.filter(applies).is_some_and(|reason| reason != HOST)
+                    && !directory.starts_with(path)
+            });
         let mut contents = Self {
             directory: directory.clone(),
+            hidden: hidden.map(|(path, _)| path).collect(),
             with_secrets,
             ..Self::default()
         };
-        let mut add = |path: &Path, reason: Option<&'static str>| {
-            let is_foreign = absolute.contains(path) && !path.starts_with(directory);
-            match reason
-                .filter(|reason| *reason != SECRET || !with_secrets)
-                .or(is_foreign.then_some(HOST))
-            {
-                Some(reason) => _ = contents.excluded.insert(path.to_owned(), reason),
-                None => _ = contents.included.insert(path.to_owned()),
-            }
-        };
-        for path in loaded
-            .sources
-            .paths()
-            .filter(|path| path.is_file() && !path.ends_with(SETTINGS))
-        {
-            let is_compose = loaded
+        let labels = BTreeSet::from_iter(
+            everything
+                .services
+                .values()
+                .flat_map(|service| &service.label_file)
+                .map(Path::new),
+        );
+        let is_compose = |path: &Path| {
+            loaded
                 .sources
                 .find(path)
-                .is_some_and(|file| loaded.sources.is_compose(file));
-            add(path, (!is_compose).then_some(SECRET));
-        }
-        let services = project.services.values();
-        let used = BTreeSet::from_iter(
-            services
-                .clone()
-                .flat_map(|service| &service.secrets)
-                .map(|secret| &secret.source),
-        );
-        let secrets = project
-            .secrets
-            .iter()
-            .filter(|(key, _)| !with_secrets || used.contains(key));
-        secrets
-            .filter_map(|(_, secret)| secret.file.as_ref())
-            .for_each(|file| add(file.as_ref(), Some(SECRET)));
-        project
-            .configs
-            .values()
-            .filter_map(|config| config.file.as_ref())
-            .for_each(|file| add(file.as_ref(), None));
-        for mount in services.flat_map(|service| &service.volumes) {
-            match (own_path(project, directory, mount), &mount.source) {
-                (Some(path), _) => add(path, (!mount.read_only).then_some(DATA)),
-                (None, Some(source)) if mount.kind == MountKind::Bind => {
-                    add(source.as_ref(), Some(HOST))
-                }
-                _ => {}
+                .is_some_and(|file| loaded.sources.is_compose(file))
+        };
+        let read = loaded
+            .sources
+            .paths()
+            .filter(|path| path.is_file() && !path.ends_with(SETTINGS));
+        let read = read.map(|path| {
+            (
+                path.to_owned(),
+                (!is_compose(path) && !labels.contains(path)).then_some(SECRET),
+            )
+        });
+        for (path, reason) in read.chain(named(project, directory)) {
+            let moves = !loaded.fixed_paths.contains(&path)
+                || loaded.variables.contains_key("PWD") && path.starts_with(directory);
+            let is_data = !is_compose(&path)
+                && contents
+                    .hidden
+                    .iter()
+                    .any(|hidden| path.starts_with(hidden));
+            match reason
+                .filter(applies)
+                .or(is_data.then_some(DATA))
+                .or((!moves).then_some(HOST))
+            {
+                Some(reason) => _ = contents.excluded.entry(path).or_insert(reason),
+                None => _ = contents.included.insert(path),
             }
         }
         let has_all = |root: &&Path| contents.included.iter().all(|path| path.starts_with(root));
@@ -125,15 +143,6 @@ impl Contents {
         contents
     }
 
-    /// Returns a path as it is written in the project directory.
-    pub(super) fn relative(&self, path: &Path) -> PathBuf {
-        let mut up = self.directory.ancestors().enumerate();
-        let found = up.find_map(|(levels, base)| Some((levels, path.strip_prefix(base).ok()?)));
-        found.map_or(path.to_owned(), |(levels, rest)| {
-            Path::new(&"../".repeat(levels)).join(rest)
-        })
-    }
-
     pub(super) fn missing(
         &self,
         loaded: &Loaded,
@@ -142,7 +151,7 @@ impl Contents {
     ) -> Vec<(String, String)> {
         let shown = |path: &Path, reason| match reason {
             HOST => path.display().to_string(),
-            _ => format!("./{}", self.relative(path).display()).replacen("./../", "../", 1),
+            _ => format!("./{}", relative(path, &self.directory)).replacen("./..", "..", 1),
         };
         let mut missing = Vec::from_iter(
             self.excluded
@@ -188,18 +197,35 @@ impl Contents {
         missing
     }
 
-    /// Writes the archive of the files. `own` are the bundle's files, which a mounted directory may contain.
-    pub(super) fn write(&self, settings: &str, own: [&Path; 2], to: impl Write) -> io::Result<()> {
+    /// Returns whether a file in a mounted directory stays out although the project does not name it.
+    fn is_private(&self, path: &Path, found: &std::fs::Metadata) -> bool {
+        let (name, mut start) = (
+            path.file_name().unwrap_or_default().to_string_lossy(),
+            [0; CHECKSUM.len()],
+        );
+        let is_bundle = found.is_file()
+            && std::fs::File::open(path)
+                .and_then(|mut file| file.read_exact(&mut start))
+                .is_ok()
+            && start == CHECKSUM.as_bytes();
+        is_bundle
+            || name == ".git"
+            || !self.with_secrets && (name == ".env" || name.starts_with(".env."))
+    }
+
+    /// Writes the archive of the files. `own` is the bundle's file, which a mounted directory may contain.
+    pub(super) fn write(&self, settings: &str, own: &Path, to: impl Write) -> io::Result<()> {
         // Links give a file other names.
         let identity = |found: &std::fs::Metadata| (found.dev(), found.ino());
         let hidden = self
             .excluded
             .iter()
-            .filter(|(_, reason)| **reason != HOST)
+            .filter(|(_, reason)| **reason == SECRET)
             .map(|(path, _)| path.as_path());
         let hidden = BTreeSet::from_iter(
             hidden
-                .chain(own)
+                .chain(self.hidden.iter().map(PathBuf::as_path))
+                .chain([own])
                 .filter_map(|path| Some(identity(&path.metadata().ok()?))),
         );
         let (mut archive, settings_path) = (tar::Builder::new(to), self.directory.join(SETTINGS));
@@ -211,8 +237,7 @@ impl Contents {
             let mut skipped = None::<PathBuf>;
             for (inner, found) in files::list(top, &IgnoreFile::default()).map_err(about)? {
                 let path = PathBuf::from_iter(top.iter().chain(&inner));
-                let is_private =
-                    inner.ends_with(".git") || !self.with_secrets && inner.ends_with(".env");
+                let is_private = path != *top && self.is_private(&path, &found);
                 if skipped
                     .as_ref()
                     .is_some_and(|parent| path.starts_with(parent))

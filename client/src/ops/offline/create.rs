@@ -11,11 +11,11 @@ use api::node::ImageTagRequest;
 use compose_spec::{LoadRequest, Loaded, MountKind, Project};
 use serde_json::json;
 
-use super::contents::{Contents, Watched};
+use super::contents::Contents;
 use super::{CHECKED_FROM, CHECKSUM, FILES, INDEX, Index, LISTED, SETTINGS, Shown, VERSION, show};
 use crate::bundle::{Content, append};
 use crate::failure::{Context, Failure, Outcome};
-use crate::files::DiskFiles;
+use crate::files::{DiskFiles, relative};
 use crate::nodes::Nodes;
 use crate::ops::images::{BuildPolicy, ImageOptions, NeededImages};
 use crate::ops::transfer;
@@ -48,8 +48,18 @@ pub async fn create(
     if flags.is_empty() {
         request.profiles.push("*".to_owned());
     }
-    let files = Watched(DiskFiles::new(&request), Default::default());
-    let loaded = project::load_from(&request, &files, output)?;
+    let loaded = project::load(&request, output)?;
+    let enabled = loaded
+        .environment
+        .get("COMPOSE_PROFILES")
+        .filter(|_| flags.is_empty())
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    flags.extend(
+        enabled
+            .filter(|name| !name.is_empty())
+            .map(|name| format!("--profile {name}")),
+    );
     let project = project::project(&loaded)?;
     if let Some(file) = loaded.files.iter().find(|file| !file.is_file()) {
         return Err(Failure::new(format!(
@@ -58,11 +68,11 @@ pub async fn create(
         ))
         .hint("write the text to a file"));
     }
-    let contents = Contents::of(&loaded, project, &files.1.borrow(), options.with_secrets);
+    let contents = Contents::of(&loaded, project, &request, options.with_secrets);
     flags.extend(request.env_files.iter().map(|file| {
         format!(
             "--env-file {}",
-            contents.relative(&request.working_dir.join(file)).display()
+            relative(&request.working_dir.join(file), &contents.directory)
         )
     }));
     let (names, mut images) = get_images(client, &loaded, options, output).await?;
@@ -141,7 +151,6 @@ async fn get_images(
         others.extend(
             mounted
                 .chain(service.pre_start.iter().flat_map(|hook| &hook.image))
-                .filter(|other| **other != image)
                 .cloned(),
         );
         names.insert(name.clone(), image);
@@ -219,9 +228,7 @@ fn settings(
         text += &format!(
             "{LISTED}{}\n",
             json!(Vec::from_iter(
-                files
-                    .iter()
-                    .map(|file| contents.relative(file).display().to_string())
+                files.iter().map(|file| relative(file, &contents.directory))
             ))
         );
     }
@@ -265,7 +272,7 @@ async fn write(
     }
     board.show(&label, "writing", String::new(), Status::Working);
     write_head(&mut file, index, |to| {
-        contents.write(settings, [path, &partial], to)
+        contents.write(settings, &partial, to)
     })
     .doing(doing)?;
     if !index.images.is_empty() {

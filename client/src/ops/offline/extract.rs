@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -163,10 +164,11 @@ fn plan(partial: &Path, directory: &Path, force: bool) -> Outcome<Vec<PathBuf>> 
     }
 }
 
-/// Returns the target of a link, and the digest of a file.
+/// Returns the target of a link, and the digest of a file with its right to execute.
 fn identity(path: &Path, found: &Metadata) -> io::Result<(Option<PathBuf>, Vec<u8>)> {
     let mut hash = Sha256::new();
     if found.is_file() {
+        hash.update((found.mode() & 0o100).to_le_bytes());
         io::copy(&mut File::open(path)?, &mut hash)?;
     }
     Ok((path.read_link().ok(), hash.finalize().to_vec()))

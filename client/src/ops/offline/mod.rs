@@ -54,7 +54,14 @@ pub struct Index {
 pub(crate) fn with_settings(mut request: LoadRequest) -> LoadRequest {
     let (disk, here) = (DiskFiles::default(), &request.working_dir);
     let start = here.join(request.project_directory.clone().unwrap_or_default());
-    let given = request.files.first().map(|file| here.join(file));
+    let listed = request
+        .env
+        .get("COMPOSE_FILE")
+        .filter(|list| !list.is_empty() && request.files.is_empty());
+    let chosen: Vec<PathBuf> = listed.map_or(request.files.clone(), |list| {
+        list.split(':').map(PathBuf::from).collect()
+    });
+    let given = chosen.first().map(|file| here.join(file));
     let found = compose_spec::default_files(&start, &disk).unwrap_or_default();
     let first = given.as_ref().or(found.first());
     let mut places = [start.as_path()]
@@ -79,10 +86,10 @@ pub(crate) fn with_settings(mut request: LoadRequest) -> LoadRequest {
         own.first()
             .is_some_and(|own| disk.real_path(own) == disk.real_path(given))
     };
-    let has_settings = request.files.iter().any(|file| file.ends_with(SETTINGS));
+    let has_settings = chosen.iter().any(|file| file.ends_with(SETTINGS));
     match &given {
-        None if !request.env.contains_key("COMPOSE_FILE") => request.files = own,
-        Some(given) if is_same(given) && !has_settings => {}
+        None => request.files = own,
+        Some(given) if is_same(given) && !has_settings => request.files = chosen,
         _ => return request,
     }
     request.files.push(directory.join(SETTINGS));
