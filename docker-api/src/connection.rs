@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use cluster::TaskId;
 use http::{HeaderValue, Request};
@@ -78,7 +79,20 @@ async fn serve(connection: Arc<Connection>, stream: UnixStream) {
         .await;
 }
 
-async fn answer(connection: Arc<Connection>, mut request: Request<Incoming>) -> Result<Response> {
+async fn answer(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response> {
+    let mut request = request.map(Body::new);
+    // An answer before the end of the request closes the connection. A client that is still writing then never sees it.
+    if request
+        .body()
+        .size_hint()
+        .exact()
+        .is_some_and(|size| size <= HEAD_BYTES as u64)
+    {
+        let whole = axum::body::to_bytes(std::mem::take(request.body_mut()), HEAD_BYTES).await;
+        *request.body_mut() = whole
+            .map_err(|_| Error::invalid("the request is incomplete"))?
+            .into();
+    }
     let (minor, path) = split_version(request.uri().path())?;
     let target = format!(
         "{}?{}",

@@ -188,6 +188,8 @@ impl Host {
             netns: namespace.as_fd(),
         };
         self.links.add_port(name, Some(bridge), mtu, &peer)?;
+        // A port needs no address. With one, the host would get two routes for each container, and announce them.
+        sysctl::write_if_known(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
         let link = self.links.get(name)?;
         self.observed.links.insert(name.to_owned(), link);
         self.fix_neighbours(network, netns, interface)

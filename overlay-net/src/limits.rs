@@ -104,3 +104,9 @@ pub const WIREGUARD_ANSWER: Duration = Duration::from_secs(10);
 /// The milliseconds for each attempt to reach another node. The first ones may fail because the nodes have just learned each
 /// other's addresses.
 pub const PATH_ATTEMPTS_MS: [u64; 9] = [2, 4, 8, 20, 40, 80, 200, 400, 800];
+
+/// The threads that close the DNS sockets of all containers when the engine stops.
+pub(crate) const DNS_CLOSERS: usize = 64;
+
+/// How long a decrypted segment of a TCP stream waits for the next one.
+pub(crate) const SEGMENT_WAIT: Duration = Duration::from_micros(100);

@@ -14,6 +14,7 @@ pub(crate) mod unit;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use host_ops::abilities::Abilities;
@@ -42,8 +43,17 @@ pub(crate) struct Cgroup {
 impl Cgroup {
     /// Returns the cgroup at `path`, which begins with a slash and is relative to each hierarchy's mount point.
     pub(crate) fn at(path: &str) -> io::Result<Cgroup> {
+        // The list of all mounts grows with the number of containers.
+        static MOUNTS: OnceLock<Vec<MountInfo>> = OnceLock::new();
+        if MOUNTS.get().is_none() {
+            let _ = MOUNTS.set(
+                mounts::list()?
+                    .filter(|mount| mount.fs_type.starts_with("cgroup"))
+                    .collect(),
+            );
+        }
         Ok(Cgroup {
-            hierarchies: hierarchies(mounts::list()?, path),
+            hierarchies: hierarchies(MOUNTS.get().into_iter().flatten().cloned(), path),
             container: None,
         })
     }

@@ -135,14 +135,26 @@ impl Dns {
         Ok(())
     }
 
-    /// Closes the sockets of a namespace.
+    /// Closes the sockets of a namespace. The kernel needs 10 ms or more to end the rules, but can do many at a time.
     pub(crate) fn stop(&self, netns: &str) {
-        self.served().remove(netns);
+        if let Some(served) = self.served().remove(netns) {
+            self.runtime.spawn_blocking(|| drop(served));
+        }
     }
 
     /// Closes all sockets.
     pub(crate) fn stop_all(&self) {
-        self.served().clear();
+        let all = Vec::from_iter(std::mem::take(&mut *self.served()).into_values());
+        let (size, mut all) = (
+            all.len().div_ceil(crate::limits::DNS_CLOSERS),
+            all.into_iter().peekable(),
+        );
+        std::thread::scope(|scope| {
+            while all.peek().is_some() {
+                let part = Vec::from_iter(all.by_ref().take(size));
+                scope.spawn(|| drop(part));
+            }
+        });
     }
 
     fn served(&self) -> MutexGuard<'_, BTreeMap<NetnsId, Served>> {

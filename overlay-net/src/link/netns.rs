@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use rustix::mount::{UnmountFlags, mount_bind, unmount};
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, unmount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
 use crate::link::sysctl;
@@ -62,10 +62,18 @@ impl Namespaces {
             return Ok(path);
         }
         std::fs::create_dir_all(&self.directory).map_err(failed)?;
+        // Each shim starts with a copy of all mounts. With a mount above them, it can drop these at once.
+        if self.is_empty() {
+            self.release_directory();
+            let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+            mount("orc", &self.directory, "tmpfs", flags, c"mode=755")
+                .map_err(|error| failed(error.into()))?;
+        }
         File::create(&path).map_err(failed)?;
         if let Err(error) = in_thread(|| make(&path, source)) {
             // Removes the file, so that it is not mistaken for a namespace later.
             let _ = std::fs::remove_file(&path);
+            self.release_directory();
             return Err(error);
         }
         Ok(path)
@@ -85,8 +93,20 @@ impl Namespaces {
             Err(error) => return Err(failed(error.into())),
         }
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
-            _ => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            _ => self.release_directory(),
+        }
+        Ok(())
+    }
+
+    fn is_empty(&self) -> bool {
+        std::fs::read_dir(&self.directory).is_ok_and(|mut entries| entries.next().is_none())
+    }
+
+    /// Unmounts the directory after its last namespace. It is not a mount if an earlier release has filled it.
+    fn release_directory(&self) {
+        if self.is_empty() {
+            let _ = unmount(&self.directory, UnmountFlags::DETACH);
         }
     }
 
@@ -107,6 +127,7 @@ impl Namespaces {
                 )
             })?;
         }
+        self.release_directory();
         Ok(())
     }
 

@@ -6,6 +6,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags};
+use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
 use crate::{Error, Result};
 
@@ -47,6 +51,25 @@ pub(crate) fn entries(directory: &str) -> Vec<String> {
 /// Returns whether the host supports IPv6.
 pub(crate) fn has_ipv6() -> bool {
     read("net/ipv6/conf/all/disable_ipv6").as_deref() == Some("0")
+}
+
+/// Lets a device wait for further segments of a TCP stream, and pass them on as one packet. The end of a message never waits.
+pub(crate) fn join_segments(device: &str, wait: Duration) -> rustix::io::Result<()> {
+    // Netlink lacks this setting, and `/sys` may show the devices of another namespace.
+    let sysfs = fsopen("sysfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
+    fsconfig_create(&sysfs)?;
+    let top = fsmount(
+        &sysfs,
+        FsMountFlags::FSMOUNT_CLOEXEC,
+        MountAttrFlags::empty(),
+    )?;
+    let file = rustix::fs::openat(
+        top,
+        format!("class/net/{device}/gro_flush_timeout"),
+        OFlags::WRONLY | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?;
+    rustix::io::write(file, wait.as_nanos().to_string().as_bytes()).map(drop)
 }
 
 fn path(name: &str) -> PathBuf {

@@ -203,6 +203,11 @@ impl Host {
         self.remove_wireguard()?;
         let name = self.names.wireguard();
         if !self.links.add_wireguard(&name)? {
+            // The process passes packets on one by one, and each would cross the packet filter alone. This is only for speed.
+            let _ = crate::link::sysctl::join_segments(
+                &self.names.overlay(),
+                crate::limits::SEGMENT_WAIT,
+            );
             let started = process::start(&self.wireguard.socket, &name);
             started.map_err(|source| {
                 Error::system(

@@ -63,9 +63,45 @@ fn allow_list(calls: &[Call], caps: Caps) -> Result<BpfProgram, String> {
         .try_into()
         .map_err(|_| format!("there is no seccomp filter for {}", std::env::consts::ARCH))?;
     let refuse = SeccompAction::Errno(libc::EPERM.unsigned_abs());
-    SeccompFilter::new(rules(calls, caps)?, refuse, SeccompAction::Allow, arch)
+    let mut rules = rules(calls, caps)?;
+    let plain = Vec::from_iter(
+        rules
+            .extract_if(.., |_, conditions| conditions.is_empty())
+            .map(|(call, _)| number(call)),
+    );
+    let mut program = SeccompFilter::new(rules, refuse, SeccompAction::Allow, arch)
         .and_then(BpfProgram::try_from)
-        .map_err(|e| format!("cannot compile the seccomp filter: {e}"))
+        .map_err(|e| format!("cannot compile the seccomp filter: {e}"))?;
+    // The compiler needs five instructions for each call, and the kernel then takes milliseconds to install the filter.
+    let ranges = plain
+        .chunk_by(|call, next| call + 1 == *next)
+        .flat_map(|calls| {
+            [
+                statement(
+                    libc::BPF_JMP | libc::BPF_JGT | libc::BPF_K,
+                    2,
+                    0,
+                    calls[calls.len() - 1],
+                ),
+                statement(libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K, 0, 1, calls[0]),
+                statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
+            ]
+        });
+    let load_number = statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0);
+    program.splice(
+        ARCH_CHECK + 2..ARCH_CHECK + 2,
+        [load_number].into_iter().chain(ranges),
+    );
+    Ok(program)
+}
+
+fn statement(code: u32, jt: u8, jf: u8, k: u32) -> seccompiler::sock_filter {
+    let code = u16::try_from(code).expect("BPF codes are small constants");
+    seccompiler::sock_filter { code, jt, jf, k }
+}
+
+fn number(call: i64) -> u32 {
+    u32::try_from(call).expect("a call's number is a small constant")
 }
 
 /// Position of the compiler's check of the architecture. The next instruction applies if it does not match.
@@ -90,13 +126,6 @@ fn restrict_to_arch(arch: u32, mut program: BpfProgram) -> Result<BpfProgram, St
 /// last, so this ENOSYS overrides the lists' EPERM. Written by hand, because the compiler can only compare calls for
 /// equality.
 fn missing_calls(compat: Arch32, caps: Caps) -> BpfProgram {
-    let statement = |code: u32, jt: u8, jf: u8, k: u32| seccompiler::sock_filter {
-        code: u16::try_from(code).expect("BPF codes are small constants"),
-        jt,
-        jf,
-        k,
-    };
-    let number = |call: i64| u32::try_from(call).expect("a call's number is a small constant");
     // With CAP_SYS_ADMIN, clone3 is allowed: no call has this number.
     let clone3 = if caps.contains(SYS_ADMIN) {
         u32::MAX
@@ -265,6 +294,7 @@ mod tests {
                     0x05 => at += step.k as usize,
                     0x15 => at += jump(accumulator == step.k),
                     0x25 => at += jump(accumulator > step.k),
+                    0x35 => at += jump(accumulator >= step.k),
                     0x06 => return step.k,
                     other => panic!("unknown operation {other:#x}"),
                 }
@@ -278,6 +308,19 @@ mod tests {
             .map(answer)
             .min_by_key(|answer| answer >> 16)
             .unwrap()
+    }
+
+    #[test]
+    fn exactly_the_listed_calls_are_allowed() {
+        for caps in [Caps(0), Caps::all()] {
+            let (filter, listed) = (compile(caps).unwrap(), unconditional(caps));
+            let is_conditional = |call: &i64| CONDITIONAL.iter().any(|(_, other)| other == call);
+            for call in (0..1000).filter(|call| !is_conditional(call)) {
+                let answer = evaluate(&filter, filter.0[0][ARCH_CHECK].k, number(call), 0);
+                let is_listed = listed.iter().any(|(_, other)| *other == call);
+                assert_eq!(answer == libc::SECCOMP_RET_ALLOW, is_listed, "{call}");
+            }
+        }
     }
 
     #[test]

@@ -90,7 +90,6 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
             "PATH",
             "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         )
-        .current_dir("/")
         .stdin(early_attach.map_or_else(Stdio::null, |stream| OwnedFd::from(stream).into()))
         .stdout(Stdio::piped())
         .stderr(log)

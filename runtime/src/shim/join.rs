@@ -4,12 +4,14 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::CWD;
-use rustix::mount::{OpenTreeFlags, mount_bind, open_tree};
+use rustix::mount::{OpenTreeFlags, UnmountFlags, mount_bind, open_tree, unmount};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::bundle::{Bundle, Failure, JoinedNamespace, Kind};
+use crate::container_dirs::ContainerDirs;
 use crate::process::ProcessId;
 use crate::sealed;
 
@@ -24,6 +26,17 @@ pub(super) fn mount_namespaces(bundle: &Bundle) -> Result<(), Failure> {
         })?;
     }
     Ok(())
+}
+
+/// Drops the network namespaces of other containers from the shim's mounts, which libcontainer reads more than ten times.
+/// Returns the new path of the container's own.
+pub(super) fn keep_only(netns: &Path, directories: &ContainerDirs) -> io::Result<PathBuf> {
+    let own = directories.joined().join("own-net");
+    fs::create_dir_all(directories.joined())?;
+    fs::write(&own, "")?;
+    mount_bind(netns, &own)?;
+    unmount(netns.parent().unwrap_or(netns), UnmountFlags::DETACH)?;
+    Ok(own)
 }
 
 fn mount_namespace(

@@ -71,6 +71,8 @@ fn close_inherited() {
 /// from inspection by containers, and makes it one of the last processes that the OOM killer chooses.
 fn isolate() {
     let _ = rustix::process::setsid();
+    // If the engine did this, it would need a `fork`, which copies its page tables.
+    let _ = rustix::process::chdir("/");
     let _ = rustix::thread::set_name(c"orc-shim");
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
@@ -94,23 +96,17 @@ fn launch(run: &std::path::Path) -> Result<serve::Running, Failure> {
     let directories = bundle.directories();
     let shim = ProcessId::of(std::process::id()).map_err(Error::system("cannot read /proc"))?;
     container_dirs::write_json(&directories.shim(), &shim, false)?;
-    let cgroup = Cgroup::of_container(&bundle.abilities, &bundle.cgroup, directories.clone())?;
-    match start(&bundle, &directories, &cgroup) {
-        Ok(running) => Ok(running),
-        Err(failure) => {
-            clean_up_failed_start(&bundle, &directories, &cgroup, &failure);
-            Err(failure)
-        }
-    }
+    start(&bundle, &directories)
+        .inspect_err(|failure| clean_up_failed_start(&bundle, &directories, failure))
+}
+
+fn cgroup_of(bundle: &Bundle) -> crate::Result<Cgroup> {
+    Cgroup::of_container(&bundle.abilities, &bundle.cgroup, bundle.directories())
 }
 
 /// Cleans up after a failed start, but keeps the record that explains it.
-fn clean_up_failed_start(
-    bundle: &Bundle,
-    directories: &ContainerDirs,
-    cgroup: &Cgroup,
-    failure: &Failure,
-) {
+fn clean_up_failed_start(bundle: &Bundle, directories: &ContainerDirs, failure: &Failure) {
+    let cgroup = cgroup_of(bundle).unwrap_or_default();
     if let Err(error) = cgroup.kill().and_then(|()| cgroup.remove()) {
         tracing::error!("cannot remove the cgroup {}: {error}", bundle.cgroup);
     }
@@ -145,11 +141,7 @@ fn remove_run_files(directories: &ContainerDirs) {
     }
 }
 
-fn start(
-    bundle: &Bundle,
-    directories: &ContainerDirs,
-    cgroup: &Cgroup,
-) -> Result<serve::Running, Failure> {
+fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running, Failure> {
     errors::to_stderr().map_err(Error::system("cannot keep a copy of standard error"))?;
     if crate::lease::time_left(bundle).is_some_and(|(stop_ms, _)| stop_ms == 0) {
         return Err(Failure::new(crate::LEASE_ENDED));
@@ -158,6 +150,10 @@ fn start(
         connection::take_initial_request().map_err(Error::system("cannot read standard input"))?;
     let root = prepare::mount_root(bundle)?;
     let mut config = bundle.config.clone();
+    config.netns = config
+        .netns
+        .map(|path| join::keep_only(&path, directories).unwrap_or(path));
+    let cgroup = &cgroup_of(bundle)?;
     let api_socket = api_socket::listen(&mut config, directories)?;
     let config = targets::adapt_mounts(&config, &root)?;
     Preview::new(&config, &root, directories, true).check_mounts()?;

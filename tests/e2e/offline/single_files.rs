@@ -91,7 +91,7 @@ fn each_compression_gives_the_same_files_and_bad_files_give_errors() {
     for compression in ["gzip", "zstd", "xz", "lzo", "lz4"] {
         machine.shell(&format!(
             "set -e; rm -rf copy; mksquashfs root a.sqsh -noappend -all-root -quiet -comp {compression}; cat a.sqsh | {orc} image load -t plain:1
-             {orc} create --force-recreate; {orc} cp -a app:/d copy; diff -r root/d copy; test -L copy/soft"
+             {orc} create --force-recreate; {orc} cp app:/d copy; diff -r root/d copy; test -L copy/soft"
         )).ok();
     }
     machine.shell("head -c 3000 a.sqsh >short; { head -c 60 a.sqsh; tail -c +61 a.sqsh | tr '\\0-\\376' '\\1-\\377'; } >damaged").ok();

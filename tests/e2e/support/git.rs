@@ -122,6 +122,7 @@ fn script(machine: &Machine, name: &str) -> Command {
             .join(name),
     );
     command
+        .env("HOME", machine.work().join(".."))
         .arg(machine.work().join("served"))
         .current_dir(machine.work());
     command
