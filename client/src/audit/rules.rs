@@ -195,7 +195,7 @@ pub(super) const RULES: [Rule; 16] = [
         name: "root-user",
         risk: Medium,
         message: "it runs as root unless its image says otherwise; on an engine of root, that is root of the host",
-        fix: "user: \"65534:65534\"",
+        fix: "user: \"65534:65534\"   # with volumes, use the owner of their files, such as 999 for PostgreSQL",
         find: |it| {
             let user = it
                 .service
@@ -267,7 +267,7 @@ pub(super) const RULES: [Rule; 16] = [
         name: "writable-root",
         risk: Low,
         message: "an intruder can change its programs",
-        fix: "read_only: true   # with `tmpfs: [/tmp]` for temporary files",
+        fix: "read_only: true   # with `tmpfs: [/tmp, /run]`, and any other place that the program writes to",
         find: |it| when("read_only", !it.service.read_only),
     },
     Rule {

@@ -43,6 +43,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         request
             .profiles
             .extend(global.profiles.is_empty().then(|| "*".to_owned()));
+        // The next bundle would replace a fix in this file.
+        request
+            .files
+            .retain(|file| !file.ends_with(client::ops::offline::SETTINGS));
         audit::of_files(&project::load_briefly(&request, output)?)?
     };
     match args.format {

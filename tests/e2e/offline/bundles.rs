@@ -85,6 +85,7 @@ fn secrets_and_data_stay_out_unless_asked_for() {
     for missing in [
         "./.env",
         "./app.env",
+        ".env.prod",
         "./token",
         "./data",
         "/etc/passwd",

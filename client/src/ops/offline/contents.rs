@@ -214,7 +214,13 @@ impl Contents {
     }
 
     /// Writes the archive of the files. `own` is the bundle's file, which a mounted directory may contain.
-    pub(super) fn write(&self, settings: &str, own: &Path, to: impl Write) -> io::Result<()> {
+    /// Returns the files that were left out although the project does not name them.
+    pub(super) fn write(
+        &self,
+        settings: &str,
+        own: &Path,
+        to: impl Write,
+    ) -> io::Result<Vec<String>> {
         // Links give a file other names.
         let identity = |found: &std::fs::Metadata| (found.dev(), found.ino());
         let hidden = self
@@ -229,6 +235,7 @@ impl Contents {
                 .filter_map(|path| Some(identity(&path.metadata().ok()?))),
         );
         let (mut archive, settings_path) = (tar::Builder::new(to), self.directory.join(SETTINGS));
+        let mut left_out = Vec::new();
         let mut written = BTreeSet::from([settings_path.clone()]);
         let name = |path: &Path| Path::new(".").join(path.strip_prefix(&self.root).unwrap_or(path));
         for top in &self.included {
@@ -244,6 +251,8 @@ impl Contents {
                 {
                     continue;
                 } else if is_private || hidden.contains(&identity(&found)) {
+                    let is_unnamed = !hidden.contains(&identity(&found)) && found.is_file();
+                    left_out.extend(is_unnamed.then(|| relative(&path, &self.directory)));
                     skipped = Some(path);
                 } else if path != self.root && written.insert(path.clone()) {
                     let stamp = (found.mode() & 0o777, found.mtime().unsigned_abs());
@@ -260,7 +269,7 @@ impl Contents {
             (0o644, crate::now_ms() / 1000),
             Content::File(settings.len() as u64, &mut settings.as_bytes()),
         )?;
-        archive.finish()
+        archive.finish().map(|()| left_out)
     }
 }
 

@@ -92,7 +92,7 @@ pub async fn create(
     let settings = settings(&loaded, &contents, &index.name, &names);
     let label = options.output.display().to_string();
     let board = Arc::new(Board::new(output.progress(), [label.as_str()].into_iter()));
-    board
+    let left_out = board
         .during(write(
             client,
             (&index, &contents, &settings),
@@ -100,6 +100,12 @@ pub async fn create(
             &board,
         ))
         .await?;
+    if !left_out.is_empty() {
+        output.note(&format!(
+            "left out of mounted directories, because they may hold secrets: `{}`",
+            left_out.join("`, `")
+        ));
+    }
     Ok(index)
 }
 
@@ -248,7 +254,7 @@ async fn write(
     (index, contents, settings): (&Index, &Contents, &str),
     options: &Options,
     board: &Arc<Board>,
-) -> Outcome {
+) -> Outcome<Vec<String>> {
     let (path, label) = (&options.output, options.output.display().to_string());
     let doing = || format!("cannot write `{label}`");
     if path.metadata().is_ok_and(|found| !found.is_file()) || label == "-" {
@@ -271,7 +277,7 @@ async fn write(
             .doing(doing)?;
     }
     board.show(&label, "writing", String::new(), Status::Working);
-    write_head(&mut file, index, |to| {
+    let left_out = write_head(&mut file, index, |to| {
         contents.write(settings, &partial, to)
     })
     .doing(doing)?;
@@ -315,24 +321,24 @@ async fn write(
         api::size_text(seal.await.doing(doing)?),
         Status::Done,
     );
-    Ok(())
+    Ok(left_out)
 }
 
 /// Writes the entries before those of the images, with room for the checksum.
-fn write_head(
+fn write_head<T>(
     file: &mut File,
     index: &Index,
-    write_files: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<()> {
+    write_files: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+) -> io::Result<T> {
     file.write_all(&[0; CHECKED_FROM as usize])?;
     file.write_all(&entry(INDEX, &serde_json::to_vec_pretty(index)?)?)?;
     let (mut archive, mut header) = (tar::Builder::new(&mut *file), tar::Header::new_gnu());
     header.set_mode(0o600);
     let mut files = archive.append_writer(&mut header, FILES)?;
-    write_files(&mut files)?;
+    let result = write_files(&mut files)?;
     files.finish()?;
     // The entries of the images replace the end of the archive.
-    archive.into_inner()?.seek_relative(-1024)
+    archive.into_inner()?.seek_relative(-1024).map(|()| result)
 }
 
 fn entry(name: &str, content: &[u8]) -> io::Result<Vec<u8>> {

@@ -59,7 +59,7 @@ pub async fn extract(
             ))
             .hint("copy it again"));
         }
-        let (index, images_from) = unpack(&file, &partial).doing(doing)?;
+        let (mut index, images_from) = unpack(&file, &partial).doing(doing)?;
         let moves = plan(&partial, directory, force)?;
         if !index.images.is_empty() {
             let mut images = shown(images_from, "loading").doing(doing)?;
@@ -72,6 +72,10 @@ pub async fn extract(
             fs::rename(partial.join(path), directory.join(path))
                 .doing(|| format!("cannot write `{}`", directory.join(path).display()))?;
         }
+        let project = directory.join(&index.directory);
+        index
+            .missing
+            .retain(|(name, _)| !name.starts_with(['.', '/']) || !project.join(name).exists());
         let plural = if index.images.len() == 1 { "" } else { "s" };
         board.show(
             &label,

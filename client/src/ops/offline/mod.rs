@@ -31,7 +31,7 @@ const FILES: &str = "orc-bundle-files.tar";
 const CHECKED_FROM: u64 = 1024;
 const VERSION: u32 = 1;
 /// The Compose file that makes an extracted project use the bundle's images.
-const SETTINGS: &str = "compose.bundle.yaml";
+pub const SETTINGS: &str = "compose.bundle.yaml";
 /// Begins the line of [`SETTINGS`] that lists the other Compose files, unless they have the default names.
 const LISTED: &str = "x-files: ";
 
