@@ -288,7 +288,8 @@ impl Cgroup {
 
 fn write_if_exists(path: &Path, text: &str) -> io::Result<()> {
     match fs::write(path, text) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        // The second means that it was removed while it was open.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(()),
         other => other,
     }
 }

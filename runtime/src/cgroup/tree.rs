@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
@@ -35,7 +35,7 @@ pub(super) fn write_all(top: &Path, name: &CStr, text: &str) -> io::Result<()> {
     walk(top, false, |group| {
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
         match unless_removed(openat(group, name, flags, Mode::empty()))? {
-            Some(file) => File::from(file).write_all(text.as_bytes()),
+            Some(file) => unless_removed(rustix::io::write(file, text.as_bytes())).map(drop),
             None => Ok(()),
         }
     })

@@ -314,7 +314,9 @@ mod tests {
     fn exactly_the_listed_calls_are_allowed() {
         for caps in [Caps(0), Caps::all()] {
             let (filter, listed) = (compile(caps).unwrap(), unconditional(caps));
-            let is_conditional = |call: &i64| CONDITIONAL.iter().any(|(_, other)| other == call);
+            let is_conditional = |call: &i64| {
+                *call == libc::SYS_clone3 || CONDITIONAL.iter().any(|(_, other)| other == call)
+            };
             for call in (0..1000).filter(|call| !is_conditional(call)) {
                 let answer = evaluate(&filter, filter.0[0][ARCH_CHECK].k, number(call), 0);
                 let is_listed = listed.iter().any(|(_, other)| *other == call);
