@@ -73,8 +73,14 @@ pub(super) fn usage_cells(series: Option<&Series>, whole: Option<(f64, f64)>) ->
     }
 }
 
+/// Shorter than `api::size_text`, so that it fits beside a plot.
 pub(super) fn size(bytes: f64) -> String {
-    api::size_text(bytes as u64)
+    let mebibytes = bytes / f64::from(1 << 20);
+    match mebibytes {
+        ..10.0 => format!("{mebibytes:.1} MiB"),
+        ..1000.0 => format!("{mebibytes:.0} MiB"),
+        _ => format!("{:.1} GiB", mebibytes / 1024.0),
+    }
 }
 
 /// Without a `top`, the plot fits its values, but shows those below `small` as small.
