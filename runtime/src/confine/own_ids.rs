@@ -84,8 +84,8 @@ impl OwnIds {
             0
         };
         let namespace = namespace(
-            &swapped(user.uid, ids.highest.0),
-            &swapped(group, ids.highest.1),
+            &swapped(user.uid, ids.highest.0, &starts("uid_map")),
+            &swapped(group, ids.highest.1, &starts("gid_map")),
         );
         let namespace = Rc::new(namespace.map_err(failed("cannot create a user namespace"))?);
         Ok(Some(Self { namespace, owner }))
@@ -110,7 +110,8 @@ pub(crate) fn enter_own_ids(process: &Process) -> Result<(), Failure> {
 }
 
 /// Returns a map of the ids up to `highest`, in which 0 and `id` have changed places. See user_namespaces(7).
-fn swapped(id: u32, highest: u32) -> String {
+/// The kernel refuses a line that crosses one of the `starts` of this namespace's own ranges.
+fn swapped(id: u32, highest: u32, starts: &[u32]) -> String {
     let lines = [
         (id, 0, 1),
         (0, id, u32::from(id != 0 && id <= highest)),
@@ -118,9 +119,29 @@ fn swapped(id: u32, highest: u32) -> String {
         (id + 1, id + 1, highest.saturating_sub(id)),
     ];
     let lines = lines.into_iter().filter(|(.., count)| *count > 0);
-    lines
-        .map(|(inner, outer, count)| format!("{inner} {outer} {count}\n"))
-        .collect()
+    let mut map = String::new();
+    for (inner, outer, count) in lines {
+        let inside = starts
+            .iter()
+            .filter(|start| (outer + 1..outer + count).contains(start));
+        let mut from = outer;
+        for end in inside.copied().chain([outer + count]) {
+            map += &format!("{} {from} {}\n", inner + (from - outer), end - from);
+            from = end;
+        }
+    }
+    map
+}
+
+/// Returns the first id of each range in a map of this process, sorted.
+fn starts(map: &str) -> Vec<u32> {
+    let text = fs::read_to_string(format!("/proc/self/{map}")).unwrap_or_default();
+    let mut starts = Vec::from_iter(
+        text.lines()
+            .filter_map(|line| line.split_whitespace().next()?.parse().ok()),
+    );
+    starts.sort_unstable();
+    starts
 }
 
 /// Only a process outside of a namespace can write such maps, so a child creates it.
@@ -158,7 +179,12 @@ mod tests {
             (70000, 65536, "70000 0 1,1 1 65536,"),
             (0, 65536, "0 0 1,1 1 65536,"),
         ] {
-            assert_eq!(super::swapped(id, highest).replace('\n', ","), expect);
+            assert_eq!(
+                super::swapped(id, highest, &[0, 1]).replace('\n', ","),
+                expect
+            );
         }
+        let two_ranges = super::swapped(5, 20, &[0, 1, 11]);
+        assert_eq!(two_ranges, "5 0 1\n0 5 1\n1 1 4\n6 6 5\n11 11 10\n");
     }
 }
