@@ -28,7 +28,7 @@ pub(crate) enum Event {
     Paused(TaskId, bool),
     /// A user sent a signal to a container.
     Signalled(TaskId, i32),
-    /// The cluster has news that is never stored: a lease, nodes that do not answer, or weights.
+    /// An event of the cluster that is never stored: a lease, nodes that do not answer, or weights.
     News(Input),
     /// The host goes down.
     ShutDown,

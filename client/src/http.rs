@@ -22,6 +22,7 @@ pub async fn bind(address: SocketAddr, purpose: &str) -> TcpListener {
             Err(error) => tracing::warn!("cannot listen on {address} for {purpose}: {error}"),
         }
         has_warned = true;
+        // No event announces that the address is free.
         tokio::time::sleep(LISTEN_RETRY).await;
     }
 }

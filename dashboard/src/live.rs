@@ -94,6 +94,7 @@ async fn push(ui: &Ui, place: &Place, events: &Events) {
             events.send("content", &json!(html)).await;
             sent = html;
         }
+        // The next update combines all changes of this time.
         sleep(PUSH_PAUSE).await;
         if model.changed().await.is_err() {
             return;

@@ -25,6 +25,7 @@ pub(crate) async fn push(ui: &Ui, place: &Place, events: &Events) {
     {
         events.send("clear", &Value::Null).await;
         follow(ui, client, place, events).await;
+        // No event announces that the logs can be read again.
         tokio::time::sleep(crate::limits::RECONNECT).await;
     }
 }

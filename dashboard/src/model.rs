@@ -20,7 +20,7 @@ use crate::usage::Usage;
 /// Everything that pages show, except logs and revisions.
 #[derive(Default)]
 pub(crate) struct Model {
-    /// `None` while there is no connection.
+    /// `None` while the engine is not connected.
     pub(crate) client: Option<Client>,
     /// Why the connection was lost.
     pub(crate) lost: Option<String>,
@@ -78,6 +78,7 @@ impl Ui {
                 model.client = None;
                 std::mem::replace(&mut model.lost, lost) != model.lost
             });
+            // No event announces a new engine.
             sleep(RECONNECT).await;
         }
     }
@@ -115,6 +116,7 @@ impl Ui {
         loop {
             changed.notified().await;
             self.read_details(client.clone()).await;
+            // Many changes in a row need only one further request.
             sleep(DETAILS_PAUSE).await;
         }
     }

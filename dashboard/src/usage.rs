@@ -80,6 +80,7 @@ impl Ui {
             let unseen = async {
                 while !self.viewers.is_closed() {
                     self.viewers.closed().await;
+                    // A click on a link closes one page before it opens the next.
                     sleep(LINGER).await;
                 }
             };
@@ -149,6 +150,7 @@ impl Ui {
                     self.read_details(client).await;
                 }
             }
+            // The leader decides once in each period, and no watch carries its reasons.
             sleep(Duration::from_millis(PERIOD_MS)).await;
         }
     }

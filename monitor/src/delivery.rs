@@ -100,6 +100,7 @@ impl Monitor {
     async fn deliver(self, (name, digest): (String, String), mut bodies: mpsc::Receiver<String>) {
         while let Some(body) = bodies.recv().await {
             for delay in ATTEMPT_DELAYS {
+                // A receiver that has failed needs time to recover.
                 sleep(Duration::from_secs(delay)).await;
                 let result = self.post(&digest, body.clone()).await;
                 let text = result.as_ref().map_or_else(

@@ -11,7 +11,7 @@ pub(crate) const LOOK_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const RECOVERY_MS: u64 = 10_000;
 /// A service that crashes again within this time has the same problem.
 pub(crate) const RELAPSE_MS: u64 = 30_000;
-/// How long a service must fail before a message says so. One crash takes less.
+/// How long a service must fail before a message says so. A single crash takes less.
 pub(crate) const FAILING_MS: u64 = 15_000;
 /// The characters of a message's text.
 pub(crate) const TEXT_CHARS: usize = 1_000;

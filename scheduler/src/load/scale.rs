@@ -42,7 +42,7 @@ impl Scaler {
         );
         let need = sum / rule.target;
         let count = |need: f64| ((need - 1e-9).ceil() as u32).clamp(rule.min, rule.max);
-        // One round can be a spike.
+        // A single round can be a spike.
         let lasting = need.min(std::mem::replace(&mut self.last, need));
         let missing = values.iter().find_map(|value| value.err());
         let is_complete = service.is_steady && missing.is_none() && known > 0;

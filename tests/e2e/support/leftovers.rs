@@ -239,7 +239,23 @@ pub(super) fn sweep() {
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
+        remove_parents_of_dead_tests();
     });
+}
+
+/// Removes the cgroups that a scenario has created for `cgroup_parent`. They stay if it fails or is killed.
+fn remove_parents_of_dead_tests() {
+    let list = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+    let top = Path::new("/sys/fs/cgroup");
+    for entry in list(top).chain(list(top).flat_map(|hierarchy| list(&hierarchy.path()))) {
+        let name = entry.file_name();
+        let owner = name
+            .to_str()
+            .and_then(|name| name.strip_prefix("orc-e2e-parent-"));
+        if owner.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
+            let _ = remove_tree(&entry.path());
+        }
+    }
 }
 
 /// Removes the cgroups of a killed engine.
