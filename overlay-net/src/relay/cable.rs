@@ -162,8 +162,7 @@ impl Outer {
         std::thread::spawn(move || {
             namespaces.enter(OUTER).map(|()| {
                 for (like, kind, answer) in queue {
-                    let _ = answer
-                        .send(socket(like, kind).and_then(|socket| transparent(socket, like)));
+                    let _ = answer.send(cable_socket(like, kind));
                 }
             })
         });
@@ -176,6 +175,15 @@ impl Outer {
         let _ = self.0.send((like, kind, answer));
         answered.recv().map_err(io::Error::other)?
     }
+}
+
+fn cable_socket(like: IpAddr, kind: SocketType) -> io::Result<OwnedFd> {
+    let socket = socket(like, kind)?;
+    if kind == SocketType::STREAM {
+        // The cable has no congestion. The host's default may be BBR, whose timers cost a third of the speed.
+        let _ = sockopt::set_tcp_congestion(&socket, "reno");
+    }
+    transparent(socket, like)
 }
 
 #[allow(unsafe_code)]
