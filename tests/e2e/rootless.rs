@@ -188,6 +188,8 @@ fn files_in_a_mounted_project_belong_to_the_user() {
             .ok(),
         "555\nf"
     );
+    machine.run("cp -a own:/etc/passwd kept").ok();
+    assert_eq!(machine.shell("stat -c %u:%g kept").ok(), "1000:1000");
     machine.as_user("cat pg/PG_VERSION").exits(1);
     assert_eq!(machine.run("unshare cat pg/PG_VERSION").ok(), "15");
     machine.leaves_nothing();

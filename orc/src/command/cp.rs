@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// Also copy into containers of `orc run`
     #[arg(long)]
     all: bool,
-    /// Keep the owners of files
+    /// Keep the owners of files; on the host, only root can
     #[arg(short, long)]
     archive: bool,
     /// Follow the source if it is a symbolic link
@@ -137,12 +137,9 @@ async fn copy_out(client: &mut Client, task: &TaskView, path: &str, args: &Args)
         is_content_path(Path::new(path)),
         absolute(&args.destination)?,
     );
-    let owner = (!args.archive).then(|| {
-        (
-            rustix::process::geteuid().as_raw(),
-            rustix::process::getegid().as_raw(),
-        )
-    });
+    // As with `cp -a`, only root can keep the owners.
+    let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+    let owner = (!args.archive || !uid.is_root()).then_some((uid.as_raw(), gid.as_raw()));
     let options = UnpackOptions {
         only_content: content,
         owner,
