@@ -37,6 +37,7 @@ pub(crate) struct MembershipService {
     pub(crate) data: PathBuf,
     pub(crate) engine_id: String,
     pub(crate) node: NodeId,
+    pub(crate) is_root: bool,
     /// The engine's membership in a cluster; `None` for a single machine.
     pub(crate) file: Option<Arc<NodeFile>>,
     /// Leads to the leader's services for nodes, and to the Control service of this engine's manager.
@@ -100,7 +101,7 @@ impl From<client::failure::Failure> for Refused {
 impl MembershipService {
     /// Refuses a request that only a single machine can fulfil.
     fn check_single(&self) -> Result<(), Refused> {
-        if !host_ops::abilities::Abilities::detect().is_root() {
+        if !self.is_root {
             return Err(Refused::new(
                 "a node of a cluster needs root, for the network between the nodes",
                 "run the command with `sudo`",

@@ -60,6 +60,7 @@ impl Services {
             import::send(&dirs.data, &channel).await?;
         }
         let (config, task_sockets) = agent_config(dirs, engine_id, node, member)?;
+        let is_root = config.abilities.is_root();
         let agent = agent::start(config, channel.clone()).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
         let mut services = Self {
@@ -67,6 +68,7 @@ impl Services {
                 data: dirs.data.clone(),
                 engine_id: engine_id.to_owned(),
                 node,
+                is_root,
                 file: file.clone(),
                 manager: channel,
                 state: manager.as_ref().map(Manager::whole_state),
