@@ -51,6 +51,7 @@ const IMPURE_WORDS: [&str; 13] = [
 /// The modules that may use `unsafe`.
 const UNSAFE: [&str; 20] = [
     "host-ops/src/file.rs",
+    "host-ops/src/memory.rs",
     "host-ops/src/names.rs",
     "host-ops/src/user_namespace.rs",
     "overlay-net/src/relay/cable.rs",
@@ -68,7 +69,6 @@ const UNSAFE: [&str; 20] = [
     "runtime/src/shim/exec.rs",
     "runtime/src/shim/mod.rs",
     "runtime/src/shim/prepare.rs",
-    "runtime/src/shim/serve.rs",
     // A program in test containers. It tries forbidden operations.
     "runtime/tests/containers/kit.rs",
 ];

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use cluster::{NetworkName, TaskId};
 use images::volume::Volumes;
 use images::{Credentials, Image, ImageStore, PullPolicy};
-use overlay_net::{DnsView, Net, Zone};
+use overlay_net::{DnsView, Net, ZoneChanges};
 use runtime::ExecConfig;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
@@ -103,9 +103,9 @@ impl Executor {
         });
     }
 
-    /// Replaces the names of a network at once.
-    pub(crate) fn set_zone(&self, network: &NetworkName, zone: Option<Zone>) {
-        self.tools.net.set_zone(&network.0, zone);
+    /// Changes names of a network at once.
+    pub(crate) fn change_zone(&self, network: &NetworkName, changes: ZoneChanges) {
+        self.tools.net.change_zone(&network.0, changes);
     }
 
     /// Replaces what a task can resolve at once.

@@ -146,3 +146,6 @@ pub const SAMPLE_FRESH_MS: u64 = 900;
 pub const METRICS_PAGE_BYTES: u64 = 1 << 20;
 /// How long the service may take to send it.
 pub const METRICS_PAGE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Milliseconds without new assignments after which the engine releases the memory that they have needed.
+pub(crate) const SETTLE_MS: u64 = 3_000;

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::core::{ActionId, AgentCore, Failure, Input, Outcome, Output, Update};
 use crate::execute::Executor;
-use crate::limits::{EVENTS, EVENTS_AT_ONCE};
+use crate::limits::{EVENTS, EVENTS_AT_ONCE, SETTLE_MS};
 use crate::outbox::Outbox;
 use crate::peers::Peers;
 use crate::store::Store;
@@ -83,6 +83,8 @@ impl Loop {
         let outputs = core.step_all(std::mem::take(&mut self.found), clock.now());
         self.perform(outputs, &mut wake);
         let (mut events, mut viewers) = (Vec::new(), Vec::new());
+        let soon = || Some(clock.now().plus_ms(SETTLE_MS));
+        let mut settled_at = soon();
         loop {
             let mut complete = false;
             let inputs = tokio::select! {
@@ -91,11 +93,19 @@ impl Loop {
                         return;
                     }
                     complete = events.iter().any(Event::is_complete);
+                    if events.iter().any(|event| matches!(event, Event::Assigned(_))) {
+                        settled_at = soon();
+                    }
                     self.inputs(&mut events, &mut viewers)
                 }
                 () = clock.wait_until(wake) => {
                     wake = None;
                     vec![Input::Wake]
+                }
+                () = clock.wait_until(settled_at) => {
+                    settled_at = None;
+                    host_ops::memory::release();
+                    continue;
                 }
                 // An error means that the agent was dropped.
                 _ = stopped.wait_for(|stopped| *stopped) => return,
@@ -159,7 +169,7 @@ impl Loop {
         for output in outputs {
             match output {
                 Output::Do(id, action) => self.executor.begin(id, action),
-                Output::Zone(network, zone) => self.executor.set_zone(&network, zone),
+                Output::Zone(network, changes) => self.executor.change_zone(&network, changes),
                 Output::View(task, view) => self.executor.set_view(task, view),
                 Output::Report(report) => self.outbox.report(report),
                 Output::WakeAt(at) => *wake = Some(at),

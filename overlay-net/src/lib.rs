@@ -14,6 +14,7 @@ mod dns;
 mod elements;
 mod error;
 mod forwarding;
+mod helper;
 mod host;
 mod legacy;
 pub mod limits;
@@ -38,7 +39,7 @@ pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};
 pub use overlay::probe::PathProblem;
 pub use spec::{
-    BalancerSpec, Conflict, DnsView, EndpointSpec, GatewayMode, Inventory, NetConfig, NetnsId,
-    NetworkId, NetworkSpec, NetworkV4, NetworkV6, OverlaySpec, PortForward, PortOwner, Protocol,
-    RemoteNode, RemoteTask, Vip, Zone,
+    BalancerSpec, Conflict, DnsView, EndpointSpec, GatewayMode, Inventory, Names, NetConfig,
+    NetnsId, NetworkId, NetworkSpec, NetworkV4, NetworkV6, OverlaySpec, PortForward, PortOwner,
+    Protocol, RemoteNode, RemoteTask, Vip, ZoneChanges,
 };

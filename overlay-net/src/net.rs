@@ -18,7 +18,7 @@ use crate::link::watch::Watch;
 use crate::relay::Uplink;
 use crate::spec::{
     BalancerSpec, Conflict, DnsView, EndpointSpec, Inventory, NetConfig, NetworkSpec, PortOwner,
-    Protocol, Zone,
+    Protocol, ZoneChanges,
 };
 use crate::worker::Worker;
 
@@ -150,9 +150,9 @@ impl Net {
         Ok(conflicts)
     }
 
-    /// Replaces the names of one network; `None` removes them.
-    pub fn set_zone(&self, network: &str, zone: Option<Zone>) {
-        self.dns.set_zone(network, zone);
+    /// Changes names of one network, all at the same moment.
+    pub fn change_zone(&self, network: &str, changes: ZoneChanges) {
+        self.dns.change_zone(network, changes);
     }
 
     /// Replaces the names that one namespace can resolve; `None` removes them.

@@ -219,17 +219,21 @@ pub struct PortForward {
     pub backends: Vec<IpAddr>,
 }
 
-/// The DNS names of a network.
+/// The DNS names that one service has in a network. Several services can have the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Zone {
+pub struct Names {
+    /// A [`DnsView`] of this group resolves a name only to the services of the group, if one of them has the name.
+    pub group: Option<String>,
     /// Name (any case, no final dot; `web`, `tasks.web`, `web.shop.orc.internal`) to addresses of both families.
-    pub names: BTreeMap<String, Vec<IpAddr>>,
+    pub names: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// Further names, which count only if no service has them in `names`.
+    pub host_names: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Names for reverse lookups, by address.
     pub reverse: BTreeMap<IpAddr, String>,
-    /// The same names by group. A [`DnsView`] of a group resolves a name only to the addresses of this group, if the
-    /// group has the name.
-    pub groups: BTreeMap<String, BTreeMap<String, Vec<IpAddr>>>,
 }
+
+/// The new names of some services in a network. `None` removes those of a service.
+pub type ZoneChanges = BTreeMap<String, Option<Names>>;
 
 /// The names that a namespace can resolve.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -240,7 +244,7 @@ pub struct DnsView {
     pub encrypted: Vec<NetworkId>,
     /// Additional names that only this namespace can resolve, with the names that they refer to.
     pub aliases: BTreeMap<String, String>,
-    /// The group whose names take precedence; see [`Zone::groups`].
+    /// The group whose names take precedence; see [`Names::group`].
     pub group: Option<String>,
     /// DNS servers for all other names. If empty, the resolvers of the host are used.
     pub resolvers: Vec<IpAddr>,

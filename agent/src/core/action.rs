@@ -11,7 +11,7 @@ pub use cluster::view::Report;
 use cluster::view::{Assignments, AssignmentsDelta};
 use cluster::{NetworkName, Probe, TaskId, Timestamp};
 use images::{ImageConfig, PullPolicy};
-use overlay_net::{BalancerSpec, Conflict, DnsView, EndpointSpec, NetworkSpec, Zone};
+use overlay_net::{BalancerSpec, Conflict, DnsView, EndpointSpec, NetworkSpec, ZoneChanges};
 use runtime::{ContainerConfig, ExecConfig, Exit, Found, PreStartCommand, Started};
 
 use super::task::record::Record;
@@ -97,8 +97,8 @@ pub struct Inventory {
 pub enum Output {
     /// Perform this action, then send [`Input::Done`]. Actions run concurrently.
     Do(ActionId, Action),
-    /// Replace the DNS names of a network. `None` removes them.
-    Zone(NetworkName, Option<Zone>),
+    /// Change DNS names of a network.
+    Zone(NetworkName, ZoneChanges),
     /// Replace what a task can resolve. `None` removes its view.
     View(TaskId, Option<DnsView>),
     /// Send this report to the manager.

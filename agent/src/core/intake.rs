@@ -54,8 +54,7 @@ impl AgentCore {
             }
             Input::Unreachable(nodes) => {
                 self.unreachable = nodes;
-                self.endpoint_sync
-                    .request_update(self.networks.keys().cloned());
+                self.endpoint_sync.request_full_update();
             }
             Input::Weights(weights) if weights == self.weights => {}
             Input::Weights(weights) => {
@@ -163,7 +162,10 @@ impl AgentCore {
     /// Applies changed assignments to everything except `assigned`, which the caller updates
     /// afterwards.
     fn apply(&mut self, delta: AssignmentsDelta, now: Timestamp) {
-        self.touch_names(&delta);
+        // Changed nodes change the routes to tasks.
+        if !delta.services.is_empty() || !delta.nodes.is_empty() {
+            self.endpoint_sync.request_update(delta.services.keys());
+        }
         let knows_nodes = self
             .assigned
             .as_ref()
@@ -194,25 +196,6 @@ impl AgentCore {
             // A move or an import may have brought it back since its removal.
             self.volume(&name).doubt_absence();
             self.touched.volumes.insert(name);
-        }
-    }
-
-    /// Requests new names and ports for changed services, in their old and new networks. Changed nodes change the routes
-    /// to tasks.
-    fn touch_names(&mut self, delta: &AssignmentsDelta) {
-        if !delta.nodes.is_empty() {
-            self.endpoint_sync.request_update([]);
-        }
-        for (key, new) in &delta.services {
-            let old = self
-                .assigned
-                .as_ref()
-                .and_then(|assigned| assigned.services.get(key));
-            let networks = old
-                .into_iter()
-                .chain(new)
-                .flat_map(|service| service.aliases.keys());
-            self.endpoint_sync.request_update(networks.cloned());
         }
     }
 
@@ -300,7 +283,7 @@ impl AgentCore {
                         shared.invalidate();
                     }
                     self.touched.tasks.extend(shared.users());
-                    self.endpoint_sync.request_update([name.clone()]);
+                    self.endpoint_sync.request_update([]);
                 }
                 self.touched.networks.insert(name);
             }

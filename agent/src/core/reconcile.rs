@@ -110,7 +110,10 @@ impl AgentCore {
             } else {
                 self.held_reports.remove(&local.id);
             }
-            self.endpoint_sync.request_update(local.used_resources().0);
+            match &local.task {
+                Some(task) => self.endpoint_sync.request_update([&task.service]),
+                None => self.endpoint_sync.request_full_update(),
+            }
         }
         if !local.is_being_adopted(self.synced) && self.assigned.is_some() {
             self.adopting.remove(&local.id);

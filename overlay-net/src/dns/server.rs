@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use crate::spec::{DnsView, NetnsId, Zone};
+use crate::spec::{DnsView, NetnsId, ZoneChanges};
 use crate::{Error, Result, limits};
 
 use super::answer::{self, Question};
@@ -87,12 +87,12 @@ impl Dns {
         }
     }
 
-    pub(crate) fn set_zone(&self, network: &str, zone: Option<Zone>) {
+    pub(crate) fn change_zone(&self, network: &str, changes: ZoneChanges) {
         self.shared
             .directory
             .write()
             .unwrap_or_else(PoisonError::into_inner)
-            .set_zone(network, zone);
+            .change_zone(network, changes);
     }
 
     pub(crate) fn set_view(&self, netns: &str, view: Option<DnsView>) {

@@ -1,9 +1,10 @@
 //! Resolves names for a namespace. Pure functions.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::spec::{DnsView, NetnsId, NetworkId, Zone};
+use crate::spec::{DnsView, Names, NetnsId, NetworkId, ZoneChanges};
 
 /// The domain of the engine. Names below it are never forwarded.
 const DOMAIN: &str = "orc.internal";
@@ -35,6 +36,54 @@ pub(super) enum Resolution {
     Refused,
 }
 
+/// The names of a network.
+#[derive(Debug, Default)]
+struct Zone {
+    services: BTreeMap<String, Names>,
+    /// The services that have each name.
+    owners: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Zone {
+    fn remove(&mut self, service: &str) {
+        let old = self.services.remove(service).unwrap_or_default();
+        for name in old.names.into_keys().chain(old.host_names.into_keys()) {
+            if let Entry::Occupied(mut owners) = self.owners.entry(name) {
+                owners.get_mut().remove(service);
+                if owners.get().is_empty() {
+                    owners.remove();
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, service: String, mut new: Names) {
+        for names in [&mut new.names, &mut new.host_names] {
+            for (name, addresses) in std::mem::take(names) {
+                let name = plain(&name);
+                let owners = self.owners.entry(name.clone()).or_default();
+                owners.insert(service.clone());
+                names.entry(name).or_default().extend(addresses);
+            }
+        }
+        self.services.insert(service, new);
+    }
+
+    /// Returns the addresses of a name among the services of a group, or among all. `None` means that none has the name.
+    fn get(&self, group: Option<&str>, name: &str) -> Option<BTreeSet<IpAddr>> {
+        let owners = self.owners.get(name)?.iter();
+        let owners = owners.filter_map(|owner| self.services.get(owner));
+        let owners = owners.filter(|owner| group.is_none() || owner.group.as_deref() == group);
+        merge(owners.clone().filter_map(|owner| owner.names.get(name)))
+            .or_else(|| merge(owners.filter_map(|owner| owner.host_names.get(name))))
+    }
+
+    fn name_of(&self, address: IpAddr) -> Option<&String> {
+        let mut services = self.services.values();
+        services.find_map(|service| service.reverse.get(&address))
+    }
+}
+
 /// All zones and views.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
@@ -43,28 +92,17 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn set_zone(&mut self, network: &str, zone: Option<Zone>) {
-        match zone {
-            Some(Zone {
-                names,
-                reverse,
-                groups,
-            }) => {
-                let groups = groups
-                    .into_iter()
-                    .map(|(group, names)| (group, lower_case(names)))
-                    .collect();
-                self.zones.insert(
-                    network.to_owned(),
-                    Zone {
-                        names: lower_case(names),
-                        reverse,
-                        groups,
-                    },
-                )
+    pub(super) fn change_zone(&mut self, network: &str, changes: ZoneChanges) {
+        let zone = self.zones.entry(network.to_owned()).or_default();
+        for (service, names) in changes {
+            zone.remove(&service);
+            if let Some(names) = names {
+                zone.add(service, names);
             }
-            None => self.zones.remove(network),
-        };
+        }
+        if zone.services.is_empty() {
+            self.zones.remove(network);
+        }
     }
 
     pub(super) fn set_view(&mut self, netns: &str, view: Option<DnsView>) {
@@ -102,8 +140,9 @@ impl Directory {
         let name = view.aliases.get(name).map_or(name, String::as_str);
         let Some(found) = self.find(view, name) else {
             let is_of_group = |network| {
-                let names = self.zones.get(network)?.groups.get(view.group.as_ref()?)?;
-                names.get(name)
+                self.zones
+                    .get(network)?
+                    .get(Some(view.group.as_ref()?), name)
             };
             let is_unknown_word =
                 !name.contains('.') && view.networks.iter().find_map(is_of_group).is_none();
@@ -164,14 +203,10 @@ impl Directory {
             .networks
             .iter()
             .filter_map(|network| self.zones.get(network));
-        match visible.filter_map(|zone| zone.reverse.get(&ip)).next() {
+        match visible.filter_map(|zone| zone.name_of(ip)).next() {
             Some(name) => Resolution::Name(name.clone()),
             // The name belongs to a container in another network: do not resolve or forward it.
-            None if self
-                .zones
-                .values()
-                .any(|zone| zone.reverse.contains_key(&ip)) =>
-            {
+            None if self.zones.values().any(|zone| zone.name_of(ip).is_some()) => {
                 Resolution::NxDomain
             }
             None => Resolution::Forward,
@@ -182,19 +217,19 @@ impl Directory {
 /// Returns the addresses of a name in several zones. If the namespace's own group has the name, only this group counts,
 /// even while it has no address. Otherwise a service that restarts could be confused with another one of the same name.
 fn addresses(zones: &[&Zone], group: Option<&str>, name: &str) -> Option<Vec<IpAddr>> {
-    let merge = |lists: Vec<&Vec<IpAddr>>| lists.into_iter().flatten().copied().collect::<Vec<_>>();
-    let own: Vec<_> = zones
-        .iter()
-        .filter_map(|zone| zone.groups.get(group?)?.get(name))
-        .collect();
-    if !own.is_empty() {
-        return Some(merge(own)).filter(|addresses| !addresses.is_empty());
-    }
-    let all: Vec<_> = zones
-        .iter()
-        .filter_map(|zone| zone.names.get(name))
-        .collect();
-    (!all.is_empty()).then(|| merge(all))
+    let lists = |group| Vec::from_iter(zones.iter().filter_map(|zone| zone.get(group, name)));
+    let own = group.map(|_| lists(group)).filter(|own| !own.is_empty());
+    let lists = own.unwrap_or_else(|| lists(None));
+    Some(Vec::from_iter(lists.into_iter().flatten())).filter(|addresses| !addresses.is_empty())
+}
+
+/// Returns the addresses of all lists, unless there is no list.
+fn merge<'a>(lists: impl Iterator<Item = &'a BTreeSet<IpAddr>>) -> Option<BTreeSet<IpAddr>> {
+    lists.fold(None, |all, list| {
+        let mut all: BTreeSet<IpAddr> = all.unwrap_or_default();
+        all.extend(list);
+        Some(all)
+    })
 }
 
 /// Returns `web` for `web.NETWORK`.
@@ -211,13 +246,6 @@ fn is_ours(name: &str) -> bool {
         .strip_suffix(DOMAIN)
         .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
     !name.is_empty() && (!word.contains('.') || domain)
-}
-
-fn lower_case(names: BTreeMap<String, Vec<IpAddr>>) -> BTreeMap<String, Vec<IpAddr>> {
-    names
-        .into_iter()
-        .map(|(name, ips)| (plain(&name), ips))
-        .collect()
 }
 
 fn plain(name: &str) -> String {

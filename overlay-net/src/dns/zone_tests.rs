@@ -2,39 +2,38 @@
 
 use super::*;
 
-fn directory() -> Directory {
-    let zone = |names: &[(&str, &[&str])], reverse: &[(&str, &str)]| Zone {
-        names: names
-            .iter()
-            .map(|(name, ips)| ((*name).to_owned(), parse(ips)))
-            .collect(),
-        reverse: reverse
-            .iter()
-            .map(|(ip, name)| (ip.parse().unwrap(), (*name).to_owned()))
-            .collect(),
-        ..Zone::default()
+/// Reads names such as `web=10.1.0.2,10.1.0.3`. Host names are in brackets.
+fn service(id: &str, text: &str) -> (String, Option<Names>) {
+    let group = id.split_once('/').map(|(group, _)| group.to_owned());
+    let mut names = Names {
+        group,
+        ..Names::default()
     };
+    for word in text.split_whitespace() {
+        let (name, ips) = word.split_once('=').unwrap();
+        let ips = ips.split_terminator(',').map(|ip| ip.parse().unwrap());
+        match name.strip_prefix('(') {
+            Some(name) => names
+                .host_names
+                .insert(name.replace(')', ""), ips.collect()),
+            None => names.names.insert(name.to_owned(), ips.collect()),
+        };
+    }
+    (id.to_owned(), Some(names).filter(|_| !text.is_empty()))
+}
+
+fn directory() -> Directory {
     let mut directory = Directory::default();
-    let web: &[&str] = &["10.1.0.2", "10.1.0.3", "fd10::2"];
-    directory.set_zone(
-        "front",
-        Some(zone(
-            &[
-                ("Web", web),
-                ("tasks.web", web),
-                ("idle", &[]),
-                ("web.shop.orc.internal", web),
-            ],
-            &[("10.1.0.2", "web.1.front")],
-        )),
-    );
-    directory.set_zone(
-        "back",
-        Some(zone(
-            &[("db", &["10.2.0.2"]), ("web", &["10.2.0.9"])],
-            &[("10.2.0.2", "db")],
-        )),
-    );
+    let web = "10.1.0.2,10.1.0.3,fd10::2";
+    let front = format!("Web={web} tasks.web={web} idle= web.shop.orc.internal={web}");
+    for (network, names, ip, name) in [
+        ("front", front.as_str(), "10.1.0.2", "web.1.front"),
+        ("back", "db=10.2.0.2 web=10.2.0.9", "10.2.0.2", "db"),
+    ] {
+        let (id, mut names) = service("all", names);
+        names.as_mut().unwrap().reverse = [(ip.parse().unwrap(), name.to_owned())].into();
+        directory.change_zone(network, [(id, names)].into());
+    }
     let view = |networks: &[&str]| DnsView {
         networks: networks
             .iter()
@@ -90,7 +89,7 @@ fn names_have_the_addresses_of_the_kind_that_is_asked() {
     );
     check("one", "web", Kind::Other, Resolution::NoData);
     check("own", "db", Kind::V6, Resolution::NoData);
-    check("one", "idle", Kind::V4, Resolution::NoData);
+    check("one", "idle", Kind::V4, Resolution::Search);
 }
 
 #[test]
@@ -153,38 +152,18 @@ fn a_name_can_be_qualified_by_its_network() {
 #[test]
 fn a_name_of_the_own_group_hides_the_same_name_of_others() {
     let mut directory = directory();
-    let names = |names: &[(&str, &str)]| -> BTreeMap<String, Vec<IpAddr>> {
-        let ips = |ip: &str| {
-            ip.split_whitespace()
-                .map(|ip| ip.parse().unwrap())
-                .collect()
-        };
-        names
-            .iter()
-            .map(|(name, ip)| ((*name).to_owned(), ips(ip)))
-            .collect()
-    };
-    let groups = [
-        (
-            "shop".to_owned(),
-            names(&[("Db", "10.3.0.2"), ("cache", "")]),
-        ),
-        (
-            "blog".to_owned(),
-            names(&[("db", "10.3.0.3"), ("cache", "10.3.0.4")]),
-        ),
+    let services = [
+        service("shop/db", "Db=10.3.0.2 (front)=10.3.0.2 (cache)=10.3.0.2"),
+        service("shop/cache", "cache="),
+        service("blog/db", "db=10.3.0.3 (front)=10.3.0.3"),
+        service("blog/cache", "cache=10.3.0.4"),
     ];
-    let all = names(&[("db", "10.3.0.2 10.3.0.3"), ("cache", "10.3.0.4")]);
-    directory.set_zone(
-        "shared",
-        Some(Zone {
-            names: all,
-            groups: groups.into(),
-            ..Zone::default()
-        }),
-    );
+    directory.change_zone("shared", services.into());
     for (group, name, ips) in [
-        (Some("shop"), "db", &["10.3.0.2"][..]),
+        (Some("shop"), "front", &["10.3.0.2"][..]),
+        (None, "front", &["10.3.0.2", "10.3.0.3"]),
+        (None, "cache", &["10.3.0.4"]),
+        (Some("shop"), "db", &["10.3.0.2"]),
         (Some("shop"), "db.shared", &["10.3.0.2"]),
         (Some("shop"), "cache", &[]),
         (Some("blog"), "db", &["10.3.0.3"]),
@@ -208,6 +187,30 @@ fn a_name_of_the_own_group_hides_the_same_name_of_others() {
             "{view:?}: {name}"
         );
     }
+}
+
+#[test]
+fn a_change_replaces_the_names_of_its_services_and_leaves_nothing_behind() {
+    let mut directory = directory();
+    let found = |ips| Resolution::Addresses(parse(ips));
+    for (id, names, expect) in [
+        ("a", "(www)=10.1.0.7", found(&["10.1.0.7"])),
+        ("b", "www=10.1.0.8", found(&["10.1.0.8"])),
+        ("a", "WWW=10.1.0.7", found(&["10.1.0.7", "10.1.0.8"])),
+        ("b", "other=10.1.0.8", found(&["10.1.0.7"])),
+        ("a", "", Resolution::Search),
+        ("all", "", Resolution::Search),
+    ] {
+        directory.change_zone("front", [service(id, names)].into());
+        assert_eq!(
+            directory.look_up("one", "www", Kind::V4),
+            expect,
+            "{id}: {names}"
+        );
+    }
+    assert!(directory.zones["front"].owners.keys().eq(["other"]));
+    directory.change_zone("front", [service("b", "")].into());
+    assert!(directory.zones.keys().eq(["back"]));
 }
 
 #[test]

@@ -25,18 +25,7 @@ pub struct Connection {
 impl Connection {
     /// Connects to the relay of the engine with this run directory, if one is running.
     pub fn open(run_dir: &Path) -> io::Result<Option<Self>> {
-        use io::ErrorKind::{ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
-        match UnixStream::connect(super::socket_path(run_dir)).and_then(Self::greeted) {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    NotFound | ConnectionRefused | ConnectionReset | UnexpectedEof
-                ) =>
-            {
-                Ok(None)
-            }
-            connection => connection.map(Some),
-        }
+        crate::helper::connect(&super::socket_path(run_dir), Self::greeted)
     }
 
     /// Starts the relay unless it is running. The calling thread must be in the host's network namespace.

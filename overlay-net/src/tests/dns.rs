@@ -14,7 +14,7 @@ use super::machine::{HOST, Machine, on_a_machine};
 use crate::link::netns::Namespaces;
 use crate::netlink::{self, Socket};
 use crate::nft::{Family, Transaction};
-use crate::{DnsView, Zone};
+use crate::{DnsView, Names};
 
 const SERVER: &str = "127.0.0.11:53";
 
@@ -84,12 +84,12 @@ async fn ask_tcp(machine: &Machine, from: &str, name: &str, kind: RecordType) ->
     text(&answer)
 }
 
-fn zone() -> Zone {
-    let ips = |ips: &[&str]| ips.iter().map(|ip| ip.parse().unwrap()).collect::<Vec<_>>();
+fn names() -> Names {
+    let ips = |ips: &[&str]| ips.iter().map(|ip| ip.parse().unwrap()).collect();
     let many = (0..200)
         .map(|last| format!("10.1.1.{last}").parse().unwrap())
         .collect();
-    Zone {
+    Names {
         names: [
             (
                 "web".to_owned(),
@@ -100,7 +100,7 @@ fn zone() -> Zone {
         ]
         .into(),
         reverse: [("10.1.0.12".parse().unwrap(), "db.shop".to_owned())].into(),
-        ..Zone::default()
+        ..Names::default()
     }
 }
 
@@ -110,7 +110,9 @@ async fn with_names(machine: &Machine) {
     }
     machine.container("a", &[1], 10).await;
     machine.container("stranger", &[2], 10).await;
-    machine.net.set_zone("net1", Some(zone()));
+    machine
+        .net
+        .change_zone("net1", [("all".to_owned(), Some(names()))].into());
     for (netns, network) in [("a", "net1"), ("stranger", "net2")] {
         machine.net.set_view(
             netns,
@@ -159,7 +161,9 @@ fn names_of_the_own_network() {
             201
         );
         // A change is visible to the next question.
-        machine.net.set_zone("net1", None);
+        machine
+            .net
+            .change_zone("net1", [("all".to_owned(), None)].into());
         check(machine, "a", "web.", RecordType::A, "NXDomain").await;
     });
 }

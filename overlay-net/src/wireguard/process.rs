@@ -85,18 +85,7 @@ pub(super) struct Connection(BufReader<UnixStream>);
 impl Connection {
     /// Connects to the process, if there is one.
     pub(super) fn open(socket: &Path) -> io::Result<Option<Self>> {
-        use io::ErrorKind::{ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
-        match UnixStream::connect(socket).and_then(Self::greeted) {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    NotFound | ConnectionRefused | ConnectionReset | UnexpectedEof
-                ) =>
-            {
-                Ok(None)
-            }
-            connection => connection.map(Some),
-        }
+        crate::helper::connect(socket, Self::greeted)
     }
 
     fn greeted(stream: UnixStream) -> io::Result<Self> {

@@ -117,7 +117,7 @@ impl Running {
 
     /// Runs until the container has exited and its output is on disk. Returns the shim's exit code.
     pub(super) fn serve(mut self) -> i32 {
-        trim_memory();
+        host_ops::memory::release();
         // A child may have exited before signals were watched.
         self.reap();
         while !self.is_over() {
@@ -349,14 +349,4 @@ fn block_signals() -> nix::Result<SignalFd> {
     }
     set.thread_block()?;
     SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
-}
-
-/// Returns the free memory that starting the container has left on the heap.
-#[allow(unsafe_code)]
-fn trim_memory() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: only returns unused pages to the kernel.
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }

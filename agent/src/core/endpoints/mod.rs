@@ -18,11 +18,10 @@ use ::core::net::IpAddr;
 use cluster::view::{Assignments, PublishedPort, ServiceEndpoints, TaskEndpoint};
 use cluster::{Network, NetworkName, NodeId, ServiceKey, TaskId};
 use overlay_net::limits::MAX_BACKENDS;
-use overlay_net::{BalancerSpec, PortForward, Vip, Zone};
+use overlay_net::{BalancerSpec, PortForward, Vip};
 
-use super::translate::{protocol, short_id};
+use super::translate::protocol;
 pub(super) use dns_view::dns_view;
-use names::{Names, link_name};
 
 /// Whether a task on this node can get connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,77 +99,6 @@ impl NodeView<'_> {
             .tasks
             .iter()
             .any(|(id, endpoint)| *id != task && self.status_of(*id, endpoint).ready)
-    }
-
-    /// Returns the names of a network, or `None` if it has no services.
-    #[must_use]
-    pub(super) fn zone(&self, network: &NetworkName) -> Option<Zone> {
-        if network.is_shared() {
-            return Some(self.link_zone(network));
-        }
-        let (mut names, mut host_names) = (Names::default(), Names::default());
-        let mut reverse = BTreeMap::new();
-        let mut found = false;
-        for (key, service) in &self.assigned.services {
-            let Some(aliases) = service.aliases.get(network) else {
-                continue;
-            };
-            found = true;
-            let all = self
-                .targets(service)
-                .into_iter()
-                .flat_map(|(_, endpoint)| addresses(endpoint, network));
-            let vip = service.vips.get(network).map(|vip| BTreeSet::from([*vip]));
-            let resolved = vip.unwrap_or_else(|| all.collect());
-            let own = [
-                key.service.clone(),
-                format!("{}.{}", key.service, key.stack),
-            ];
-            for name in own.into_iter().chain(aliases.iter().cloned()) {
-                names.add(key, name, &resolved);
-            }
-            // Like host names, those of Swarm give way to a service that has the same name.
-            let in_swarm = format!("{}_{}", key.stack, key.service);
-            host_names.add(key, in_swarm.clone(), &resolved);
-            for (id, endpoint) in &service.tasks {
-                if !self.status_of(*id, endpoint).running {
-                    continue;
-                }
-                let own = BTreeSet::from_iter(addresses(endpoint, network));
-                let tasks = format!("tasks.{}", key.service);
-                for name in [tasks, endpoint.container_name.clone(), short_id(*id)] {
-                    names.add(key, name, &own);
-                }
-                for name in endpoint
-                    .host_names
-                    .iter()
-                    .chain([&format!("tasks.{in_swarm}")])
-                {
-                    host_names.add(key, name.clone(), &own);
-                }
-                let name = format!("{}.{network}", endpoint.container_name);
-                reverse.extend(own.into_iter().map(|address| (address, name.clone())));
-            }
-        }
-        found.then(|| names.or(host_names).into_zone(reverse))
-    }
-
-    /// Returns the names of the network that all stacks share. They can be reached only by links.
-    fn link_zone(&self, network: &NetworkName) -> Zone {
-        let mut zone = Zone::default();
-        for (key, service) in &self.assigned.services {
-            for (_, endpoint) in self.targets(service) {
-                for address in addresses(endpoint, network) {
-                    for name in [
-                        link_name(&key.service, Some(&key.stack)),
-                        link_name(&endpoint.container_name, None),
-                    ] {
-                        zone.names.entry(name).or_default().push(address);
-                    }
-                }
-            }
-        }
-        zone
     }
 
     /// Returns the load balancer's virtual addresses and published ports on this node, and its connection to other

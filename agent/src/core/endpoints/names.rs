@@ -1,62 +1,88 @@
-//! Looks up the names of services and tasks in the networks of a task.
+//! Lists the names of a service and of its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::core::net::IpAddr;
-use cluster::{ServiceKey, StackName};
-use overlay_net::Zone;
+use cluster::view::ServiceEndpoints;
+use cluster::{NetworkName, ServiceKey, StackName};
+use overlay_net::Names;
 
-type ByName = BTreeMap<String, BTreeSet<IpAddr>>;
+use super::{NodeView, addresses};
+use crate::core::translate::short_id;
 
-/// The names of one network: those of all stacks together, and those of each stack, which its own
-/// services prefer.
-#[derive(Default)]
-pub(super) struct Names {
-    all: ByName,
-    by_stack: BTreeMap<String, ByName>,
+impl NodeView<'_> {
+    /// Returns the names of a service in each of its networks.
+    pub(in crate::core) fn names(&self, key: &ServiceKey) -> BTreeMap<NetworkName, Names> {
+        let mut all = BTreeMap::new();
+        let Some(service) = self.assigned.services.get(key) else {
+            return all;
+        };
+        for network in service.aliases.keys().filter(|name| !name.is_shared()) {
+            all.insert(network.clone(), self.names_in(network, key, service));
+        }
+        // In the network that all stacks share, only links lead to a service.
+        for (_, endpoint) in self.targets(service) {
+            for network in endpoint.addresses.keys().filter(|name| name.is_shared()) {
+                let names = &mut all.entry(network.clone()).or_default().names;
+                for name in [
+                    link_name(&key.service, Some(&key.stack)),
+                    link_name(&endpoint.container_name, None),
+                ] {
+                    add(names, name, &addresses(endpoint, network));
+                }
+            }
+        }
+        all
+    }
+
+    fn names_in(
+        &self,
+        network: &NetworkName,
+        key: &ServiceKey,
+        service: &ServiceEndpoints,
+    ) -> Names {
+        let mut found = Names {
+            group: Some(key.stack.0.clone()),
+            ..Names::default()
+        };
+        let targets = self.targets(service).into_iter();
+        let all = targets.flat_map(|(_, endpoint)| addresses(endpoint, network));
+        let vip = service.vips.get(network).map(|vip| vec![*vip]);
+        let resolved = vip.unwrap_or_else(|| all.collect());
+        let own = [
+            key.service.clone(),
+            format!("{}.{}", key.service, key.stack),
+        ];
+        for name in own.iter().chain(&service.aliases[network]) {
+            add(&mut found.names, name.clone(), &resolved);
+        }
+        // Like host names, those of Swarm give way to a service that has the same name.
+        let in_swarm = format!("{}_{}", key.stack, key.service);
+        add(&mut found.host_names, in_swarm.clone(), &resolved);
+        for (id, endpoint) in &service.tasks {
+            if !self.status_of(*id, endpoint).running {
+                continue;
+            }
+            let own = addresses(endpoint, network);
+            let tasks = format!("tasks.{}", key.service);
+            for name in [tasks, endpoint.container_name.clone(), short_id(*id)] {
+                add(&mut found.names, name, &own);
+            }
+            let host_names = endpoint.host_names.iter().cloned();
+            for name in host_names.chain([format!("tasks.{in_swarm}")]) {
+                add(&mut found.host_names, name, &own);
+            }
+            for address in own {
+                let name = format!("{}.{network}", endpoint.container_name);
+                found.reverse.insert(address, name);
+            }
+        }
+        found
+    }
 }
 
-impl Names {
-    pub(super) fn add(&mut self, of: &ServiceKey, name: String, addresses: &BTreeSet<IpAddr>) {
-        let own = self.by_stack.entry(of.stack.0.clone()).or_default();
-        own.entry(name.clone()).or_default().extend(addresses);
-        self.all.entry(name).or_default().extend(addresses);
-    }
-
-    /// Adds the names that do not exist yet.
-    pub(super) fn or(mut self, others: Names) -> Names {
-        let add = |names: &mut ByName, others: ByName| {
-            others
-                .into_iter()
-                .for_each(|(name, addresses)| _ = names.entry(name).or_insert(addresses));
-        };
-        add(&mut self.all, others.all);
-        for (stack, names) in others.by_stack {
-            add(self.by_stack.entry(stack).or_default(), names);
-        }
-        self
-    }
-
-    pub(super) fn into_zone(self, reverse: BTreeMap<IpAddr, String>) -> Zone {
-        let list = |names: ByName| {
-            names
-                .into_iter()
-                .map(|(name, all)| (name, all.into_iter().collect()))
-        };
-        let names = list(self.all)
-            .filter(|(_, addresses): &(_, Vec<_>)| !addresses.is_empty())
-            .collect();
-        let groups = self
-            .by_stack
-            .into_iter()
-            .map(|(stack, names)| (stack, list(names).collect()))
-            .collect();
-        Zone {
-            names,
-            reverse,
-            groups,
-        }
-    }
+fn add(names: &mut BTreeMap<String, BTreeSet<IpAddr>>, name: String, addresses: &[IpAddr]) {
+    names.entry(name).or_default().extend(addresses);
 }
 
 /// Returns an internal name for a service of a stack, or for a container. Programs cannot ask for

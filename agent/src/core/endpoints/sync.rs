@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::PublishedPort;
 use cluster::{NetworkName, Problem, ServiceKey, Timestamp};
-use overlay_net::{BalancerSpec, Conflict, Protocol, Zone};
+use overlay_net::{BalancerSpec, Conflict, Names, Protocol, ZoneChanges};
 
 use super::NodeView;
 use crate::core::action::{ActionId, Failure, Outcome};
@@ -24,9 +24,9 @@ pub(crate) struct EndpointSync {
     /// The action that applies an update, with the update's number.
     in_progress: Option<(ActionId, u64)>,
     balancer: Option<BalancerSpec>,
-    zones: BTreeMap<NetworkName, Zone>,
+    names: BTreeMap<ServiceKey, BTreeMap<NetworkName, Names>>,
     is_stale: bool,
-    stale_zones: BTreeSet<NetworkName>,
+    stale_names: BTreeSet<ServiceKey>,
     conflicts: Vec<Conflict>,
     failures: u32,
     retry_at: Option<Timestamp>,
@@ -43,16 +43,25 @@ pub(crate) struct PortProblem {
 /// The changes of one update.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    pub(crate) zones: Vec<(NetworkName, Option<Zone>)>,
+    pub(crate) zones: BTreeMap<NetworkName, ZoneChanges>,
     /// The new load balancer, if it differs.
     pub(crate) balancer: Option<BalancerSpec>,
 }
 
 impl EndpointSync {
-    /// Requests an update, because services in these networks changed.
-    pub(crate) fn request_update(&mut self, networks: impl IntoIterator<Item = NetworkName>) {
+    /// Requests an update of the load balancer, and of the names of these services.
+    pub(crate) fn request_update<'a>(
+        &mut self,
+        services: impl IntoIterator<Item = &'a ServiceKey>,
+    ) {
         self.is_stale = true;
-        self.stale_zones.extend(networks);
+        self.stale_names.extend(services.into_iter().cloned());
+    }
+
+    /// Requests an update of all names and ports.
+    pub(crate) fn request_full_update(&mut self) {
+        self.is_stale = true;
+        self.stale_names.extend(self.names.keys().cloned());
     }
 
     /// Returns the number of the last applied update.
@@ -90,14 +99,19 @@ impl EndpointSync {
         self.last += 1;
         self.is_stale = false;
         let mut changes = Changes::default();
-        for network in std::mem::take(&mut self.stale_zones) {
-            let zone = view.zone(&network);
-            if self.zones.get(&network) != zone.as_ref() {
-                match &zone {
-                    Some(zone) => self.zones.insert(network.clone(), zone.clone()),
-                    None => self.zones.remove(&network),
-                };
-                changes.zones.push((network, zone));
+        for key in std::mem::take(&mut self.stale_names) {
+            let (old, new) = (
+                self.names.remove(&key).unwrap_or_default(),
+                view.names(&key),
+            );
+            for network in old.keys().chain(new.keys()) {
+                if old.get(network) != new.get(network) {
+                    let zone = changes.zones.entry(network.clone()).or_default();
+                    zone.insert(key.to_string(), new.get(network).cloned());
+                }
+            }
+            if view.assigned.services.contains_key(&key) {
+                self.names.insert(key, new);
             }
         }
         let balancer = view.balancer();

@@ -169,15 +169,12 @@ impl Bench {
                     .push(format!("do {}", short(&action.to_string())));
                 self.open.insert(id, action);
             }
-            Output::Zone(network, zone) => {
-                let names = zone.map(|zone| zone.names).unwrap_or_default();
-                let web = names
-                    .get("web")
-                    .map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>());
-                self.trace.push(format!(
-                    "zone {network} web={}",
-                    web.unwrap_or_default().join(",")
-                ));
+            Output::Zone(network, changes) => {
+                if let Some(web) = changes.get("shop/web") {
+                    let web = web.iter().flat_map(|web| &web.names["web"]);
+                    let web = Vec::from_iter(web.map(ToString::to_string)).join(",");
+                    self.trace.push(format!("zone {network} web={web}"));
+                }
             }
             Output::View(..) => {}
             Output::Report(report) => {

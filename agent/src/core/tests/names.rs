@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use ::core::net::IpAddr;
 use cluster::view::{Assignments, PublishedPort, ServiceEndpoints, TaskEndpoint};
 use cluster::{Addresses, NetworkName, NodeId, ServiceKey, StackName, TaskId};
-
+use overlay_net::Names;
 use serde_json::json;
 
 use super::bench::{Bench, NODE, address, network, network_name};
+use crate::core::endpoints::sync::EndpointSync;
 use crate::core::endpoints::{LocalStatus, NodeView, dns_view};
 
 /// A service `web` of stack `shop`. Each task is given by its number and whether it runs (`r`), is
@@ -90,16 +91,24 @@ impl Scene {
         })
     }
 
+    fn names(&self) -> Names {
+        let mut all = self.look(|view| view.names(&web()));
+        assert!(all.keys().eq([&network_name()]));
+        all.remove(&network_name()).unwrap()
+    }
+
+    /// Host names are in brackets.
     #[track_caller]
     fn check_names(&self, expected: &str) {
-        let zone = self
-            .look(|view| view.zone(&network_name()))
-            .expect("the service is in the network");
-        let mut seen = String::new();
-        for (name, addresses) in &zone.names {
+        let (names, mut seen) = (self.names(), String::new());
+        assert_eq!(names.group.as_deref(), Some("shop"));
+        for (name, addresses) in &names.names {
             writeln!(seen, "{name} {}", list(addresses)).unwrap();
         }
-        for (address, name) in &zone.reverse {
+        for (name, addresses) in &names.host_names {
+            writeln!(seen, "({name}) {}", list(addresses)).unwrap();
+        }
+        for (address, name) in &names.reverse {
             writeln!(seen, "{address} is {name}").unwrap();
         }
         let expected: String = expected
@@ -111,22 +120,13 @@ impl Scene {
 
     #[track_caller]
     fn check_meaning(&self, name: &str, expected: &str) {
-        let zone = self
-            .look(|view| view.zone(&network_name()))
-            .expect("the service is in the network");
-        assert_eq!(
-            zone.names
-                .get(name)
-                .map(|all| list(all))
-                .unwrap_or_default(),
-            expected,
-            "{name}"
-        );
+        let found = self.names().names.get(name).map(list);
+        assert_eq!(found.unwrap_or_default(), expected, "{name}");
     }
 }
 
 /// Returns the last parts of the addresses.
-pub(super) fn list(addresses: &[IpAddr]) -> String {
+pub(super) fn list<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
     let last = |address: &IpAddr| {
         address
             .to_string()
@@ -135,23 +135,27 @@ pub(super) fn list(addresses: &[IpAddr]) -> String {
             .unwrap_or_default()
             .to_owned()
     };
-    addresses.iter().map(last).collect::<Vec<_>>().join(" ")
+    addresses
+        .into_iter()
+        .map(last)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
 fn services_and_tasks_have_names() {
     scene("1R 2r").check_names(
         "000000000000 2 3
-         front 2 3
-         front.example.org 2 3
          shop-web-1 2
          shop-web-2 3
-         shop_web 2
-         tasks.shop_web 2 3
          tasks.web 2 3
          web 2
          web.shop 2
          www 2
+         (front) 2 3
+         (front.example.org) 2 3
+         (shop_web) 2
+         (tasks.shop_web) 2 3
          10.0.0.2 is shop-web-1.shop_default
          10.0.0.3 is shop-web-2.shop_default",
     );
@@ -231,55 +235,27 @@ fn ports_do_not_lead_to_internal_networks() {
 }
 
 #[test]
-fn a_network_without_services_has_no_names() {
-    assert!(
-        scene("1R")
-            .look(|view| view.zone(&NetworkName("other".into())))
-            .is_none()
-    );
-}
-
-#[test]
-fn service_names_take_precedence_over_host_names() {
-    let mut scene = scene("1R");
-    for endpoint in scene.service().tasks.values_mut() {
-        endpoint.host_names = vec!["db".to_owned(), "cache".to_owned()];
-    }
-    let aliases = BTreeMap::from([(network_name(), BTreeSet::new())]);
-    let db = ServiceEndpoints {
-        aliases,
-        ..ServiceEndpoints::default()
+fn an_update_has_only_the_names_that_changed() {
+    let (mut scene, mut sync) = (scene("1R"), EndpointSync::default());
+    let (db, endpoints) = (ServiceKey::new(&web().stack, "db"), scene.service().clone());
+    scene.assigned.services.insert(db.clone(), endpoints);
+    let mut changes = |scene: &Scene| {
+        sync.request_update([&web(), &db]);
+        let zones = scene.look(|view| sync.update(view)).zones;
+        let all = zones.into_values().flatten();
+        let word = |(service, names): (String, Option<Names>)| {
+            names.map_or("-", |_| "+").to_owned() + &service
+        };
+        all.map(word).collect::<Vec<_>>().join(" ")
     };
-    scene
-        .assigned
-        .services
-        .insert(ServiceKey::new(&web().stack, "db"), db);
-    scene.check_meaning("db", "");
-    scene.check_meaning("cache", "2");
-}
-
-#[test]
-fn services_prefer_the_names_of_their_own_stack() {
-    let mut scene = scene("1R");
-    let mut other = scene.service().clone();
-    let addresses = Addresses {
-        v4: Some(address(7)),
-        v6: None,
-    };
-    other
-        .tasks
-        .values_mut()
-        .for_each(|endpoint| endpoint.addresses = [(network_name(), addresses)].into());
-    scene
-        .assigned
-        .services
-        .insert(ServiceKey::new(&StackName("blog".into()), "web"), other);
-    let zone = scene.look(|view| view.zone(&network_name())).unwrap();
-    for name in ["web", "www", "front"] {
-        assert_eq!(list(&zone.names[name]), "2 8", "{name}");
-        assert_eq!(list(&zone.groups["shop"][name]), "2", "{name}");
-        assert_eq!(list(&zone.groups["blog"][name]), "8", "{name}");
-    }
+    assert_eq!(changes(&scene), "+shop/db +shop/web");
+    assert_eq!(changes(&scene), "");
+    scene.service().tasks.clear();
+    assert_eq!(changes(&scene), "+shop/web");
+    scene.assigned.services.remove(&db);
+    assert_eq!(changes(&scene), "-shop/db");
+    scene.service().aliases.clear();
+    assert_eq!(changes(&scene), "-shop/web");
 }
 
 #[test]
