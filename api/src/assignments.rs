@@ -14,18 +14,21 @@ use crate::convert::{optional, to_json};
 use crate::dispatch::Assignment;
 use crate::limits::ASSIGNMENT_BYTES;
 
+/// A message in the queue of a session. It is boxed, because an empty queue keeps room for up to 96 of them.
+pub type Queued = Result<Box<AssignmentsMessage>, Status>;
+
 /// The leader's end of a session.
 pub struct Outgoing {
-    queue: mpsc::Receiver<Result<AssignmentsMessage, Status>>,
+    queue: mpsc::Receiver<Queued>,
     /// The message that is being sent, with its current part and the position in that part.
-    current: Option<(AssignmentsMessage, usize, usize)>,
+    current: Option<(Box<AssignmentsMessage>, usize, usize)>,
     must_yield: bool,
 }
 
 impl Outgoing {
     /// Creates the stream for the messages of a queue.
     #[must_use]
-    pub fn new(queue: mpsc::Receiver<Result<AssignmentsMessage, Status>>) -> Self {
+    pub fn new(queue: mpsc::Receiver<Queued>) -> Self {
         Self {
             queue,
             current: None,
@@ -121,7 +124,7 @@ mod tests {
             notice: None,
         };
         let (queue, messages) = mpsc::channel(1);
-        queue.send(Ok(message.clone())).await.unwrap();
+        queue.send(Ok(Box::new(message.clone()))).await.unwrap();
         drop(queue);
         let pieces: Vec<_> = Outgoing::new(messages).map(Result::unwrap).collect().await;
         let shape = pieces

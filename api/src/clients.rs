@@ -2,17 +2,17 @@
 //! cannot exhaust its file descriptors.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, UdsConnectInfo};
 
+use crate::connection::Connection;
 use crate::limits::MAX_CLIENTS;
+
+type Client = Connection<UnixStream, UdsConnectInfo>;
 
 /// The delay before the next attempt after a connection could not be accepted, for example because no file descriptor
 /// was free.
@@ -38,9 +38,11 @@ impl Clients {
             *count += usize::from(room);
             room
         });
-        admitted.then(|| Client {
-            stream,
-            clients: self.clone(),
+        admitted.then(|| Connection {
+            client: stream.connect_info(),
+            stream: Box::new(stream),
+            end: Box::pin(std::future::pending()),
+            _place: Box::new(Place(self.clone())),
         })
     }
 
@@ -69,62 +71,11 @@ impl Clients {
     }
 }
 
-/// A connection that is counted until it is dropped.
-pub(crate) struct Client {
-    stream: UnixStream,
-    clients: Clients,
-}
+/// Counts a connection until it is dropped.
+struct Place(Clients);
 
-impl Drop for Client {
+impl Drop for Place {
     fn drop(&mut self) {
-        self.clients.count.send_modify(|count| *count -= 1);
-    }
-}
-
-impl Connected for Client {
-    type ConnectInfo = UdsConnectInfo;
-
-    fn connect_info(&self) -> UdsConnectInfo {
-        self.stream.connect_info()
-    }
-}
-
-impl AsyncRead for Client {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Client {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.0.count.send_modify(|count| *count -= 1);
     }
 }

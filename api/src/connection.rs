@@ -1,44 +1,32 @@
 //! A connection that the server has accepted, and can end.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::Peer;
-
 /// A connection that is counted until it is dropped.
-pub(super) struct Connection {
-    pub(super) stream: TlsStream<TcpStream>,
-    pub(super) client: Client,
+pub(crate) struct Connection<S, C> {
+    /// Boxed, because the task of a connection has room for several copies.
+    pub(crate) stream: Box<S>,
+    /// Each request gets a copy of this.
+    pub(crate) client: C,
     /// Is done when the connection must be closed.
-    pub(super) end: Pin<Box<dyn Future<Output = ()> + Send>>,
-    pub(super) _place: OwnedSemaphorePermit,
+    pub(crate) end: Pin<Box<dyn Future<Output = ()> + Send>>,
+    pub(crate) _place: Box<dyn Send>,
 }
 
-/// The client of a connection.
-#[derive(Clone)]
-pub(super) struct Client {
-    pub(super) peer: Option<Peer>,
-    pub(super) is_member: bool,
-    pub(super) address: SocketAddr,
-}
+impl<S, C: Clone + Send + Sync + 'static> Connected for Connection<S, C> {
+    type ConnectInfo = C;
 
-impl Connected for Connection {
-    type ConnectInfo = Client;
-
-    fn connect_info(&self) -> Client {
+    fn connect_info(&self) -> C {
         self.client.clone()
     }
 }
 
-impl AsyncRead for Connection {
+impl<S: AsyncRead + Unpin, C: Unpin> AsyncRead for Connection<S, C> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,7 +41,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl<S: AsyncWrite + Unpin, C: Unpin> AsyncWrite for Connection<S, C> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -13,6 +13,7 @@ pub mod chunks;
 pub mod clients;
 mod clock;
 mod codec;
+mod connection;
 pub mod convert;
 pub mod hex;
 pub mod identity;

@@ -13,8 +13,9 @@ pub const MAX_LISTING_BYTES: usize = 2 * 1024 * 1024 * 1024 - 1;
 pub const REPEATED_SPEC_BYTES: usize = 1024 * 1024;
 /// Size of a chunk in a stream, in bytes.
 pub const CHUNK_BYTES: usize = 128 * 1024;
-/// Bytes of assignments in one message. Each session keeps a buffer for its largest message.
-pub const ASSIGNMENT_BYTES: usize = 4_000;
+/// Bytes of assignments in one message. Each session keeps a buffer of twice this size, and 312 bytes for each message of
+/// its largest update.
+pub const ASSIGNMENT_BYTES: usize = 2_000;
 /// The first size in bytes of the buffers of a call.
 pub(crate) const FIRST_BUFFER_BYTES: usize = 256;
 /// Bytes up to which the waiting messages of a stream are sent together.

@@ -4,7 +4,6 @@
 //! Both ends use HTTP/2 keep-alive, or a broken connection would go unnoticed.
 
 mod client;
-mod connection;
 mod first_contact;
 mod server;
 

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::assignments::Outgoing;
+use api::assignments::{Outgoing, Queued};
 use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{
@@ -28,7 +28,7 @@ use crate::group::Group;
 use crate::hub::Scope;
 use crate::limits::MAX_ASSIGNMENT_BACKLOG;
 use crate::origins::Origins;
-use crate::run::{AssignmentResult, Event};
+use crate::run::Event;
 
 /// See `proto/dispatch.proto`. Clones share the numbers of sessions.
 #[derive(Clone)]
@@ -183,7 +183,7 @@ async fn forward_reports(
     session: SessionId,
     caller: Option<NodeId>,
     mut reports: Streaming<api::dispatch::Report>,
-    agent: mpsc::Sender<AssignmentResult>,
+    agent: mpsc::Sender<Queued>,
     events: mpsc::Sender<Event>,
 ) {
     let mut node = None;
@@ -250,7 +250,7 @@ async fn forward_report(
     session: SessionId,
     report: Report,
     node: &mut Option<NodeId>,
-    agent: &mpsc::Sender<AssignmentResult>,
+    agent: &mpsc::Sender<Queued>,
     events: &mpsc::Sender<Event>,
 ) -> bool {
     let sender = report.node();

@@ -16,14 +16,15 @@ use rustls::version::TLS13;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::server::TcpConnectInfo;
 use tower::Service;
 
-use super::connection::{Client, Connection};
 use super::{HTTP2, KEEP_ALIVE, Peer, authorities, credentials, provider};
+use crate::connection::Connection;
 use crate::limits::{
     HANDSHAKE_TIMEOUT, MAX_NODE_CONNECTIONS, MAX_STRANGER_REQUESTS, MAX_STRANGERS, STRANGER_TIMEOUT,
 };
@@ -151,6 +152,14 @@ fn config(identity: &Identity) -> io::Result<ServerConfig> {
     Ok(config)
 }
 
+/// The client of a connection.
+#[derive(Clone)]
+struct Client {
+    peer: Option<Peer>,
+    is_member: bool,
+    address: SocketAddr,
+}
+
 /// Accepts connections. Strangers and nodes have separate limits, so that strangers cannot keep nodes away.
 #[derive(Clone)]
 struct Acceptor {
@@ -162,7 +171,7 @@ struct Acceptor {
     nodes: Arc<Semaphore>,
     members: Members,
     closing: watch::Receiver<bool>,
-    accepted: mpsc::Sender<io::Result<Connection>>,
+    accepted: mpsc::Sender<io::Result<Connection<TlsStream<TcpStream>, Client>>>,
 }
 
 impl Acceptor {
@@ -239,14 +248,14 @@ impl Acceptor {
             }
         };
         let connection = Connection {
-            stream,
+            stream: Box::new(stream),
             client: Client {
                 peer,
                 is_member,
                 address,
             },
             end: Box::pin(end),
-            _place: place,
+            _place: Box::new(place),
         };
         // Fails only if the server has stopped.
         let _ = self.accepted.send(Ok(connection)).await;

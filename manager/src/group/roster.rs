@@ -14,6 +14,7 @@ use cluster::{
     State, Version,
 };
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -93,12 +94,12 @@ impl Group {
         is_known.then_some(()).ok_or_else(refusal::not_a_member)
     }
 
-    async fn send_rosters(self, node: NodeId, replies: mpsc::Sender<Result<RosterReply, Status>>) {
+    async fn send_rosters(self, node: NodeId, replies: mpsc::Sender<Box<RosterReply>>) {
         let mut roster = self.0.roster.subscribe();
         let send = async {
             loop {
                 let reply = roster.borrow_and_update().reply_to(node);
-                replies.send(Ok(reply)).await.ok()?;
+                replies.send(Box::new(reply)).await.ok()?;
                 roster.changed().await.ok()?;
             }
         };
@@ -113,13 +114,15 @@ impl Group {
 
 #[tonic::async_trait]
 impl roster_server::Roster for Group {
-    type WatchStream = ReceiverStream<Result<RosterReply, Status>>;
+    type WatchStream = tonic::codegen::BoxStream<RosterReply>;
 
     async fn watch(&self, request: Request<RosterRequest>) -> Answer<Self::WatchStream> {
         let node = self.caller(&request).await?;
+        // The replies are boxed, because a channel keeps room for 32 of them.
         let (replies, stream) = mpsc::channel(1);
         tokio::spawn(self.clone().send_rosters(node, replies));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        let stream = ReceiverStream::new(stream).map(|reply| Ok(*reply));
+        Ok(Response::new(Box::pin(stream)))
     }
 
     async fn locate(&self, request: Request<RosterRequest>) -> Answer<RosterReply> {

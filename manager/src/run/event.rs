@@ -3,14 +3,10 @@
 use cluster::view::{ClusterView, StackView};
 use cluster::{ChangeKind, History, NodeId, Refusal, StackName, Version};
 use tokio::sync::{mpsc, oneshot, watch};
-use tonic::Status;
 
 use crate::core::{Applied, Failure, Input, ManagerCore, Report, SessionId};
 use crate::disk::DiskError;
 use crate::hub::WatchResult;
-
-/// A message to an agent, or the error that ends its session.
-pub(crate) type AssignmentResult = Result<crate::core::AssignmentsMessage, Status>;
 
 /// An event for the main loop.
 pub(crate) enum Event {
@@ -59,7 +55,7 @@ pub(crate) enum Event {
         session: SessionId,
         node: NodeId,
         known_nodes: u64,
-        agent: mpsc::Sender<AssignmentResult>,
+        agent: mpsc::Sender<api::assignments::Queued>,
     },
     /// An agent sent a report.
     Report {

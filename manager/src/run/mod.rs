@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
 pub(crate) use self::clock::Clock;
-pub(crate) use self::event::{AssignmentResult, Event};
+pub(crate) use self::event::Event;
 pub(crate) use self::writer::{Job, write_all};
 use crate::blobs::{self, Blobs};
 use crate::core::{
@@ -54,7 +54,7 @@ pub(crate) struct Loop {
     is_disk_full: bool,
     hub: Hub,
     requests: BTreeMap<RequestId, Answer>,
-    agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<AssignmentResult>)>,
+    agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<api::assignments::Queued>)>,
     next_request: u64,
     wake_at: Option<Timestamp>,
     tick_at: Option<Timestamp>,
@@ -351,7 +351,7 @@ impl Loop {
             return;
         }
         // Fails only if the agent has disconnected, which [`Event::SessionClosed`] reports.
-        let _ = agent.try_send(Ok(message));
+        let _ = agent.try_send(Ok(Box::new(message)));
     }
 
     /// Removes the secrets and configs that no service uses.
