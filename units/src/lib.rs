@@ -1,7 +1,9 @@
-//! Sizes, durations and the names of processors, as Docker writes them. This crate is pure.
+//! Sizes, durations, and the names of processors and capabilities, as Docker writes them. This crate is pure.
 
+mod capability;
 mod scalar;
 
+pub use capability::CAPABILITIES;
 pub use scalar::*;
 
 /// The processor that this program was built for, by its name in images.

@@ -1,51 +1,7 @@
 //! Capabilities: their names, the default set, and the effect of `cap_add` and `cap_drop`.
 
 use rustix::thread::CapabilitySet;
-
-/// In the order of their numbers; see capabilities(7).
-const NAMES: [&str; 41] = [
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "DAC_READ_SEARCH",
-    "FOWNER",
-    "FSETID",
-    "KILL",
-    "SETGID",
-    "SETUID",
-    "SETPCAP",
-    "LINUX_IMMUTABLE",
-    "NET_BIND_SERVICE",
-    "NET_BROADCAST",
-    "NET_ADMIN",
-    "NET_RAW",
-    "IPC_LOCK",
-    "IPC_OWNER",
-    "SYS_MODULE",
-    "SYS_RAWIO",
-    "SYS_CHROOT",
-    "SYS_PTRACE",
-    "SYS_PACCT",
-    "SYS_ADMIN",
-    "SYS_BOOT",
-    "SYS_NICE",
-    "SYS_RESOURCE",
-    "SYS_TIME",
-    "SYS_TTY_CONFIG",
-    "MKNOD",
-    "LEASE",
-    "AUDIT_WRITE",
-    "AUDIT_CONTROL",
-    "SETFCAP",
-    "MAC_OVERRIDE",
-    "MAC_ADMIN",
-    "SYSLOG",
-    "WAKE_ALARM",
-    "BLOCK_SUSPEND",
-    "AUDIT_READ",
-    "PERFMON",
-    "BPF",
-    "CHECKPOINT_RESTORE",
-];
+use units::CAPABILITIES;
 
 /// Docker's default set without MKNOD, because the engine creates all device nodes. `sshd` needs AUDIT_WRITE for
 /// logins. With NET_RAW a container can send any packet, but its interface drops those with a foreign address.
@@ -73,7 +29,7 @@ pub(crate) struct Caps(pub(crate) u64);
 
 impl Caps {
     pub(crate) const fn all() -> Caps {
-        Caps((1 << NAMES.len()) - 1)
+        Caps((1 << CAPABILITIES.len()) - 1)
     }
 
     fn default_set() -> Caps {
@@ -106,7 +62,7 @@ impl Caps {
         (0..u64::BITS as usize)
             .filter(|bit| self.0 & (1 << bit) != 0)
             .map(|bit| {
-                NAMES
+                CAPABILITIES
                     .get(bit)
                     .map_or_else(|| bit.to_string(), |name| (*name).to_owned())
             })
@@ -155,7 +111,7 @@ fn read(names: &[String]) -> Result<(bool, Caps), String> {
 }
 
 fn number(name: &str) -> Option<usize> {
-    NAMES.iter().position(|known| *known == name)
+    CAPABILITIES.iter().position(|known| *known == name)
 }
 
 #[cfg(test)]
@@ -227,7 +183,7 @@ mod tests {
         assert_eq!(CapabilitySet::SYS_ADMIN, SYS_ADMIN.set());
         assert_eq!(
             CapabilitySet::CHECKPOINT_RESTORE.bits(),
-            1 << (NAMES.len() - 1)
+            1 << (CAPABILITIES.len() - 1)
         );
     }
 }
