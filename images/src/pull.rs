@@ -244,6 +244,8 @@ pub(super) fn check_layers(parsed: &Parsed, blobs: &[Blob]) -> Result<Vec<Digest
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    // Otherwise tokio's tasks are compiled again for each caller.
+    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     tokio::task::spawn_blocking(work)
         .await
         .map_err(Error::io("a task of the image store failed"))?

@@ -223,6 +223,8 @@ fn warn_of_flags(global: &Global, output: &Output) {
 
 /// Runs a command that uses the engine. One thread is enough, and starts fastest.
 fn run_async(command: impl Future<Output = Outcome>) -> Outcome {
+    // With its own type, each command would be compiled several times, together with the runtime's loop.
+    let command: std::pin::Pin<Box<dyn Future<Output = Outcome>>> = Box::pin(command);
     let runtime = runtime()?;
     let result = runtime.block_on(command);
     // Do not wait for a thread that reads the terminal, because it may wait for a key forever.

@@ -7,8 +7,9 @@ use cluster::{
     ChangeKind, DesiredState, Endpoint, Forgotten, Gate, Network, NodeId, RunState, Service,
     ServiceKey, Task, TaskId, TaskStatus, UpdateState, UpdateStep, Version,
 };
-use serde_json::{from_value, json};
+use serde_json::json;
 
+use super::from_value;
 use super::replay::Replay;
 use super::requests::{set_spec, staying_specs};
 

@@ -29,6 +29,11 @@ use crate::membership::import::remove_directory;
 /// The directory for the old versions of rewritten files, in the data directory.
 const COPIES: &str = "format-1";
 
+/// Does the same as `serde_json::from_value`, which would put a second reader for each type into the program.
+fn from_value<T: serde::de::DeserializeOwned>(value: Value) -> serde_json::Result<T> {
+    serde_json::from_slice(&serde_json::to_vec(&value)?)
+}
+
 pub(super) fn migrate(dirs: &Dirs, node: NodeId) -> Outcome {
     let (manager, copies) = (dirs.manager(), dirs.data.join(COPIES));
     let new = copies.join("manager");

@@ -10,8 +10,9 @@ use cluster::{
     Change, ChangeKind, Import, NodeDescription, NodeId, Phase, RemovedResources, Service,
     ServiceKey, StackName, Task, TaskId, TaskStatus, Timestamp, Version,
 };
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 
+use super::from_value;
 use super::log::Log;
 use super::names;
 

@@ -9,8 +9,9 @@ use cluster::{
     ApplyStack, DesiredState, Gate, RunAction, RunState, Service, ServiceKey, ServiceSpec, Stack,
     StackName, StopOptions, Task, Timestamp, Update, UpdateState, Volume, VolumeName,
 };
-use serde_json::{from_value, json};
+use serde_json::json;
 
+use super::from_value;
 use super::replay::Replay;
 
 impl Replay {
