@@ -1,6 +1,7 @@
 //! The example with the real Traefik, on three nodes.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use crate::support::{Cluster, Load, Machine, eventually, tools};
 
@@ -59,13 +60,16 @@ fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
     assert_eq!(nodes.len(), 3, "{nodes:?}");
     let old = replicas(cluster.on(2), 3, &BTreeSet::new());
 
+    let mut steps = vec![("update", Instant::now())];
     let loads = [2, 3].map(|number| Load::start(cluster.on(number), ADDRESS));
     manager.file(".env", "VERSION=2").run("up -d --wait").ok();
     replicas(cluster.on(2), 3, &old);
     for number in 1..=3 {
+        steps.push(("restart", Instant::now()));
         cluster.on(number).run("engine restart").ok();
     }
     // A worker whose engine starts while no manager answers still serves the routes.
+    steps.push(("kill", Instant::now()));
     manager.kill_engine();
     cluster.on(2).kill_engine();
     cluster.on(2).run("engine restart").ok();
@@ -77,8 +81,18 @@ fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
         "docker -H unix://{socket} ps -q -f label=traefik.enable"
     ));
     assert_eq!(listed.ok().lines().count(), 3, "{listed}");
+    steps.push(("scale", Instant::now()));
     manager.run("scale app=4").ok();
     replicas(cluster.on(2), 4, &old);
-    assert_eq!(loads.map(|load| load.failures().len()), [0, 0]);
+    for failures in loads.map(Load::failures) {
+        let step = |at: &Instant| {
+            steps
+                .iter()
+                .rfind(|(_, began)| began <= at)
+                .map(|(name, began)| (name, *at - *began))
+        };
+        let (first, last) = (failures.first().map(step), failures.last().map(step));
+        assert_eq!(failures.len(), 0, "from {first:?} to {last:?}");
+    }
     cluster.leaves_nothing();
 }

@@ -100,39 +100,35 @@ pub(super) fn processes(holder: u32) -> Vec<Process> {
         return Vec::new();
     };
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    numbers
-        .filter_map(|pid| process(pid, holder, &namespace))
-        .collect()
+    let is_inside = |pid: &u32| {
+        let own = fs::read_link(format!("/proc/{pid}/ns/pid"));
+        own.is_ok_and(|own| own == namespace) || is_descendant(*pid, holder)
+    };
+    let depth = pids_by_level(holder).unwrap_or_default().len();
+    let inside = numbers.filter(is_inside);
+    inside.filter_map(|pid| process(pid, depth)).collect()
 }
 
-fn process(pid: u32, holder: u32, namespace: &Path) -> Option<Process> {
-    let dir = PathBuf::from(format!("/proc/{pid}"));
-    let status = fs::read_to_string(dir.join("status")).ok()?;
+/// Returns the numbers of a process in the nested PID namespaces that contain it.
+fn pids_by_level(pid: u32) -> Option<Vec<u64>> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let numbers = status
         .lines()
         .find_map(|line| line.strip_prefix("NSpid:"))?;
-    let numbers: Vec<u64> = numbers
-        .split_whitespace()
-        .filter_map(|number| number.parse().ok())
-        .collect();
-    // Containers have nested PID namespaces. This selects the PID at the level of the machine.
-    let depth = fs::read_to_string(format!("/proc/{holder}/status")).ok()?;
-    let depth = depth
-        .lines()
-        .find_map(|line| line.strip_prefix("NSpid:"))?
-        .split_whitespace()
-        .count();
-    let own = fs::read_link(dir.join("ns/pid")).ok();
-    if own.as_deref() != Some(namespace) && !is_descendant(pid, holder) {
-        return None;
-    }
+    let numbers = numbers.split_whitespace();
+    numbers.map(|number| number.parse().ok()).collect()
+}
+
+/// `depth` is the level of the machine's PID namespace.
+fn process(pid: u32, depth: usize) -> Option<Process> {
+    let dir = PathBuf::from(format!("/proc/{pid}"));
     let command = fs::read(dir.join("cmdline")).ok()?;
     let command = String::from_utf8_lossy(&command)
         .replace('\0', " ")
         .trim_end()
         .to_owned();
     Some(Process {
-        pid: *numbers.get(depth - 1)?,
+        pid: *pids_by_level(pid)?.get(depth.checked_sub(1)?)?,
         command,
     })
 }
