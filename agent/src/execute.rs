@@ -63,6 +63,11 @@ impl Executor {
         }
     }
 
+    /// Returns the number of expensive actions that run or wait. Each holds the semaphore.
+    pub(crate) fn backlog(&self) -> u64 {
+        Arc::strong_count(&self.heavy) as u64 - 1
+    }
+
     /// Begins an action. Its result is sent to the loop as an event.
     pub(crate) fn begin(&self, id: ActionId, action: Action) {
         tracing::debug!(action = id.0, "{action}");

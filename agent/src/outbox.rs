@@ -2,12 +2,15 @@
 //! stays small even if no manager can be reached for a long time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use cluster::{NetworkName, RemovedResources, TaskId, TaskStatus, VolumeName};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::core::Report;
+use crate::limits::{ACTIONS_PER_REPORT_MS, REPORT_DELAY_MS};
 
 /// Reports that wait for the session.
 #[derive(Debug, Default)]
@@ -24,6 +27,8 @@ struct Waiting {
     found: Vec<cluster::FoundVolume>,
     resync: bool,
     answers: bool,
+    /// Further reports may join until then.
+    due: Option<Instant>,
 }
 
 /// The next message to the manager.
@@ -36,9 +41,13 @@ pub(crate) struct OutgoingReport {
 }
 
 impl Outbox {
-    /// Adds a report.
-    pub(crate) fn report(&self, report: Report) {
+    /// Adds a report. With a `backlog` of actions, it waits for theirs: each message makes the manager and all watchers look
+    /// at the whole stack.
+    pub(crate) fn report(&self, report: Report, backlog: u64) {
+        let delay = REPORT_DELAY_MS.min(backlog / ACTIONS_PER_REPORT_MS);
+        let due = Instant::now() + Duration::from_millis(delay);
         self.change(|waiting| {
+            waiting.due = Some(waiting.due.map_or(due, |earlier| earlier.min(due)));
             waiting.statuses.extend(report.statuses);
             waiting.networks.extend(report.ended.networks);
             waiting.volumes.extend(report.ended.volumes);
@@ -61,15 +70,23 @@ impl Outbox {
     }
 
     fn change(&self, change: impl FnOnce(&mut Waiting)) {
-        change(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.waiting());
         self.more.notify_one();
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until there is something to send, and takes it. Cancel safe.
     pub(crate) async fn take(&self) -> OutgoingReport {
         loop {
-            let waiting =
-                std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+            let due = self.waiting().due;
+            if let Some(due) = due.filter(|due| *due > Instant::now()) {
+                let _ = tokio::time::timeout_at(due, self.more.notified()).await;
+                continue;
+            }
+            let waiting = std::mem::take(&mut *self.waiting());
             let message = OutgoingReport {
                 report: Report {
                     statuses: waiting.statuses.into_iter().collect(),
@@ -98,8 +115,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_newest_status_of_each_task_is_sent_once() {
-        let outbox = Outbox::default();
+    async fn the_newest_status_of_each_task_is_sent_once_and_a_backlog_delays_it() {
+        let (outbox, began) = (Outbox::default(), Instant::now());
         let status = |phase| TaskStatus {
             phase,
             ..TaskStatus::default()
@@ -110,14 +127,18 @@ mod tests {
             (1, Phase::Started),
         ] {
             let statuses = vec![(TaskId(task), status(phase))];
-            outbox.report(Report {
-                statuses,
-                ended: RemovedResources::default(),
-                ..Report::default()
-            });
+            outbox.report(
+                Report {
+                    statuses,
+                    ended: RemovedResources::default(),
+                    ..Report::default()
+                },
+                u64::MAX,
+            );
         }
         outbox.resync();
         let message = outbox.take().await;
+        assert!(began.elapsed() >= Duration::from_millis(REPORT_DELAY_MS));
         let expected = vec![
             (TaskId(1), status(Phase::Started)),
             (TaskId(2), status(Phase::Prepared)),
@@ -132,14 +153,11 @@ mod tests {
             networks: vec![NetworkName("n".into())],
             volumes: Vec::new(),
         };
-        let report = || {
-            outbox.report(Report {
-                statuses: Vec::new(),
-                ended: ended.clone(),
-                ..Report::default()
-            })
+        let report = Report {
+            ended: ended.clone(),
+            ..Report::default()
         };
-        let (message, ()) = tokio::join!(outbox.take(), async { report() });
+        let (message, ()) = tokio::join!(outbox.take(), async { outbox.report(report, 0) });
         assert_eq!(
             (message.report.ended, message.report.resync, message.answers),
             (ended, false, false)

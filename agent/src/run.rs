@@ -171,7 +171,7 @@ impl Loop {
                 Output::Do(id, action) => self.executor.begin(id, action),
                 Output::Zone(network, changes) => self.executor.change_zone(&network, changes),
                 Output::View(task, view) => self.executor.set_view(task, view),
-                Output::Report(report) => self.outbox.report(report),
+                Output::Report(report) => self.outbox.report(report, self.executor.backlog()),
                 Output::WakeAt(at) => *wake = Some(at),
                 Output::Resync => self.outbox.resync(),
             }
