@@ -148,7 +148,7 @@ pub const METRICS_PAGE_BYTES: u64 = 1 << 20;
 pub const METRICS_PAGE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Milliseconds without new assignments after which the engine releases the memory that they have needed.
-pub(crate) const SETTLE_MS: u64 = 3_000;
+pub(crate) const QUIET_MS: u64 = 3_000;
 
 /// A report waits one millisecond for others if this many containers are about to start or to be removed.
 pub(crate) const ACTIONS_PER_REPORT_MS: u64 = 4;

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::core::{ActionId, AgentCore, Failure, Input, Outcome, Output, Update};
 use crate::execute::Executor;
-use crate::limits::{EVENTS, EVENTS_AT_ONCE, SETTLE_MS};
+use crate::limits::{EVENTS, EVENTS_AT_ONCE, QUIET_MS};
 use crate::outbox::Outbox;
 use crate::peers::Peers;
 use crate::store::Store;
@@ -83,8 +83,8 @@ impl Loop {
         let outputs = core.step_all(std::mem::take(&mut self.found), clock.now());
         self.perform(outputs, &mut wake);
         let (mut events, mut viewers) = (Vec::new(), Vec::new());
-        let soon = || Some(clock.now().plus_ms(SETTLE_MS));
-        let mut settled_at = soon();
+        let soon = || Some(clock.now().plus_ms(QUIET_MS));
+        let mut quiet_at = soon();
         loop {
             let mut complete = false;
             let inputs = tokio::select! {
@@ -94,7 +94,7 @@ impl Loop {
                     }
                     complete = events.iter().any(Event::is_complete);
                     if events.iter().any(|event| matches!(event, Event::Assigned(_))) {
-                        settled_at = soon();
+                        quiet_at = soon();
                     }
                     self.inputs(&mut events, &mut viewers)
                 }
@@ -102,8 +102,8 @@ impl Loop {
                     wake = None;
                     vec![Input::Wake]
                 }
-                () = clock.wait_until(settled_at) => {
-                    settled_at = None;
+                () = clock.wait_until(quiet_at) => {
+                    quiet_at = None;
                     host_ops::memory::release();
                     continue;
                 }
