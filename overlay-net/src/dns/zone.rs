@@ -223,7 +223,7 @@ fn addresses(zones: &[&Zone], group: Option<&str>, name: &str) -> Option<Vec<IpA
     Some(Vec::from_iter(lists.into_iter().flatten())).filter(|addresses| !addresses.is_empty())
 }
 
-/// Returns the addresses of all lists, unless there is no list.
+/// Returns the addresses of all lists, or `None` without any list.
 fn merge<'a>(lists: impl Iterator<Item = &'a BTreeSet<IpAddr>>) -> Option<BTreeSet<IpAddr>> {
     lists.fold(None, |all, list| {
         let mut all: BTreeSet<IpAddr> = all.unwrap_or_default();
