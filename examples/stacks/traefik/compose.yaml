@@ -18,7 +18,7 @@ services:
     command:
       - --entrypoints.web.address=:80
       - --providers.docker.exposedbydefault=false
-      - --providers.providersthrottleduration=100ms # the default of 2s would need a longer `pre_stop`
+      - --providers.providersthrottleduration=100ms # by default, each change waits for up to 2s
       - --ping.entrypoint=web
     ports: ["8080:80"]
     volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
@@ -35,8 +35,10 @@ services:
       traefik.enable: "true"
       traefik.http.routers.app.rule: PathPrefix(`/`)
       traefik.http.services.app.loadbalancer.server.port: "8000"
+    # The replica answers until Traefik has dropped it. Without a default certificate, Traefik generates an RSA key
+    # for each change of its routes, which takes seconds on a busy host.
     pre_stop:
-      - command: [demo, sleep, "2"] # answers until Traefik has noticed that this replica leaves
+      - command: [demo, sleep, "8"]
     deploy:
       replicas: 3
       update_config: {order: start-first, parallelism: 1}
