@@ -1,6 +1,7 @@
 //! The example with the real Traefik, on three nodes.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Instant;
 
 use crate::support::{Cluster, Load, Machine, eventually, tools};
@@ -25,21 +26,33 @@ fn replicas(machine: &Machine, count: usize, earlier: &BTreeSet<String>) -> BTre
     found
 }
 
+/// Builds Traefik with a default certificate. It would otherwise generate an RSA key before each change of its routes, which
+/// takes an unlimited time on a busy machine.
+fn build_image(machine: &Machine, traefik: &Path) {
+    // The base is only there for the loader that the program names.
+    machine.file(
+        "image/Dockerfile",
+        "FROM redis:7\nCOPY . /\nENTRYPOINT [\"/traefik\", \"--providers.file.filename=/tls.yaml\"]\n",
+    );
+    machine.file(
+        "image/tls.yaml",
+        "tls: {stores: {default: {defaultCertificate: {certFile: /cert.pem, keyFile: /key.pem}}}}",
+    );
+    let script = format!(
+        "cd image && cp -L '{}' . && openssl req -x509 -newkey ed25519 -nodes -subj /CN=traefik -keyout key.pem -out cert.pem",
+        traefik.display()
+    );
+    machine.shell(&script).ok();
+    machine.run("image build -t traefik:v3 image").ok();
+}
+
 #[test]
 fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
     let traefik = tools().join("traefik");
     let cluster = Cluster::new("traefik", 2);
     let manager = cluster.on(1);
     cluster.serve_images();
-    // The base is only there for the loader that the program names.
-    manager.file(
-        "image/Dockerfile",
-        "FROM redis:7\nCOPY traefik /\nENTRYPOINT [\"/traefik\"]\n",
-    );
-    manager
-        .shell(&format!("cp -L '{}' image/", traefik.display()))
-        .ok();
-    manager.run("image build -t traefik:v3 image").ok();
+    build_image(manager, &traefik);
     // Workers are the harder case: they have no copy of the cluster's state.
     manager.file(
         "compose.override.yaml",
@@ -75,7 +88,7 @@ fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
     cluster.on(2).run("engine restart").ok();
     let socket = format!(
         "/proc/{}/root/run/docker.sock",
-        cluster.on(2).pids_of("/traefik --entrypoints")[0]
+        cluster.on(2).pids_of("/traefik --providers")[0]
     );
     let listed = cluster.on(2).with_tools(&format!(
         "docker -H unix://{socket} ps -q -f label=traefik.enable"

@@ -19,17 +19,16 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
     let load = Load::start(other, &format!("10.0.0.1{leader}:8080"));
     eventually("it grows", || running(other) > 2);
     cluster.on(leader).kill_engine();
-    let replicas = eventually_some("the new leader finds that the number fits the load", || {
+    eventually_some("the new leader finds that the number fits the load", || {
         let text = other.run("why").stdout;
         let (replicas, rest) = text
             .split_once("web has ")?
             .1
             .split_once(" replicas: cpu is ")?;
         let cpu: u32 = rest.split_once(" %, the target 12 %")?.0.parse().ok()?;
-        replicas.parse::<usize>().ok().filter(|_| cpu <= 13)
+        // 200 requests of 2 ms in each second need 40 % of a processor. On a busy machine, they get less for a while.
+        (replicas.parse::<usize>().ok()? >= 4 && cpu <= 13).then_some(())
     });
-    // 200 requests of 2 ms in each second need 40 % of a processor.
-    assert!(replicas >= 4, "{replicas}");
     cluster.on(leader).run("ls").ok();
     assert_eq!(load.failures().len(), 0);
     // Requests continue while replicas are removed, but cost little.

@@ -19,10 +19,22 @@ impl Load {
     }
 
     /// Does the same for another path.
+    #[expect(
+        clippy::print_stderr,
+        reason = "the test runner shows it after a failure"
+    )]
     pub(crate) fn of_path(machine: &Machine, address: &str, path: &'static str) -> Self {
         let address = address.parse().expect("an address with a port");
         let (stop, stopped) = channel();
-        let get = move || http::get(address, path).is_ok_and(|answer| answer.status == 200);
+        let began = Instant::now();
+        let get = move || {
+            let answer = http::get(address, path);
+            let is_ok = answer.as_ref().is_ok_and(|answer| answer.status == 200);
+            if !is_ok {
+                eprintln!("after {:?}: {answer:?}", began.elapsed());
+            }
+            is_ok
+        };
         let send = move || {
             let (mut requests, mut next) = (Vec::new(), Instant::now());
             while stopped.recv_timeout(next.saturating_duration_since(Instant::now()))
