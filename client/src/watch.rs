@@ -174,7 +174,7 @@ impl StackStream {
             .map_err(|status| client::refusal("lost the connection to the engine", &status))?;
         let message = message.ok_or_else(|| {
             Failure::new("the engine has stopped")
-                .hint("the next command starts it again, and it continues; check with `orc ps`")
+                .hint("containers keep running, and the next command starts the engine again; check with `orc ps`")
         })?;
         let version = message.version;
         let watched = WatchUpdate::from_event(message)
