@@ -106,6 +106,15 @@ pub const BUILD_CACHE_STEPS: usize = 1_000;
 pub const BUILD_CACHE_BYTES: u64 = 20 << 30;
 /// The build cache uses at most the size of the disk divided by this number.
 pub const BUILD_CACHE_DISK_PART: u64 = 10;
+/// A `COPY` of a directory with this many bytes becomes several layers ...
+pub(crate) const SPLIT_BYTES: u64 = 128 << 20;
+/// ... if the image has fewer layers than this. Docker accepts 127.
+pub(crate) const SPLIT_BELOW_LAYERS: usize = 40;
+/// The number of these layers for files below [`SPLIT_LARGE_BYTES`].
+pub(crate) const SPLIT_GROUPS: u32 = 12;
+/// The number of these layers for larger files.
+pub(crate) const SPLIT_LARGE_GROUPS: u32 = 4;
+pub(crate) const SPLIT_LARGE_BYTES: u64 = 16 << 20;
 /// How long one call of `git` in a build may take.
 pub(crate) const BUILD_GIT_MS: u64 = 3_600_000;
 /// How much output of a build is stored, in bytes.

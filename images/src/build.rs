@@ -1,10 +1,11 @@
-//! Creates images for builds: the empty image, and images that differ from another one only in their configuration.
+//! Creates images for builds: the empty image, and images that consist of the layers of others.
 
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Mode, OFlags, unlinkat};
 use serde_json::{Map, Value, json};
 
+use crate::commit::update_config;
 use crate::copy::Tree;
 use crate::snapshot::{OverlayMount, Snapshots, mount_detached};
 use crate::{
@@ -49,6 +50,16 @@ impl ImageFiles {
     /// The directory cannot be opened.
     pub fn top_layer(&self) -> Result<Tree> {
         Tree::open(&self.upper)
+    }
+
+    /// Prepares changes that only add files for [`ImageStore::stack`]. Some kernels mark each new directory as opaque, so
+    /// that it would hide the files of other layers.
+    ///
+    /// # Errors
+    /// A directory cannot be read or changed.
+    pub fn make_stackable(&self) -> Result<()> {
+        lower::clear_opaque(self.top_layer()?.root(), c".")
+            .map_err(Error::file("cannot change", &self.upper))
     }
 
     /// Creates an image with the changes as its top layer. Returns its id. The files move to the image, so this can be called
@@ -178,6 +189,25 @@ impl ImageStore {
         let json = self.blobs().read(&id, limits::CONFIG_BYTES)?;
         serde_json::from_slice(&json)
             .map_err(|error| Error::malformed("image configuration", error))
+    }
+
+    /// Creates an image from `base` and the top layers of other images, without copying files. Each of these must be
+    /// `base` with one more layer, and add different files. Does not wait for the disk. Returns its id. Blocking.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], [`Error::Reference`], or a failure of the disk.
+    pub fn stack(&self, base: &str, others: &[String], name: &str) -> Result<String> {
+        let _ingest = self.begin_ingest();
+        let (mut image, mut layers) = (self.raw_config(base)?, self.record(base)?.1.layers);
+        for other in others {
+            if let Some(top) = self.record(other)?.1.layers.pop() {
+                update_config(&mut image, &CommitOptions::default(), &top.diff_id);
+                layers.push(top);
+            }
+        }
+        let id = self.blobs().write_step(image.to_string().as_bytes())?;
+        self.add_step(&id, layers, Some(&name.parse()?))?;
+        Ok(id.to_string())
     }
 
     /// Creates an image with the files of another image. Does not wait for the disk. Returns its id. Blocking.

@@ -65,7 +65,9 @@ impl ImageStore {
                 limit: limits::LAYERS as u64,
             });
         }
-        let chains = chain_ids(&parsed.diff_ids);
+        // The layers of a stacked image have the chain ids of the images that they come from.
+        let below = record.layers.iter().map(|layer| layer.chain.clone());
+        let chains = Vec::from_iter(below.chain(chain_ids(&parsed.diff_ids).pop()));
         let layer = match &blob {
             Some(blob) => self.unpack(blob, &diff_id, &chains)?,
             None => self.move_layer(upper, &diff_id, &chains, bytes)?,
@@ -122,7 +124,7 @@ fn unreadable(error: Error) -> Error {
 }
 
 /// Adds the options and the new layer to an image configuration.
-fn update_config(config: &mut Value, options: &CommitOptions, diff_id: &Digest) {
+pub(crate) fn update_config(config: &mut Value, options: &CommitOptions, diff_id: &Digest) {
     let Some(image) = config.as_object_mut() else {
         return;
     };

@@ -20,7 +20,7 @@ use tar::Builder;
 
 use crate::error::{Error, Result};
 use crate::{inside, unpack_over};
-pub use fingerprint::{FileDigests, Fingerprint};
+pub use fingerprint::{FileDigests, Fingerprint, PlainFile};
 use pack::{Packer, stat};
 pub use pipe::through_pipe;
 pub use select::Selection;
@@ -117,6 +117,7 @@ impl Tree {
             layer: options.layer,
             links: options.layer.then(BTreeMap::new),
             adjust: None,
+            skips: &|_| false,
             bytes: 0,
             collector: None,
         };

@@ -1,11 +1,13 @@
 //! Finds a path in a stack of unpacked layers without mounting them.
 
+use std::ffi::CStr;
 use std::fs::{File, Metadata};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Dir, Mode, OFlags};
+use rustix::io::Errno;
 
 use super::inside;
 
@@ -15,6 +17,26 @@ pub(crate) fn opaque() -> &'static str {
         true => "user.overlay.opaque",
         false => "trusted.overlay.opaque",
     }
+}
+
+/// Removes that attribute from a directory, and from all directories below it.
+pub(crate) fn clear_opaque(parent: BorrowedFd<'_>, name: &CStr) -> rustix::io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let directory = match rustix::fs::openat(parent, name, flags, Mode::empty()) {
+        Err(Errno::NOTDIR) => return Ok(()),
+        opened => opened?,
+    };
+    match rustix::fs::fremovexattr(&directory, opaque()) {
+        Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => {}
+        Err(error) => return Err(error),
+    }
+    for entry in Dir::read_from(&directory)? {
+        let entry = entry?;
+        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+            clear_opaque(directory.as_fd(), entry.file_name())?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the metadata of `path` in the highest layer that contains it, or `None` if no layer has the path or a
@@ -96,4 +118,27 @@ fn stat(root: &OwnedFd, path: &Path) -> Option<Metadata> {
 
 fn open(root: &OwnedFd, path: &Path, flags: OFlags) -> Option<OwnedFd> {
     inside::open(root, path, flags | OFlags::NOFOLLOW).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{XattrFlags, setxattr};
+
+    use super::*;
+
+    #[test]
+    fn cleared_directories_hide_nothing() {
+        skip::unless_root();
+        let (top, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let layers = [top.path().to_owned(), below.path().to_owned()];
+        for layer in &layers {
+            std::fs::create_dir_all(layer.join("a/b")).unwrap();
+        }
+        std::fs::write(below.path().join("a/b/file"), "").unwrap();
+        std::os::unix::fs::symlink("b", top.path().join("a/link")).unwrap();
+        setxattr(top.path().join("a/b"), opaque(), b"y", XattrFlags::empty()).unwrap();
+        assert!(find(&layers, Path::new("a/b/file")).is_none());
+        clear_opaque(File::open(top.path()).unwrap().as_fd(), c".").unwrap();
+        assert!(find(&layers, Path::new("a/b/file")).is_some());
+    }
 }

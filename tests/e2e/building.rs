@@ -3,6 +3,7 @@
 mod cache;
 mod docker;
 mod faults;
+mod large;
 mod mistakes;
 mod steps;
 

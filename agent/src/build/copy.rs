@@ -30,7 +30,11 @@ pub(super) struct Sources<'a> {
     paths: Vec<String>,
     /// The part of each path that `--parents` keeps.
     kept: Vec<PathBuf>,
+    /// Returns whether a path of the origin belongs to another layer.
+    pub(super) skips: Skips<'a>,
 }
+
+pub(super) type Skips<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 impl<'a> Sources<'a> {
     /// Finds the files.
@@ -65,7 +69,14 @@ impl<'a> Sources<'a> {
             exclude: IgnoreFile::from_patterns(&step.exclude),
             paths,
             kept,
+            skips: &|_| false,
         })
+    }
+
+    /// Returns whether the step copies one directory, so that no file can replace another.
+    pub(super) fn is_one_directory(&self) -> bool {
+        let is_directory = |path| self.origin.tree.is_directory(Path::new(path)) == Some(true);
+        matches!(&self.paths[..], [path] if is_directory(path))
     }
 
     /// Returns the digests of everything that the copies have in common with their sources.
@@ -151,6 +162,9 @@ impl<'a> Sources<'a> {
             .filter(|name| existing.binary_search(name).is_ok())
         {
             let (source, target) = (source.join(name), target.join(name));
+            if (self.skips)(&source) {
+                continue;
+            }
             let path = target.display();
             match (is_directory(from, &source), is_directory(to, &target)) {
                 (new, _) if !self.includes(&source, new) => {}
@@ -197,6 +211,7 @@ impl<'a> Sources<'a> {
         work(&Selection {
             files,
             includes: &includes,
+            skips: self.skips,
             owner,
             mode: &mode,
         })

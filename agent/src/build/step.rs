@@ -7,14 +7,12 @@ use api::node::build_progress::Kind;
 use api::node::{BuildStep, ImageBuildRequest};
 use dockerfile::{Diagnostic, Operation, Plan, Source, Step};
 use images::Digest;
-use images::copy::{Fingerprint, Tree};
+use images::copy::Fingerprint;
 use serde_json::json;
 
-use super::copy;
+use super::copy_step::{Below, IGNORE_IT};
 use super::origin::{OpenOrigin, Part};
 use super::{Build, Built, CACHE, cancelled, failed, key};
-
-const IGNORE_IT: &str = "add it to `.dockerignore`";
 
 /// Where a step is.
 #[derive(Clone, Copy)]
@@ -56,12 +54,12 @@ impl Build {
             };
             built.files = files;
         }
-        let is_empty = self.count_layers(&built.files) == layers;
+        let added = self.count_layers(&built.files).saturating_sub(layers);
         let mut entry = json!({"created": self.request.created, "created_by": step.history});
-        if is_empty {
+        if added == 0 {
             entry["empty_layer"] = json!(true);
         }
-        built.history.push(entry);
+        built.history.extend(vec![entry; added.max(1)]);
         Ok(())
     }
 
@@ -105,7 +103,9 @@ impl Build {
             Some(id) => id,
             None => {
                 let (name, (_, free)) = (format!("{CACHE}:{key}"), self.builder.disk_space());
-                let done = self.carry_out(step, position, built, parts, &name).await;
+                let done = self
+                    .carry_out(step, position, built, parts, &name, is_allowed)
+                    .await;
                 let id = done.map_err(|problem| self.explain_full_disk(problem, free))?;
                 self.remember(plan, position, step, &input);
                 id
@@ -189,46 +189,16 @@ impl Build {
         built: &Built,
         parts: Vec<Part>,
         name: &str,
+        may_reuse: bool,
     ) -> Result<String, Diagnostic> {
         match &step.operation {
             Operation::Run(run) => self.run(step, position.stage, run, built, name).await,
             Operation::Copy(copy) => {
-                let mut fetched = Vec::new();
-                for part in parts {
-                    fetched.push(self.fetch(part).await?);
-                }
-                let mut unknown = None;
-                let id = self.change_files(step, &built.files, name, |files| {
-                    let owner = copy
-                        .owner
-                        .as_ref()
-                        .map(|owner| copy::find_owner(owner, &files.tree));
-                    unknown = owner.and_then(|found| found.ok()?.1);
-                    // With `--link`, the files below do not matter, unless they must explain the name of an owner.
-                    let alone = (copy.link && copy.owner.is_none()).then(|| files.top_layer());
-                    let alone = alone.transpose().map_err(|error| failed(step, &error))?;
-                    let files = alone.as_ref().unwrap_or(&files.tree);
-                    let mut is_changed = false;
-                    for part in &fetched {
-                        is_changed |= self.copy_part(step, part, files)?;
-                    }
-                    if copy.inline.is_empty() {
-                        return Ok(is_changed);
-                    }
-                    let error = |error| Diagnostic::error(step.location, error);
-                    let directory = self.builder.temporary().map_err(error)?;
-                    let written = copy::write_inline_files(copy, files, directory.path());
-                    written.map(|()| true).map_err(error)
-                });
-                let warn = |reason| {
-                    Diagnostic::warning(
-                        "UnknownOwner",
-                        step.location,
-                        format!("{reason}; using root"),
-                    )
+                let below = Below {
+                    image: &built.files,
+                    may_reuse,
                 };
-                self.report(Vec::from_iter(unknown.map(warn))).await;
-                id
+                self.copy(step, copy, below, parts, name).await
             }
             Operation::Workdir { path, user } => {
                 self.change_files(step, &built.files, name, |files| {
@@ -244,31 +214,6 @@ impl Build {
                 })
             }
             Operation::Configure => Ok(built.files.clone()),
-        }
-    }
-
-    /// Copies files. Returns whether there were any.
-    fn copy_part(&self, step: &Step, part: &Part, to: &Tree) -> Result<bool, Diagnostic> {
-        let error = |error: String| Diagnostic::error(step.location, error);
-        let sources = self.sources(&part.copy, &part.origin)?;
-        if !matches!(
-            part.origin,
-            OpenOrigin::Context(_) | OpenOrigin::NamedContext(..)
-        ) {
-            return sources.copy(to).map_err(error);
-        }
-        let copied = sources.copy(to).map_err(error)?;
-        // The cache would otherwise contain the files under the digest of others. Digests of unchanged files are known.
-        let after = sources.fingerprint(&self.builder.digests).map_err(error)?;
-        match &part.files {
-            Some(before) if before.digest != after.digest => {
-                let path = after.difference(before).map_or(".", |(path, _)| path);
-                Err(error(format!(
-                    "cannot copy `{path}`: it changed while it was read"
-                ))
-                .hint(IGNORE_IT))
-            }
-            _ => Ok(copied),
         }
     }
 
@@ -309,7 +254,7 @@ impl Build {
         Ok(input)
     }
 
-    /// Returns why a step must run .
+    /// Returns why a step must run.
     fn difference(&self, plan: &Plan<'_>, at: Position, step: &Step, input: &Input) -> String {
         let earlier = self.memory(plan, at, step).and_then(|path| {
             serde_json::from_slice::<Fingerprint>(&std::fs::read(path).ok()?).ok()

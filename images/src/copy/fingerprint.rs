@@ -51,12 +51,25 @@ pub struct Fingerprint {
     /// The digest of all files together.
     pub digest: String,
     pub files: BTreeMap<String, String>,
+    /// The regular files without hard links.
+    #[serde(skip)]
+    pub plain: Vec<PlainFile>,
+}
+
+/// A regular file that has one name, so that it can be copied apart from all others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlainFile {
+    pub path: String,
+    pub digest: String,
+    pub bytes: u64,
+    /// In seconds since 1970.
+    pub modified: i64,
 }
 
 /// Collects the fingerprint while the files are packed.
 pub(super) struct Collector<'a> {
     pub(super) digests: &'a FileDigests,
-    pub(super) files: RefCell<BTreeMap<String, String>>,
+    pub(super) found: RefCell<Fingerprint>,
 }
 
 impl FileDigests {
@@ -139,12 +152,20 @@ impl FileDigests {
 
 impl Collector<'_> {
     /// Adds a file whose content has the digest.
-    pub(super) fn add(&self, name: &Path, header: &Header, digest: &str) {
+    pub(super) fn add(&self, name: &Path, header: &Header, stat: &Statx, digest: &str) {
         let mut hasher = Hasher::default();
         hasher.update(header.as_bytes());
         hasher.update(digest.as_bytes());
-        let (name, digest) = (name.display().to_string(), hasher.finish().hex().to_owned());
-        self.files.borrow_mut().insert(name, digest);
+        let mut found = self.found.borrow_mut();
+        let digest = hasher.finish().hex().to_owned();
+        let path = name.to_str().filter(|_| stat.stx_nlink == 1);
+        found.plain.extend(path.map(|path| PlainFile {
+            path: path.to_owned(),
+            digest: digest.clone(),
+            bytes: stat.stx_size,
+            modified: stat.stx_mtime.tv_sec,
+        }));
+        found.files.insert(name.display().to_string(), digest);
     }
 }
 
@@ -179,11 +200,11 @@ mod tests {
     #[test]
     fn a_difference_names_one_file() {
         let fingerprint = |files: &[(&str, &str)]| Fingerprint {
-            digest: String::new(),
             files: files
                 .iter()
                 .map(|(a, b)| ((*a).to_owned(), (*b).to_owned()))
                 .collect(),
+            ..Fingerprint::default()
         };
         let earlier = fingerprint(&[("a", "1"), ("b", "2")]);
         for (files, expected) in [

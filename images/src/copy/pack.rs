@@ -27,6 +27,8 @@ pub(super) type Adjust<'a> = &'a dyn Fn(&Path, bool, &mut Header) -> bool;
 pub(super) struct Packer<'a, W: Write> {
     pub(super) tar: Builder<W>,
     pub(super) adjust: Option<Adjust<'a>>,
+    /// Returns whether a path in the archive is left out. Unlike `adjust`, this needs no access to the file.
+    pub(super) skips: &'a dyn Fn(&Path) -> bool,
     /// The first name of each file that has several, by device and inode. `None` packs each name as a file of its own.
     pub(super) links: Option<BTreeMap<(u32, u32, u64), PathBuf>>,
     /// Id of the mount to stay on, if other mounts are left out.
@@ -130,7 +132,7 @@ impl<W: Write> Packer<'_, W> {
             let digest = digest
                 .map_err(|error| io::Error::other(format!("`{}`: {error}", name.display())))?;
             header.set_size(digest.len() as u64);
-            collector.add(name, header, &digest);
+            collector.add(name, header, stat, &digest);
             return self.tar.append_data(header, name, digest.as_bytes());
         }
         let file = reopen(file)?;
@@ -209,6 +211,10 @@ impl<W: Write> Packer<'_, W> {
             .collect();
         names.sort();
         for file_name in names {
+            let name = name.join(OsStr::from_bytes(file_name.to_bytes()));
+            if (self.skips)(&name) {
+                continue;
+            }
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let file = match rustix::fs::openat(&dir, &file_name, flags, Mode::empty()) {
                 // Another process removed the file.
@@ -216,7 +222,6 @@ impl<W: Write> Packer<'_, W> {
                 other => other?,
             };
             let stat = stat(&file, "")?;
-            let name = name.join(OsStr::from_bytes(file_name.to_bytes()));
             self.add_entry(file, &name, &stat, depth + 1)?;
         }
         Ok(())

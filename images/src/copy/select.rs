@@ -27,6 +27,8 @@ pub struct Selection<'a> {
     /// Returns whether a path of the tree is copied. The second argument says whether it is a directory. Files below a
     /// directory that is left out are not copied either.
     pub includes: &'a (dyn Fn(&Path, bool) -> bool + Sync),
+    /// Returns whether a path below a directory is left out, before the file is opened.
+    pub skips: &'a (dyn Fn(&Path) -> bool + Sync),
     /// Replaces the owner of all files.
     pub owner: Option<(u32, u32)>,
     /// Changes the permissions of each file. The second argument says whether it is a directory.
@@ -166,12 +168,12 @@ impl Tree {
         selection: &Selection<'_>,
         digests: &FileDigests,
     ) -> Result<Fingerprint> {
-        let files = RefCell::default();
-        let collector = Collector { digests, files };
+        let found = RefCell::default();
+        let collector = Collector { digests, found };
         let hasher = self.write_selected(selection, Some(&collector), Hasher::default())?;
         Ok(Fingerprint {
             digest: hasher.finish().hex().to_owned(),
-            files: collector.files.into_inner(),
+            ..collector.found.into_inner()
         })
     }
 
@@ -218,15 +220,13 @@ impl Tree {
         let mut tar = Builder::new(to);
         for (path, name) in selection.files {
             let failed = |error: io::Error| Error::file("cannot read", path)(error);
+            let source = |entry: &Path| match entry.strip_prefix(name).unwrap_or(entry) {
+                below if below.as_os_str().is_empty() => path.clone(),
+                below => path.join(below),
+            };
             let adjust = |entry: &Path, is_directory: bool, header: &mut Header| {
-                let below = entry.strip_prefix(name).unwrap_or(entry);
-                let source = if below.as_os_str().is_empty() {
-                    path.clone()
-                } else {
-                    path.join(below)
-                };
                 selection.adjust(header, is_directory, collector.is_none());
-                (selection.includes)(&source, is_directory)
+                (selection.includes)(&source(entry), is_directory)
             };
             let file =
                 inside::open(&self.root, path, OFlags::PATH).map_err(|e| failed(e.into()))?;
@@ -237,6 +237,7 @@ impl Tree {
                 layer: false,
                 links: Some(BTreeMap::new()),
                 adjust: Some(&adjust),
+                skips: &|entry| (selection.skips)(&source(entry)),
                 bytes: 0,
                 collector,
             };

@@ -2,7 +2,8 @@
 //!
 //! A chain id identifies a layer together with all layers below it
 //! (<https://github.com/opencontainers/image-spec/blob/main/config.md#layer-chainid>). This matters for unpacking:
-//! directories that a layer uses without listing them get their metadata from the layers below.
+//! directories that a layer uses without listing them get their metadata from the layers below. Layers that a build
+//! creates list all their directories, so other images can use them above other layers: see `ImageStore::stack`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
