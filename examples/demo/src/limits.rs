@@ -14,6 +14,8 @@ pub(super) const REQUESTS_PER_CONNECTION: usize = 100_000;
 pub(super) const IDLE: Duration = Duration::from_secs(30);
 /// The time to finish open requests after SIGTERM.
 pub(super) const DRAIN: Duration = Duration::from_secs(5);
+/// The part of that time in which a new connection can still send its first request.
+pub(super) const FIRST_REQUEST: Duration = Duration::from_millis(500);
 /// The time for a request of the client and its response.
 pub(super) const EXCHANGE: Duration = Duration::from_secs(5);
 /// The time for an answer of a DNS server.

@@ -37,6 +37,9 @@ pub(super) async fn run(port: u16, handler: impl Handler) -> Result<(), String> 
                     (permit, listener.accept().await)
                 };
                 tokio::select! {
+                    // Connections that came before a signal get their answer.
+                    biased;
+                    _ = connections.join_next(), if !connections.is_empty() => {}
                     (permit, accepted) = accepted => {
                         let Ok((stream, _)) = accepted else { continue };
                         let (handler, stopped) = (handler.clone(), stopped.clone());
@@ -45,7 +48,6 @@ pub(super) async fn run(port: u16, handler: impl Handler) -> Result<(), String> 
                             serve_connection(stream, &*handler, stopped).await;
                         });
                     }
-                    _ = connections.join_next(), if !connections.is_empty() => {}
                     _ = terminate.recv() => break,
                     _ = interrupt.recv() => break,
                 }
@@ -81,10 +83,18 @@ async fn serve_connection(
     };
     let _ = stream.set_nodelay(true);
     let mut reader = Reader::new(stream);
-    for _ in 0..limits::REQUESTS_PER_CONNECTION {
+    for number in 0..limits::REQUESTS_PER_CONNECTION {
+        let closing = async {
+            let _ = stopped.changed().await;
+            if number == 0 {
+                // Clients repeat a request only if an earlier one has used the connection.
+                tokio::time::sleep(limits::FIRST_REQUEST).await;
+            }
+        };
         let request = tokio::select! {
+            biased;
             request = timeout(limits::IDLE, reader.request()) => request,
-            _ = stopped.changed() => return,
+            () = closing => return,
         };
         let (response, keep_alive) = match request {
             Err(_) | Ok(Ok(None)) => return,
