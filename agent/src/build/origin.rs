@@ -1,6 +1,7 @@
 //! Opens the files that steps copy from.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use dockerfile::{Copy, Diagnostic, IgnoreFile, Location, Remote, Source, Step};
 use images::ImageFiles;
@@ -19,7 +20,7 @@ pub(super) struct Part {
     pub(super) copy: Copy,
     pub(super) origin: OpenOrigin,
     /// The digests of the files, once the step is looked up in the cache.
-    pub(super) files: Option<Fingerprint>,
+    pub(super) files: Option<Arc<Fingerprint>>,
 }
 
 /// The files that a step copies from.

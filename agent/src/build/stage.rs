@@ -58,6 +58,11 @@ impl Build {
         mut built: Built,
     ) -> Result<Built, Findings> {
         let total = evaluated.steps.len();
+        let is_excepted = self
+            .request
+            .no_cache_stages
+            .contains(&plan.stage_name(stage));
+        let may_reuse = !self.request.no_cache && !is_excepted;
         for (index, step) in evaluated.steps.iter().enumerate() {
             for source in step.sources() {
                 if let Source::Stage(needed) = source
@@ -73,6 +78,7 @@ impl Build {
                 stage,
                 number,
                 total,
+                may_reuse,
             };
             let done = self.step(plan, position, step, &mut built).await;
             done.map_err(|problem| vec![problem])?;

@@ -1,6 +1,7 @@
 //! Runs single steps, or takes their results from the cache.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::node::build_progress::Kind;
@@ -21,6 +22,8 @@ pub(super) struct Position {
     /// In the stage, from 1.
     pub(super) number: usize,
     pub(super) total: usize,
+    /// Whether the stage may use the cache.
+    pub(super) may_reuse: bool,
 }
 
 /// The files and settings that the result of a step depends on.
@@ -28,7 +31,7 @@ pub(super) struct Position {
 pub(super) struct Input {
     digest: String,
     /// Single files, if they come from a context.
-    files: Option<Fingerprint>,
+    files: Option<Arc<Fingerprint>>,
 }
 
 impl Build {
@@ -72,8 +75,7 @@ impl Build {
         built: &Built,
     ) -> Result<Option<String>, Diagnostic> {
         let misspelt = |problem| misspelt(plan, step, problem);
-        let stage = plan.stage_name(position.stage);
-        let is_allowed = !self.request.no_cache && !self.request.no_cache_stages.contains(&stage);
+        let is_allowed = position.may_reuse;
         let text = step.operation.cache_text();
         // The same source image has the same files, so a second key saves reading them.
         let source = self.source_image(step).await.map_err(misspelt)?;
@@ -103,9 +105,7 @@ impl Build {
             Some(id) => id,
             None => {
                 let (name, (_, free)) = (format!("{CACHE}:{key}"), self.builder.disk_space());
-                let done = self
-                    .carry_out(step, position, built, parts, &name, is_allowed)
-                    .await;
+                let done = self.carry_out(step, position, built, parts, &name).await;
                 let id = done.map_err(|problem| self.explain_full_disk(problem, free))?;
                 self.remember(plan, position, step, &input);
                 id
@@ -189,14 +189,13 @@ impl Build {
         built: &Built,
         parts: Vec<Part>,
         name: &str,
-        may_reuse: bool,
     ) -> Result<String, Diagnostic> {
         match &step.operation {
             Operation::Run(run) => self.run(step, position.stage, run, built, name).await,
             Operation::Copy(copy) => {
                 let below = Below {
                     image: &built.files,
-                    may_reuse,
+                    may_reuse: position.may_reuse,
                 };
                 self.copy(step, copy, below, parts, name).await
             }
@@ -248,8 +247,8 @@ impl Build {
             let found =
                 found.map_err(|error| Diagnostic::error(step.location, error).hint(IGNORE_IT))?;
             input.digest += &found.digest;
-            part.files = Some(found.clone());
-            input.files = Some(found);
+            part.files = Some(Arc::new(found));
+            input.files.clone_from(&part.files);
         }
         Ok(input)
     }
@@ -272,7 +271,7 @@ impl Build {
     /// Stores the digests of the files that a step copied, so that the next build can say which of them changed.
     fn remember(&self, plan: &Plan<'_>, at: Position, step: &Step, input: &Input) {
         if let (Some(path), Some(files)) = (self.memory(plan, at, step), &input.files)
-            && let Ok(text) = serde_json::to_vec(files)
+            && let Ok(text) = serde_json::to_vec(&**files)
         {
             super::write_record(&path, &text);
         }
