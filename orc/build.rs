@@ -1,4 +1,4 @@
-//! Finds the commit that `orc version` shows.
+//! Finds the commit that `orc version` shows, and links debug builds so that they start quickly.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +18,16 @@ fn main() {
         false => ARCHIVED.to_owned(),
     };
     println!("cargo::rustc-env=ORC_COMMIT={commit:.10}");
+
+    // A debug build has 470,000 pointers. Relocating them takes 10 ms at each start, and the tests start it all the time.
+    let has = |variable, word| std::env::var(variable).is_ok_and(|value| value.contains(word));
+    if has("PROFILE", "debug")
+        && has("CARGO_CFG_TARGET_ENV", "gnu")
+        && has("CARGO_CFG_TARGET_FEATURE", "crt-static")
+    {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+        println!("cargo::rustc-link-arg-bins=-static");
+    }
 }
 
 fn git(args: &[&str]) -> Option<String> {
