@@ -221,7 +221,7 @@ fn orc_called_as_docker_compose_behaves_like_it() {
     let machine = Machine::new("called-compose");
     machine.compose(STACK);
     let program = machine.work().join("docker-compose");
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orc"), &program).expect("create a link");
+    std::os::unix::fs::symlink(crate::support::program(), &program).expect("create a link");
     let compose = |script: &str| machine.shell(&format!("./docker-compose {script}"));
     compose("up -d --quiet-pull --no-build --parallel 4").ok();
     compose("ps -a")

@@ -278,7 +278,7 @@ fn mistakes_are_explained_before_anything_starts() {
     machine.compose(&SYNCED.replace("7:8", "0:0"));
     let limited = format!(
         "ln -s {} orc; unshare -Ur sh -c 'echo 9 >/proc/sys/user/max_inotify_watches; ./orc watch'",
-        env!("CARGO_BIN_EXE_orc")
+        crate::support::program()
     );
     machine
         .shell(&format!("chown -R 0:0 . && {limited}"))

@@ -70,10 +70,12 @@ fn logs_name_a_node_that_does_not_answer() {
     let n1 = cluster.on(1);
     n1.compose(STACK);
     n1.orc(&["up", "-d"]).ok();
+    let alone = crate::support::alone();
     cluster.cut(3);
     let start = Instant::now();
     let logs = n1.orc(&["logs", "count"]);
     let time = start.elapsed();
+    drop(alone);
     logs.exits(1);
     assert!(logs.stderr.contains("n3 does not answer"), "{logs}");
     let replicas = n1.ps();

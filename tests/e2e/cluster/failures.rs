@@ -15,7 +15,7 @@ services:
     deploy: {replicas: 3}
 ";
 
-/// The addition to time limits, because other scenarios use the processors, too. `benches/failover.sh` measures the times.
+/// The addition to time limits, because other programs may use the processors, too. `benches/failover.sh` measures the times.
 const SLACK: Duration = Duration::from_secs(3);
 
 /// Returns the PIDs of the web servers on some nodes.
@@ -77,12 +77,14 @@ fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
     });
     eventually("the cut has lasted 10 s", || cut.elapsed().as_secs() >= 10);
     assert_eq!(servers(&cluster, &[3]).len(), 1, "it serves its own users");
+    let alone = crate::support::alone();
     cluster.heal(3);
     let healed = Instant::now();
     eventually("the old replica stops", || {
         servers(&cluster, &[3]).is_empty()
     });
     let time = healed.elapsed();
+    drop(alone);
     assert!(time < Duration::from_secs(1) + SLACK, "{time:?}");
     let n1 = cluster.on(1);
     for node in ["10.0.0.11:8080", "10.0.0.12:8080", "10.0.0.13:8080"] {

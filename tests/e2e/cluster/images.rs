@@ -20,7 +20,7 @@ fn stack(image: &str, command: &str, deploy: &str) -> String {
     command: [/bin/demo, {command}]
     volumes: ['{}:/bin/demo:ro']
     deploy: {{{deploy}}}\n",
-        env!("CARGO_BIN_EXE_orc")
+        crate::support::program()
     )
 }
 

@@ -77,6 +77,7 @@ fn a_machine_is_refused_with_a_reason() {
         refuses(n3, &["join", address, "--token", token], &message, hint);
     }
 
+    let alone = crate::support::alone();
     let start = Instant::now();
     refuses(
         n3,
@@ -85,6 +86,7 @@ fn a_machine_is_refused_with_a_reason() {
         "check the address, and open TCP port 4790",
     );
     let took = start.elapsed();
+    drop(alone);
     assert!(took < Duration::from_secs(6), "{took:?}");
 
     refuses_names_pools_and_ports(n3, &token);

@@ -10,21 +10,31 @@ use super::{Machine, Outcome, link};
 pub(crate) struct Cluster {
     pub(super) machines: Vec<Machine>,
     switch: File,
+    /// The name of each machine's interface to the switch.
+    interface: &'static str,
     _holder: Holder,
 }
 
 impl Cluster {
     /// Creates machines that do not belong to a cluster yet.
     pub(crate) fn machines(name: &str, count: usize) -> Self {
+        super::follower::skip_own_setup();
+        Self::on_interface(name, count, "eth0")
+    }
+
+    pub(super) fn on_interface(name: &str, count: usize, interface: &'static str) -> Self {
         if super::user::is_default() {
             skip::kernel_lacks("root");
         }
+        // Other scenarios must know the size of the cluster before its machines exist.
+        let _seats = super::turns::seats(count);
         let (holder, switch) = boot();
         link::add_bridge(&switch, SWITCH);
-        let machines = (1..=count).map(|number| Machine::new(&format!("{name}-n{number}")));
+        let machines = (1..=count).map(|number| Machine::bare(&format!("{name}-n{number}")));
         let cluster = Self {
             machines: machines.collect(),
             switch,
+            interface,
             _holder: holder,
         };
         (1..=count).for_each(|number| cluster.plug_in(number));
@@ -115,11 +125,15 @@ impl Cluster {
 
     /// Connects a machine to the switch, also after [`Cluster::power_off`].
     pub(crate) fn plug_in(&self, number: usize) {
-        self.on(number)
+        self.connect(self.on(number), number);
+    }
+
+    pub(super) fn connect(&self, machine: &Machine, number: usize) {
+        machine
             .shell(&format!("echo n{number} > /proc/sys/kernel/hostname"))
             .ok();
         let port = (&self.switch, SWITCH, &*node(number));
-        self.on(number).plug_in("eth0", port, address(0, number));
+        machine.plug_in(self.interface, port, address(0, number));
     }
 
     /// Replaces the interface of a machine with one that has another address.

@@ -26,7 +26,7 @@ pub(crate) fn tools() -> &'static Path {
 impl Machine {
     /// Runs a script that stops at the first error, with Docker's clients and `orc` in its path.
     pub(crate) fn with_tools(&self, script: &str) -> Outcome {
-        let orc = Path::new(env!("CARGO_BIN_EXE_orc"))
+        let orc = Path::new(super::program())
             .parent()
             .expect("it is in a directory");
         self.shell(&format!(

@@ -67,6 +67,7 @@ impl Machine {
             programs.display()
         ))
         .ok();
+        self.others().iter().for_each(Self::install_sops);
     }
 }
 
@@ -80,6 +81,9 @@ pub(crate) struct GitDaemon {
 impl GitDaemon {
     /// Starts `tests/git/http-server`.
     pub(crate) fn http(machine: &Machine, args: &[&str]) -> Self {
+        for address in args.iter().filter_map(|word| word.parse().ok()) {
+            machine.share(address);
+        }
         Self::start(machine, script(machine, "http-server").args(args))
     }
 
@@ -93,6 +97,7 @@ impl GitDaemon {
         {
             skip::needs("Debian's packages of OpenSSH");
         }
+        machine.share(address.parse().expect("an address with a port"));
         Self::start(machine, script(machine, "ssh-server").arg(address))
     }
 

@@ -8,7 +8,7 @@ use std::sync::Once;
 use super::link;
 
 /// The interfaces that every test machine has.
-const OWN_INTERFACES: [&str; 3] = ["lo", "eth0", "eth1"];
+const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
 const KEPT_FILES: [&str; 16] = [
@@ -91,65 +91,21 @@ pub(super) fn find(holder: u32, network: &File, data: &Path, engine: &str) -> Ve
     left
 }
 
-/// Returns the processes of the machine whose init process is `holder`.
+/// Returns the processes of the machine whose init process is `holder`. Its own `/proc` lists no others.
 pub(super) fn processes(holder: u32) -> Vec<Process> {
-    let Ok(namespace) = fs::read_link(format!("/proc/{holder}/ns/pid")) else {
-        return Vec::new();
-    };
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    let is_inside = |pid: &u32| {
-        let own = fs::read_link(format!("/proc/{pid}/ns/pid"));
-        own.is_ok_and(|own| own == namespace) || is_descendant(*pid, holder)
-    };
-    let depth = pids_by_level(holder).unwrap_or_default().len();
-    let inside = numbers.filter(is_inside);
-    inside.filter_map(|pid| process(pid, depth)).collect()
+    let entries = fs::read_dir(format!("/proc/{holder}/root/proc"));
+    let entries = entries.expect("the machine runs").flatten();
+    entries.filter_map(|entry| process(&entry)).collect()
 }
 
-/// Returns the numbers of a process in the nested PID namespaces that contain it.
-fn pids_by_level(pid: u32) -> Option<Vec<u64>> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let numbers = status
-        .lines()
-        .find_map(|line| line.strip_prefix("NSpid:"))?;
-    let numbers = numbers.split_whitespace();
-    numbers.map(|number| number.parse().ok()).collect()
-}
-
-/// `depth` is the level of the machine's PID namespace.
-fn process(pid: u32, depth: usize) -> Option<Process> {
-    let dir = PathBuf::from(format!("/proc/{pid}"));
-    let command = fs::read(dir.join("cmdline")).ok()?;
-    let command = String::from_utf8_lossy(&command)
-        .replace('\0', " ")
-        .trim_end()
-        .to_owned();
+fn process(entry: &fs::DirEntry) -> Option<Process> {
+    let pid = entry.file_name().to_str()?.parse().ok()?;
+    let command = fs::read(entry.path().join("cmdline")).ok()?;
+    let command = String::from_utf8_lossy(&command).replace('\0', " ");
     Some(Process {
-        pid: *pids_by_level(pid)?.get(depth.checked_sub(1)?)?,
-        command,
+        pid,
+        command: command.trim_end().to_owned(),
     })
-}
-
-/// Returns whether `holder` is an ancestor of the process.
-fn is_descendant(pid: u32, holder: u32) -> bool {
-    let mut pid = pid;
-    while pid > 1 {
-        if pid == holder {
-            return true;
-        }
-        let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else {
-            return false;
-        };
-        let parent = stat
-            .rsplit(')')
-            .next()
-            .and_then(|rest| rest.split_whitespace().nth(1));
-        pid = parent.and_then(|parent| parent.parse().ok()).unwrap_or(0);
-    }
-    false
 }
 
 fn mounts(holder: u32, data: &Path) -> Vec<String> {

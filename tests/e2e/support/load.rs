@@ -4,11 +4,13 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
 
-use super::{Machine, http};
+use super::turns::Alone;
+use super::{Machine, alone, http};
 
-/// Requests that continue until [`Load::failures`].
+/// Requests that continue until [`Load::failures`]. No other scenario runs meanwhile.
 pub(crate) struct Load {
     stop: Sender<()>,
+    _alone: Alone,
     requests: JoinHandle<Vec<(Instant, JoinHandle<bool>)>>,
 }
 
@@ -25,6 +27,7 @@ impl Load {
     )]
     pub(crate) fn of_path(machine: &Machine, address: &str, path: &'static str) -> Self {
         let address = address.parse().expect("an address with a port");
+        let _alone = alone();
         let (stop, stopped) = channel();
         let began = Instant::now();
         let get = move || {
@@ -47,7 +50,11 @@ impl Load {
         };
         // Threads inherit the network namespace.
         let requests = machine.in_network(|| spawn(send));
-        Self { stop, requests }
+        Self {
+            stop,
+            _alone,
+            requests,
+        }
     }
 
     /// Ends the requests. Returns when each failed one began.

@@ -8,7 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use super::{Outcome, Response, eventually, eventually_some, http, images, leftovers, link, user};
+use super::turns::{Seat, seats};
+use super::{
+    Cluster, Outcome, Response, eventually, eventually_some, follower, http, images, leftovers,
+    link, user,
+};
 
 /// The address of the machine on the cable to the outside.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
@@ -29,6 +33,9 @@ pub(crate) struct Machine {
     holder: Holder,
     network: File,
     dir: tempfile::TempDir,
+    /// The two other managers, if the machine is their follower.
+    pub(super) others: Option<Box<Cluster>>,
+    _seat: Vec<Seat>,
 }
 
 /// Another machine, joined to the first by a cable.
@@ -48,12 +55,14 @@ impl Machine {
     pub(crate) fn new(name: &str) -> Self {
         match user::is_default() {
             true => Self::for_user(name),
+            false if follower::is_default() => Self::follower(name),
             false => Self::bare(name),
         }
     }
 
     /// Creates a machine that only has root.
     pub(super) fn bare(name: &str) -> Self {
+        let _seat = seats(1);
         leftovers::sweep();
         let dir = tempfile::Builder::new()
             .prefix(&leftovers::dir_prefix(std::process::id()))
@@ -65,6 +74,8 @@ impl Machine {
             holder,
             network,
             dir,
+            others: None,
+            _seat,
         };
         fs::create_dir(machine.work()).expect("create the work directory");
         machine.shell("mount -t tmpfs none /run").ok();
@@ -114,6 +125,9 @@ impl Machine {
         (self.holder, self.network) = boot();
         self.shell("mount -t tmpfs none /run").ok();
         self.add_user_again();
+        if let Some(others) = &self.others {
+            others.connect(self, 3);
+        }
     }
 
     /// Writes a file into the work directory.
@@ -164,7 +178,7 @@ impl Machine {
         let installed = fs::read_link(self.path("orc")).ok();
         installed
             .or(of_user)
-            .unwrap_or(env!("CARGO_BIN_EXE_orc").into())
+            .unwrap_or(super::program().into())
             .display()
             .to_string()
     }
@@ -257,12 +271,21 @@ impl Machine {
             "cp -a /etc etc 2>/dev/null; rm -rf etc/systemd && {script} && mount --bind etc /etc"
         ))
         .ok();
+        for other in self.others() {
+            let etc = self.work().join("etc");
+            other
+                .shell(&format!("mount --bind {} /etc", etc.display()))
+                .ok();
+        }
     }
 
     /// Listens on the machine like another program.
     pub(crate) fn listen(&self, address: &str) -> TcpListener {
         let address = socket_address(address);
-        link::inside(&self.network, || TcpListener::bind(address)).expect("the address is free")
+        let listener = link::inside(&self.network, || TcpListener::bind(address));
+        let listener = listener.expect("the address is free");
+        self.share(listener.local_addr().expect("it is bound"));
+        listener
     }
 
     /// Opens a datagram socket on the machine like another program.
@@ -412,17 +435,16 @@ impl Machine {
 
     /// Checks that no process, mount, interface, table, cgroup or file of an engine is left.
     pub(crate) fn shows_nothing_left(&self) {
+        self.leave_others();
         let engine = fs::read_to_string(self.data().join("engine.id")).unwrap_or_default();
         let look = || leftovers::find(self.holder.pid, &self.network, &self.data(), engine.trim());
         let start = std::time::Instant::now();
-        loop {
+        eventually("nothing is left", || {
             let left = look();
-            if left.is_empty() {
-                return;
-            }
-            assert!(start.elapsed().as_secs() < 10, "left behind: {left:#?}");
-            std::thread::yield_now();
-        }
+            let is_early = start.elapsed().as_secs() < 10;
+            assert!(left.is_empty() || is_early, "left behind: {left:#?}");
+            left.is_empty()
+        });
     }
 }
 

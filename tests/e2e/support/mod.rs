@@ -3,6 +3,7 @@
 mod browser;
 mod cluster;
 mod docker;
+mod follower;
 mod git;
 mod http;
 mod images;
@@ -14,6 +15,7 @@ mod managers;
 mod outcome;
 mod receiver;
 mod registry;
+mod turns;
 mod uploads;
 mod user;
 mod wait;
@@ -29,5 +31,21 @@ pub(crate) use machine::Machine;
 pub(crate) use outcome::Outcome;
 pub(crate) use receiver::Receiver;
 pub(crate) use registry::Registry;
+pub(crate) use turns::alone;
 pub(crate) use uploads::Uploads;
 pub(crate) use wait::{eventually, eventually_some};
+
+/// Returns the path of the program under test: `ORC_TESTS_PROGRAM`, or the one that Cargo has built with the tests.
+pub(crate) fn program() -> &'static str {
+    static CHOSEN: std::sync::LazyLock<Option<String>> =
+        std::sync::LazyLock::new(|| std::env::var("ORC_TESTS_PROGRAM").ok());
+    CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orc"))
+}
+
+/// Returns whether a line of the list is the beginning of this scenario's name.
+fn is_listed(list: &str) -> bool {
+    let thread = std::thread::current();
+    list.lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .any(|name| thread.name().is_some_and(|own| own.starts_with(name)))
+}

@@ -63,11 +63,7 @@ pub(super) fn skip_without_namespaces() {
 /// Returns whether scenarios run as a user. Skips those that need root then.
 pub(super) fn is_default() -> bool {
     let is_default = Ids::of_process().is_some() || std::env::var_os("ORC_TESTS_AS_USER").is_some();
-    let thread = std::thread::current();
-    let mut names = ONLY_ROOT
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    if is_default && names.any(|name| thread.name().is_some_and(|own| own.starts_with(name))) {
+    if is_default && super::is_listed(ONLY_ROOT) {
         skip::kernel_lacks("root");
     }
     is_default
@@ -76,6 +72,7 @@ pub(super) fn is_default() -> bool {
 impl Machine {
     /// Creates a machine whose user runs `orc`.
     pub(crate) fn for_user(name: &str) -> Self {
+        super::follower::skip_own_setup();
         let machine = Self::bare(name);
         machine.add_user();
         machine
@@ -84,7 +81,7 @@ impl Machine {
     /// Adds the user, and a program `orc` in the path that runs the real one as that user.
     pub(crate) fn add_user(&self) {
         skip::unless_installed(&["newuidmap", "setpriv"]);
-        let program = Path::new(env!("CARGO_BIN_EXE_orc"));
+        let program = Path::new(super::program());
         let (home, as_user) = (self.path(""), self.path("as-user"));
         let (home, programs) = (
             home.display(),

@@ -5,7 +5,11 @@ use std::time::{Duration, Instant};
 /// The longest time for a condition. It is long because a compiler may run on the same two cores.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Calls `look` until it returns a value.
+/// The longest pause between two looks.
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+/// Calls `look` until it returns a value. The pauses grow with the time that has passed, and with the time that a look
+/// takes, because most looks start `orc`.
 ///
 /// # Panics
 ///
@@ -13,6 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 pub(crate) fn eventually_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         if let Some(found) = look() {
             return found;
         }
@@ -20,7 +25,8 @@ pub(crate) fn eventually_some<T>(what: &str, mut look: impl FnMut() -> Option<T>
             start.elapsed() < PATIENCE,
             "after {PATIENCE:?} still not true: {what}"
         );
-        std::thread::sleep(Duration::from_millis(20));
+        let pause = began.elapsed().max(start.elapsed() / 4);
+        std::thread::sleep(pause.clamp(Duration::from_millis(2), LONGEST_PAUSE));
     }
 }
 

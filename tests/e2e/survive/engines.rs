@@ -12,7 +12,7 @@ const BUILD_ID_NOTE: [u8; 16] = *b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
 
 /// Creates a copy of this program with another version ID.
 fn other_build(dir: &Path) -> PathBuf {
-    let mut bytes = fs::read(env!("CARGO_BIN_EXE_orc")).expect("the program");
+    let mut bytes = fs::read(crate::support::program()).expect("the program");
     let notes = bytes
         .windows(BUILD_ID_NOTE.len())
         .position(|window| window == BUILD_ID_NOTE);
@@ -38,7 +38,7 @@ fn f05_a_newer_build_adopts_the_containers_of_an_older_one() {
     machine.orc(&["up", "-d", "--wait", "web"]).ok();
     let web = machine.pids_of("demo serve");
     let first = machine.engine();
-    for program in [next.as_path(), Path::new(env!("CARGO_BIN_EXE_orc"))] {
+    for program in [next.as_path(), Path::new(crate::support::program())] {
         let before = machine.engine();
         machine
             .program(program, &["up", "-d", "--wait", "web"])
