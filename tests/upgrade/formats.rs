@@ -23,13 +23,19 @@ const KEEP_MESSAGES: &str = "Nodes of the last release would misread this messag
     tests/upgrade/README.md.";
 
 static SAMPLES: LazyLock<Vec<Value>> = LazyLock::new(|| {
-    let file = root().join("tests/upgrade/samples/b5db2ec/logs.jsonl.xz");
+    // The first release has another format, and `engine` tests its migration.
+    let releases = include_str!("releases.txt").lines().skip(1);
+    releases.flat_map(samples_of).collect()
+});
+
+fn samples_of(release: &str) -> Vec<Value> {
+    let file = root().join(format!("tests/upgrade/samples/{release}/logs.jsonl.xz"));
     let lines = BufReader::new(XzReader::new(fs::File::open(file).expect("samples"), true));
     let samples = serde_json::Deserializer::from_reader(lines).into_iter();
     let samples: Vec<Value> = samples.map(|sample| sample.expect("JSON")).collect();
     assert!(samples.len() >= 20);
     samples
-});
+}
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -66,7 +72,7 @@ fn assert_extends(new: &Value, old: &Value, path: &str) {
 }
 
 #[test]
-fn logs_of_the_last_release_lead_to_the_same_rows_and_checksum() {
+fn logs_of_earlier_releases_lead_to_the_same_rows_and_checksum() {
     for sample in &*SAMPLES {
         let changes: Vec<Change> = serde_json::from_str(text(&sample["log"])).expect(KEEP_RULES);
         assert!(

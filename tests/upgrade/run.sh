@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-releases=(256e6b9 b5db2ec)
+mapfile -t releases <tests/upgrade/releases.txt
 ORC_RELEASES=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
 export ORC_RELEASES
 

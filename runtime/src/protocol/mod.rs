@@ -130,6 +130,7 @@ mod tests {
         let lines = concat!(
             include_str!("../../../tests/upgrade/samples/256e6b9/shim.jsonl"),
             include_str!("../../../tests/upgrade/samples/b5db2ec/shim.jsonl"),
+            include_str!("../../../tests/upgrade/samples/e4f198d2/shim.jsonl"),
         );
         assert!(lines.lines().count() >= 8);
         for line in lines.lines() {

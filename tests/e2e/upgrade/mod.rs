@@ -11,6 +11,14 @@ use crate::support::{Load, Machine, eventually};
 /// The releases with data format 1 and 2.
 const FORMAT_1: &str = "256e6b9";
 const FORMAT_2: &str = "b5db2ec";
+/// The release with cluster version 0.2.
+const VERSION_0_2: &str = "e4f198d2";
+/// The cluster version of the program under test.
+const CURRENT: &str = concat!(
+    env!("CARGO_PKG_VERSION_MAJOR"),
+    ".",
+    env!("CARGO_PKG_VERSION_MINOR")
+);
 
 /// The image has no program, so that samples stay small.
 const SHOP: &str = "
@@ -64,7 +72,7 @@ fn sample(release: &str, name: &str) -> String {
 
 /// Provides the program of the containers. The data directory also appears at `/run/data`, the path that samples contain.
 fn prepare(machine: &Machine) {
-    let orc = env!("CARGO_BIN_EXE_orc");
+    let orc = crate::support::program();
     machine
         .shell(&format!("mkdir /run/tools && cp {orc} /run/tools/demo"))
         .ok();

@@ -2,13 +2,16 @@
 
 use std::fs;
 
-use super::{FORMAT_1, FORMAT_2, check, fill, go_through_daily_work, prepare, program_of};
+use super::{
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, check, fill, go_through_daily_work, prepare,
+    program_of,
+};
 use crate::support::{Cluster, GitServer, Load, Machine, eventually};
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn containers_of_each_release_keep_running() {
-    for release in [FORMAT_1, FORMAT_2] {
+    for release in [FORMAT_1, FORMAT_2, VERSION_0_2] {
         let machine = Machine::new(release);
         prepare(&machine);
         machine.install(Some(&program_of(release)));
@@ -35,13 +38,20 @@ fn containers_of_each_release_keep_running() {
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn a_cluster_is_upgraded_with_its_leader_first() {
-    upgrade_cluster("leader-first", [1, 2, 3, 4]);
+    upgrade_cluster(FORMAT_2, [1, 2, 3, 4]);
 }
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn a_cluster_is_upgraded_with_its_leader_last() {
-    upgrade_cluster("leader-last", [4, 3, 2, 1]);
+    upgrade_cluster(FORMAT_2, [4, 3, 2, 1]);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_cluster_of_0_2_is_upgraded_with_its_leader_first_and_last() {
+    upgrade_cluster(VERSION_0_2, [1, 2, 3, 4]);
+    upgrade_cluster(VERSION_0_2, [4, 3, 2, 1]);
 }
 
 const DATABASE: &str = "
@@ -56,10 +66,10 @@ services:
 volumes: {data: {}}
 ";
 
-fn upgrade_cluster(name: &str, order: [usize; 4]) {
-    let cluster = Cluster::machines(name, 5);
+fn upgrade_cluster(release: &str, order: [usize; 4]) {
+    let cluster = Cluster::machines(&format!("{release}-from-n{}", order[0]), 5);
     cluster.serve_images();
-    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(FORMAT_2))));
+    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(release))));
     cluster.create_with_managers(3, 1);
     cluster.start_shop(4);
     let (n1, outside) = (cluster.on(1), cluster.on(5));
@@ -84,12 +94,7 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
     let before = processes();
     assert_eq!(cluster.leader(1), 1);
     for node in order {
-        n1.program(
-            env!("CARGO_BIN_EXE_orc").as_ref(),
-            &["cluster", "ca", "rotate"],
-        )
-        .exits(1)
-        .says(&format!("n{node}"));
+        waits_for(&cluster, release, node);
         // Each request looks up a name, and most cross the network between nodes.
         let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
         std::thread::scope(|scope| {
@@ -117,6 +122,9 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
         }
     }
     n1.run("cluster ca rotate").ok();
+    eventually("the version rises", || {
+        cluster.status(1)["Version"] == CURRENT
+    });
     assert_eq!(
         (processes(), sql("select count(*) from steps")),
         (before, "4".to_owned())
@@ -128,6 +136,19 @@ fn upgrade_cluster(name: &str, order: [usize; 4]) {
             "{log}"
         );
     }
+}
+
+/// Checks that the cluster behaves like the release that the node still runs.
+fn waits_for(cluster: &Cluster, release: &str, node: usize) {
+    if release == VERSION_0_2 {
+        assert_eq!(cluster.status(1)["Version"], "0.2");
+        return;
+    }
+    let rotate = ["cluster", "ca", "rotate"];
+    let refused = cluster
+        .on(1)
+        .program(crate::support::program().as_ref(), &rotate);
+    refused.exits(1).says(&format!("n{node}"));
 }
 
 fn add_two_entries(manager: &Machine) {

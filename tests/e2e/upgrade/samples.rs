@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use super::{FORMAT_1, FORMAT_2, check, go_through_daily_work, prepare, sample};
+use super::{
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, check, go_through_daily_work, prepare, sample,
+};
 use crate::support::{Cluster, Machine, eventually};
 
 fn unpack(machine: &Machine, release: &str, name: &str) {
@@ -31,7 +33,7 @@ fn format_1_opens_whole_although_its_migration_is_killed_at_each_step() {
     while machine.data().join("manager/log.redb").exists() {
         // Each attempt gets one step further, and starts from what the last one has left. Threads start after the migration.
         kills += 1;
-        let orc = env!("CARGO_BIN_EXE_orc");
+        let orc = crate::support::program();
         machine.shell(&format!("strace -o /dev/null -e inject=fsync,fdatasync:signal=KILL:when={kills} -e inject=clone,clone3:signal=KILL {orc} engine run")).exits(137);
     }
     assert!(kills > 10, "{kills} steps");
@@ -63,12 +65,55 @@ fn damaged_and_newer_data_stays_as_it_is() {
 
 #[test]
 fn format_2_opens_whole() {
-    let machine = Machine::new("format-2");
-    unpack(&machine, FORMAT_2, "machine.tar.xz");
-    check(&machine);
-    machine.run("-p shop history").says("r2");
-    go_through_daily_work(&machine);
-    machine.leaves_nothing();
+    for release in [FORMAT_2, VERSION_0_2] {
+        let machine = Machine::new(&format!("sample-{release}"));
+        unpack(&machine, release, "machine.tar.xz");
+        check(&machine);
+        machine.run("-p shop history").says("r2");
+        go_through_daily_work(&machine);
+        machine.leaves_nothing();
+    }
+}
+
+#[test]
+fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
+    let cluster = Cluster::machines("cluster-0-2", 2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    unpack(n1, VERSION_0_2, "manager.tar.xz");
+    unpack(n2, VERSION_0_2, "worker.tar.xz");
+    n1.run("cluster set --cert-expiry 30d").ok();
+    assert_eq!(cluster.status(1)["Version"], "0.2");
+    n2.run("ls").ok();
+    eventually("the version rises", || {
+        cluster.status(1)["Version"] == CURRENT
+    });
+    check(n1);
+    has_the_rest_of_its_sample(n1);
+    go_through_daily_work(n1);
+}
+
+#[test]
+fn a_backup_of_0_2_is_restored() {
+    let cluster = Cluster::machines("backup-0-2", 1);
+    restore(cluster.on(1), VERSION_0_2);
+}
+
+fn restore(machine: &Machine, release: &str) {
+    let key = fs::read_to_string(sample(release, "backup.key")).expect("a key");
+    let backup = sample(release, "backup.orc");
+    machine
+        .orc(&[
+            "cluster", "restore", &backup, "--key", &key, "--name", "new",
+        ])
+        .ok();
+    has_the_rest_of_its_sample(machine);
+}
+
+/// Checks the history, the source and the secret of a recorded cluster.
+fn has_the_rest_of_its_sample(manager: &Machine) {
+    manager.run("-p shop history").says("r2");
+    manager.run("git ls").says("infra");
+    manager.run("secret ls").says("token");
 }
 
 #[test]
@@ -89,31 +134,15 @@ fn a_cluster_of_format_2_gets_new_commands_with_its_last_node() {
     });
     n1.run("cluster ca rotate").ok();
     check(n1);
-    n1.run("git ls").says("infra");
-    n1.run("secret ls").says("token");
+    has_the_rest_of_its_sample(n1);
     go_through_daily_work(n1);
 }
 
 #[test]
 fn a_backup_of_format_2_is_restored_and_lost_nodes_do_not_block_the_version() {
     let cluster = Cluster::machines("backup-format-2", 1);
-    let (new, key) = (
-        cluster.on(1),
-        fs::read_to_string(sample(FORMAT_2, "backup.key")).unwrap(),
-    );
-    new.orc(&[
-        "cluster",
-        "restore",
-        &sample(FORMAT_2, "backup.orc"),
-        "--key",
-        &key,
-        "--name",
-        "new",
-    ])
-    .ok();
-    new.run("-p shop history").says("r2");
-    new.run("git ls").says("infra");
-    new.run("secret ls").says("token");
+    let new = cluster.on(1);
+    restore(new, FORMAT_2);
     new.run("cluster set --cert-expiry 30d")
         .exits(1)
         .says("upgrade n1, n2;");
