@@ -11,6 +11,9 @@ jobs:
   check:
     uses: ./.github/workflows/ci.yml
 
+  compatibility:
+    uses: ./.github/workflows/compatibility.yml
+
   build:
     strategy:
       matrix:
@@ -31,7 +34,7 @@ jobs:
           path: target/packages
 
   draft:
-    needs: [check, build]
+    needs: [check, compatibility, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
