@@ -1,0 +1,2 @@
+FROM orc/demo
+COPY pages /pages
