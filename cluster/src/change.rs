@@ -83,6 +83,7 @@ pub enum ChangeKind {
     /// Changes the managers of the cluster.
     Managers(crate::ManagersAction),
     /// A request with a random id. A manager may repeat it after a change of leader, and it has its effect only once.
+    /// With several managers, every request has this wrapper. [`crate::State::apply`] opens it before any rule runs.
     Once(u64, Box<ChangeKind>),
 
     /// An agent opened a session, or its node's description changed.

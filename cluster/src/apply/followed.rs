@@ -6,17 +6,34 @@ use compose_spec::manifest::ManualCommand;
 
 use crate::apply::{Step, conflict};
 use crate::{
-    AppliedCommit, ApplyStack, ChangeKind, Event, Followed, Refusal, RevisionOrigin, RunAction,
-    RunState, ServiceKey, StackName, State, SyncState, Task,
+    AppliedCommit, ApplyStack, ChangeKind, ClusterVersion, Event, Followed, Refusal,
+    RevisionOrigin, RunAction, RunState, ServiceKey, StackName, State, SyncState, Task,
 };
 
-impl Step<'_> {
-    /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
-    pub(super) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
-        let (stacks, command) = manual_change(self.state, &kind);
+impl State {
+    /// Checks a request before it enters the log of a cluster that is being upgraded. Until all managers can agree on the
+    /// new rule, [`State::apply`] does not protect followed stacks from a [`ChangeKind::Once`].
+    ///
+    /// # Errors
+    /// The request would make a followed stack differ from its commit without a suspension.
+    pub fn check_forwarded(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        match kind {
+            ChangeKind::Once(id, kind)
+                if self.cluster_version < ClusterVersion::FORWARDED_REQUESTS
+                    && !self.has_applied(*id) =>
+            {
+                self.check_manual_change(kind).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the suspended stacks that a request makes differ from their commit, with their sources.
+    fn check_manual_change(&self, kind: &ChangeKind) -> Result<Vec<(String, StackName)>, Refusal> {
+        let (stacks, command) = manual_change(self, kind);
         let mut changed = Vec::new();
         for name in stacks {
-            let Some((owner, source, stack)) = self.state.owner_of(name) else {
+            let Some((owner, source, stack)) = self.owner_of(name) else {
                 continue;
             };
             if command.is_none_or(|command| !stack.definition.allow_manual.contains(&command)) {
@@ -24,6 +41,14 @@ impl Step<'_> {
                 changed.push((owner.clone(), name.clone()));
             }
         }
+        Ok(changed)
+    }
+}
+
+impl Step<'_> {
+    /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
+    pub(super) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+        let changed = self.state.check_manual_change(&kind)?;
         self.apply_kind(kind)?;
         for (source, name) in changed {
             self.change_followed(source, &name, |stack| stack.is_outdated = true);

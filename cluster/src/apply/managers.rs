@@ -3,19 +3,15 @@
 use crate::apply::membership::new_node;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS};
-use crate::{Candidate, ChangeKind, Event, ManagersAction, NodeId, Refusal, Role};
+use crate::{Candidate, Event, ManagersAction, NodeId, Refusal, Role};
 
 /// The task ids that a recovery skips. Nodes may run tasks that the recovered state lacks.
 const SKIPPED_TASK_IDS: u64 = 1 << 24;
 
 impl Step<'_> {
-    /// Applies a request, unless it had its effect before.
-    pub(super) fn apply_once(&mut self, id: u64, kind: ChangeKind) -> Result<(), Refusal> {
-        if self.state.has_applied(id) {
-            return Ok(());
-        }
-        self.apply_kind(kind)?;
-        if let Some(cluster) = &mut self.state.cluster
+    /// Records the id of a request that had an effect, so that a repetition has none.
+    pub(super) fn remember_request(&mut self, id: Option<u64>) {
+        if let Some((id, cluster)) = id.zip(self.state.cluster.as_mut())
             && !self.events.is_empty()
         {
             let requests = &mut cluster.managers.requests;
@@ -24,7 +20,6 @@ impl Step<'_> {
             }
             requests.push_back(id);
         }
-        Ok(())
     }
 
     pub(super) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {

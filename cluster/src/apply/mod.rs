@@ -39,8 +39,8 @@ mod volume_move;
 use std::collections::BTreeSet;
 
 use crate::{
-    Change, ChangeKind, Event, NetworkName, Refusal, Service, ServiceKey, State, Task, TaskId,
-    Timestamp, Version,
+    Change, ChangeKind, ClusterVersion, Event, NetworkName, Refusal, Service, ServiceKey, State,
+    Task, TaskId, Timestamp, Version,
 };
 
 impl State {
@@ -49,7 +49,15 @@ impl State {
     /// # Errors
     /// The change is stale, names an object that does not exist, or conflicts with existing objects.
     pub fn apply(&mut self, change: Change) -> Result<Vec<Event>, Refusal> {
-        let service = decided_service(self, &change.kind);
+        // Only this place opens the wrapper. No rule sees it, so none can depend on the manager that received a request.
+        let (request, kind) = match change.kind {
+            ChangeKind::Once(id, _) if self.has_applied(id) => return Ok(Vec::new()),
+            ChangeKind::Once(id, kind) => (Some(id), *kind),
+            kind => (None, kind),
+        };
+        let is_protected =
+            request.is_none() || self.cluster_version >= ClusterVersion::FORWARDED_REQUESTS;
+        let service = decided_service(self, &kind);
         let version = Version(self.index.0.saturating_add(1));
         let mut step = Step {
             state: self,
@@ -57,8 +65,13 @@ impl State {
             version,
             events: BTreeSet::new(),
         };
-        match step.apply_protected(change.kind) {
+        let result = match is_protected {
+            true => step.apply_protected(kind),
+            false => step.apply_kind(kind),
+        };
+        match result {
             Ok(()) => {
+                step.remember_request(request);
                 step.update_deadlines();
                 let events = step.events;
                 if !events.is_empty() {
@@ -125,7 +138,6 @@ impl Step<'_> {
             ChangeKind::SetResource(action) => self.set_resource(action),
             ChangeKind::Membership(action) => self.change_membership(action),
             ChangeKind::Managers(action) => self.change_managers(action),
-            ChangeKind::Once(id, kind) => self.apply_once(id, *kind),
             ChangeKind::PutNode { node, description } => self.put_node(node, description),
             ChangeKind::NodeDown { node, version } => self.node_down(node, version),
             ChangeKind::Report {

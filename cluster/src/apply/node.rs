@@ -104,8 +104,12 @@ impl Step<'_> {
             )));
         }
         if self.state.cluster_version < version {
+            let has_tracked = self.state.tracks_data();
             self.state.cluster_version = version;
-            self.start_tracking();
+            // A second start would bring back the homes that a user has forgotten.
+            if !has_tracked {
+                self.start_tracking();
+            }
             self.events.insert(Event::Membership);
         }
         Ok(())

@@ -4,8 +4,9 @@ use serde_json::json;
 
 use super::*;
 use crate::{
-    ApplyStack, Change, ChangeKind, FileDigests, Forgotten, Refusal, RevisionOrigin, RolloutStep,
-    RunAction, RunState, ServiceKey, StackSpec, State, StopOptions, limits,
+    ApplyStack, Change, ChangeKind, ClusterVersion, FileDigests, Forgotten, Refusal,
+    RevisionOrigin, RolloutStep, RunAction, RunState, ServiceKey, StackSpec, State, StopOptions,
+    limits,
 };
 
 struct Bench {
@@ -301,4 +302,51 @@ fn syncs_and_rollbacks_keep_allowed_manual_changes() {
         (service.replicas, &service.run),
         (3, &RunState::Stopped(StopOptions::default()))
     );
+}
+
+/// Returns each kind of request that makes stack `a` differ from its commit, as a follower forwards it.
+fn forwarded_manual_changes() -> Vec<ChangeKind> {
+    let (stack, web) = (name("a"), ServiceKey::new(&name("a"), "web"));
+    let requests = [
+        ChangeKind::ApplyStack(Box::new(ApplyStack::empty(&stack))),
+        ChangeKind::Scale {
+            replicas: [(web.clone(), 3)].into(),
+        },
+        ChangeKind::SetRun {
+            services: vec![web.clone()],
+            action: RunAction::Stop(StopOptions::default()),
+        },
+        ChangeKind::RemoveStack {
+            stack,
+            volumes: true,
+            only: None,
+            stop_options: StopOptions::default(),
+        },
+    ];
+    let forward = |kind| ChangeKind::Once(1, Box::new(kind));
+    requests.map(forward).into()
+}
+
+#[test]
+fn a_forwarded_manual_change_needs_a_suspension() {
+    for request in forwarded_manual_changes() {
+        let mut bench = Bench::new("a1");
+        bench.state.cluster_version = ClusterVersion::FORWARDED_REQUESTS;
+        let refusal = bench.change(request.clone()).unwrap_err();
+        assert!(refusal.hint().unwrap().contains("--override"), "{refusal}");
+        bench.act(SourceAction::Suspend(None, Suspension::default()));
+        bench.change(request).unwrap();
+        bench.act(SourceAction::Resume(None));
+        assert_eq!(bench.converge(), "+a", "the commit returns");
+    }
+}
+
+#[test]
+fn only_the_leader_refuses_a_forwarded_manual_change_during_an_upgrade() {
+    for request in forwarded_manual_changes() {
+        let mut bench = Bench::new("a1");
+        bench.state.cluster_version = ClusterVersion(0, 2);
+        bench.state.check_forwarded(&request).unwrap_err();
+        bench.change(request).expect("orc 0.2 applies it, too");
+    }
 }

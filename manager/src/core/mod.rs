@@ -184,7 +184,11 @@ impl ManagerCore {
         let failure = match (self.group.is_leader(), self.queue.has_room()) {
             (false, _) => Some(Failure::NotLeader),
             (true, false) => Some(Failure::Overloaded),
-            (true, true) => self.state.check_change(&kind).err().map(Failure::Refused),
+            (true, true) => {
+                let checked = self.state.check_change(&kind);
+                let checked = checked.and_then(|()| self.state.check_forwarded(&kind));
+                checked.err().map(Failure::Refused)
+            }
         };
         match failure {
             Some(failure) => out.push(Output::Reply {
