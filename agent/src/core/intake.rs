@@ -43,6 +43,7 @@ impl AgentCore {
             }
             Input::Refused(task, request) => self.update_task(task, |local| {
                 local
+                    .report
                     .docker_api
                     .get_or_insert_default()
                     .refused
@@ -89,7 +90,7 @@ impl AgentCore {
             };
             let local = self.tasks.entry(id).or_insert_with(|| LocalTask::new(id));
             local.adopt(found, records.remove(&id), now);
-            if local.adopted {
+            if local.health.is_adopted {
                 self.adopting.insert(id);
             } else {
                 self.recovering.insert(id);
@@ -111,7 +112,8 @@ impl AgentCore {
             self.tasks
                 .entry(id)
                 .or_insert_with(|| LocalTask::new(id))
-                .record_saved = true;
+                .starts
+                .is_saved = true;
             self.touched.tasks.insert(id);
         }
         self.left_networks.extend(inventory.networks);
@@ -132,7 +134,7 @@ impl AgentCore {
         // again.
         for (id, task) in &new.tasks {
             if let Some(local) = self.tasks.get_mut(id) {
-                local.reported = task.status.clone();
+                local.report.sent = task.status.clone();
                 self.touched.reports.insert(*id);
             }
         }

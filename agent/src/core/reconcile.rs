@@ -76,9 +76,9 @@ impl AgentCore {
             local.watch = Some(self.begin(Owner::Watch(id), Action::Watch(id), outputs));
         }
         if let Some(action) = local.next_probe(now) {
-            local.probe = Some((self.begin(Owner::Probe(id), action, outputs), now));
+            local.health.probe = Some((self.begin(Owner::Probe(id), action, outputs), now));
         }
-        self.timers.set(&Key::Task(id), local.wake);
+        self.timers.set(&Key::Task(id), local.lane.wake);
         self.note_endpoint_status(&local);
         self.note_endpoint_wait(&local);
         self.note_recovery(&local);
@@ -124,7 +124,7 @@ impl AgentCore {
     /// a successor for the first one with its host ports.
     fn note_endpoint_wait(&mut self, local: &LocalTask) {
         let next = self.endpoint_sync.next();
-        let needs_next = match (&local.stop, local.reservation_update) {
+        let needs_next = match (&local.stop, local.preparation.reservation_update) {
             (Some(stop), _) => Some(stop.waits_for(next)),
             (None, update) => update.map(|update| update >= next),
         };

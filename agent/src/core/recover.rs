@@ -14,16 +14,15 @@ use super::context::TaskContext;
 use super::shared::{RetryState, RetryWait};
 use super::task::exit::restart_decision;
 use super::task::restart::RestartDecision;
-use super::task::{Container, Goal, LocalTask, Step, Todo};
+use super::task::{Container, Goal, LocalTask, Pending, Todo};
 
 impl TaskContext<'_> {
     /// Replaces a start by a wait if the task must wait for its dependencies or for a lease.
     pub(super) fn delay_start(&self, todo: Todo, now: cluster::Timestamp) -> Todo {
         match todo {
-            Err(Some((Step::Start | Step::SaveRecord(_) | Step::PreStart, _)))
-                if self.waits_for_recovery || self.lease_end.is_some_and(|end| end <= now) =>
-            {
-                Err(None)
+            Err(next) if next.is_start() && self.waits_for_recovery => Err(Pending::OtherTask),
+            Err(next) if next.is_start() && self.lease_end.is_some_and(|end| end <= now) => {
+                Err(Pending::Lease)
             }
             todo => todo,
         }
@@ -35,9 +34,10 @@ impl LocalTask {
     pub(super) fn will_restart(&self, synced: bool) -> bool {
         let Some(task) = &self.task else { return false };
         let given_up = self
+            .lane
             .retry
             .as_ref()
-            .and_then(|retry: &RetryState| retry.wait(self.reported.at))
+            .and_then(|retry: &RetryState| retry.wait(self.report.sent.at))
             == Some(RetryWait::Forever);
         if self.goal(synced) != Goal::Running || given_up {
             return false;
@@ -46,13 +46,14 @@ impl LocalTask {
             Container::Running { .. } => false,
             Container::Absent | Container::Created => true,
             Container::Ended(_)
-                if self.start_recorded || self.record.generation < task.generation =>
+                if self.starts.is_next_recorded
+                    || self.starts.record.generation < task.generation =>
             {
                 true
             }
             Container::Ended(ended) => {
                 ended.stopped
-                    || restart_decision(task, &self.record, ended) != RestartDecision::Stay
+                    || restart_decision(task, &self.starts.record, ended) != RestartDecision::Stay
             }
         }
     }
@@ -60,6 +61,7 @@ impl LocalTask {
     /// Returns whether the container runs, and its health is not known yet.
     fn is_starting(&self) -> bool {
         let starting = self
+            .health
             .monitor
             .as_ref()
             .is_some_and(|monitor| *monitor.state() == Health::Starting);

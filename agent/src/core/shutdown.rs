@@ -12,7 +12,7 @@ use super::AgentCore;
 use super::context::TaskContext;
 use super::task::record::Record;
 use super::task::restart::Policy;
-use super::task::{Container, Goal, LocalTask, Step, Todo};
+use super::task::{Container, Goal, LocalTask, Pending, Step, Todo};
 use crate::limits::SHUTDOWN_NETWORK_MS;
 
 /// The progress of a shutdown.
@@ -90,7 +90,7 @@ impl LocalTask {
             .as_ref()
             .is_some_and(|stop| stop.has_survived_kill);
         let is_busy = matches!(
-            self.in_progress,
+            self.lane.in_progress,
             Some((
                 _,
                 Step::Start
@@ -116,12 +116,15 @@ impl LocalTask {
                 self.stop_container(&options, context, now)
             }
             (Container::Running { .. }, _) => {
-                if self.stop.is_none() && self.retry.is_none() && now < shutdown.network_deadline {
+                if self.stop.is_none()
+                    && self.lane.retry.is_none()
+                    && now < shutdown.network_deadline
+                {
                     self.wake_at(shutdown.network_deadline);
                     self.set_up_network(context)?;
                 }
                 if !shutdown.due.contains(&self.id) {
-                    return Err(None);
+                    return Err(Pending::OtherTask);
                 }
                 self.stop_container(&StopOptions::default(), context, now)
             }
@@ -135,13 +138,13 @@ impl LocalTask {
     /// Records a start for the next agent to complete. Otherwise, a container with `restart: on-failure` that stops
     /// cleanly would not return, and an interrupted job would count as completed.
     fn record_next_start(&mut self, shutdown: &Shutdown) -> Todo {
-        let generation = self.record.generation;
+        let generation = self.starts.record.generation;
         let returns = self.task.as_ref().is_some_and(|task| {
             task.generation == generation
                 && (Policy::after_reboot(task).ever_restarts()
                     || shutdown.awaited.contains(&task.service))
         });
-        if !returns || self.start_recorded || self.retry.is_some() {
+        if !returns || self.starts.is_next_recorded || self.lane.retry.is_some() {
             return Ok(());
         }
         self.start(Record {

@@ -74,7 +74,8 @@ impl AgentCore {
     /// Handles the volumes of a task that is gone.
     pub(super) fn release_volumes(&mut self, gone: &mut LocalTask) {
         self.touched.volumes.extend(gone.kept_volumes());
-        let had_checked_out = std::mem::replace(&mut gone.files, Files::Missing) == Files::Current;
+        let had_checked_out =
+            std::mem::replace(&mut gone.preparation.files, Files::Missing) == Files::Current;
         let Some(failed) = gone
             .task
             .as_ref()
@@ -93,7 +94,7 @@ impl AgentCore {
             .values_mut()
             .filter(|local| local.task.as_ref().is_some_and(is_older))
         {
-            local.files = local.files.min(Files::Present);
+            local.preparation.files = local.preparation.files.min(Files::Present);
             self.touched.tasks.insert(local.id);
         }
     }

@@ -12,7 +12,7 @@ use cluster::{Problem, ServiceKey, Task, TaskId};
 use runtime::{ContainerConfig, JoinedRuns, VolumesFrom};
 
 use super::context::TaskContext;
-use super::task::{Container, FinishedRun, Goal, LocalTask, Step, Todo};
+use super::task::{Container, FinishedRun, Goal, LocalTask, Pending, Todo};
 use super::translate;
 
 /// The exit code of a process that was killed by SIGKILL.
@@ -249,7 +249,7 @@ impl LocalTask {
         context: &TaskContext<'_>,
     ) -> Option<ContainerConfig> {
         if !context.sharing.complete(&mut config) {
-            self.blocked = match context.sharing.blocker() {
+            self.report.blocked = match context.sharing.blocker() {
                 Some(Blocker::Problem(message)) => Some(problem(message)),
                 _ => None,
             };
@@ -267,27 +267,21 @@ impl LocalTask {
         let mut config = state.config.clone();
         if context.sharing.complete(&mut config) && config != state.config {
             state.config = config.clone();
-            self.stale_config = Some(Box::new(config));
+            self.preparation.stale_config = Some(Box::new(config));
         }
     }
 
     /// Delays a start until all owners are ready.
     pub(super) fn wait_for_owner(&mut self, todo: Todo, context: &TaskContext<'_>) -> Todo {
-        let starts = matches!(
-            todo,
-            Err(Some((
-                Step::Start | Step::SaveRecord(_) | Step::PreStart,
-                _
-            )))
-        );
+        let starts = todo.as_ref().is_err_and(Pending::is_start);
         match context.sharing.blocker().filter(|_| starts) {
             None => todo,
             Some(blocker) => {
-                self.blocked = match blocker {
+                self.report.blocked = match blocker {
                     Blocker::OwnerStarting => None,
                     Blocker::Problem(message) => Some(problem(message)),
                 };
-                Err(None)
+                Err(Pending::OtherTask)
             }
         }
     }

@@ -5,8 +5,7 @@ use runtime::{Found, FoundState};
 
 use super::health::Monitor;
 use super::record::{Origin, Record};
-use super::volumes::Files;
-use super::{Container, FinishedRun, Goal, LocalTask, NetnsState};
+use super::{Container, Files, FinishedRun, Goal, LocalTask, NetnsState};
 use crate::core::sharing::JoinState;
 
 impl LocalTask {
@@ -15,21 +14,21 @@ impl LocalTask {
         let origin = Origin::from_labels(&found.config.labels).ok();
         let origin = origin.map(|origin| origin.with_mounts(&found.config.mounts));
         if !matches!(found.state, FoundState::Created) {
-            self.files = Files::Current;
+            self.preparation.files = Files::Current;
         }
         let generation = origin.as_ref().map_or(0, |origin| origin.generation);
-        self.record_saved = record.is_some();
-        self.record = record.unwrap_or(Record {
+        self.starts.is_saved = record.is_some();
+        self.starts.record = record.unwrap_or(Record {
             generation,
             ..Record::default()
         });
-        self.phase = Phase::Started;
-        self.docker_api = (!found.config.api_sockets.is_empty()).then(Default::default);
+        self.report.phase = Phase::Started;
+        self.report.docker_api = (!found.config.api_sockets.is_empty()).then(Default::default);
         self.join_state = JoinState::of(&found.config);
         match found.state {
             FoundState::Created => {
-                self.phase = Phase::Preparing;
-                self.start_recorded = self.record_saved;
+                self.report.phase = Phase::Preparing;
+                self.starts.is_next_recorded = self.starts.is_saved;
                 self.container = Container::Created;
             }
             FoundState::Running(started) => {
@@ -40,28 +39,29 @@ impl LocalTask {
                     main_process_exited: false,
                     paused: found.paused,
                 };
-                self.adopted = true;
-                self.hooks_done = usize::MAX;
+                self.health.is_adopted = true;
+                self.hooks.post_start_done = usize::MAX;
                 if let Some(join_state) = &mut self.join_state {
                     join_state.runs = started.joined;
                 }
                 let check = origin.as_ref().and_then(|origin| origin.check.clone());
-                self.monitor =
+                self.health.monitor =
                     check.map(|check| Monitor::adopted(check, at, &Health::None, (self.id.0, now)));
             }
             FoundState::Exited(exit) => {
                 let at = Timestamp(exit.finished_at_ms);
-                self.start_recorded = self.record.previous_exit == Some(at);
+                self.starts.is_next_recorded = self.starts.record.previous_exit == Some(at);
                 self.container = Container::Ended(ended(&exit, false, at.min(now)));
             }
         }
         // A recorded start that never happened leaves the previous generation as the last one
         // started, unless it was only a retry in the same generation.
-        let unanswered = self.start_recorded && self.record.restarts == 0;
-        self.started_generation = self.record.generation.saturating_sub(u64::from(unanswered));
+        let recorded = self.starts.record.generation;
+        let unanswered = self.starts.is_next_recorded && self.starts.record.restarts == 0;
+        self.starts.generation = recorded.saturating_sub(u64::from(unanswered));
         if !matches!(self.container, Container::Running { .. }) {
-            self.stale_config = Some(Box::new(found.config));
-            self.found_stopped_at = Some(now);
+            self.preparation.stale_config = Some(Box::new(found.config));
+            self.starts.found_stopped_at = Some(now);
         }
         self.origin = origin;
     }
@@ -73,15 +73,15 @@ impl LocalTask {
                 .map(|task| (task.desired.clone(), task.gate.clone(), task.generation))
         };
         if goal(&self.task) != goal(&task) {
-            self.retry = None;
+            self.lane.retry = None;
         }
         if let (None, Some(status)) = (&self.task, task.as_ref().map(|task| &task.status)) {
             // Phases only rise, even if the agent restarts.
-            self.phase = self.phase.max(status.phase.min(Phase::Started));
-            self.reported = status.clone();
-            self.docker_api = status.docker_api.clone().or(self.docker_api.take());
-            if self.adopted {
-                self.adopted = false;
+            self.report.phase = self.report.phase.max(status.phase.min(Phase::Started));
+            self.report.sent = status.clone();
+            self.report.docker_api = status.docker_api.clone().or(self.report.docker_api.take());
+            if self.health.is_adopted {
+                self.health.is_adopted = false;
                 self.remember_health(status, now);
             }
         }
@@ -90,7 +90,7 @@ impl LocalTask {
         {
             // A standalone container has joined or left a network. An action in progress may still set the old interfaces.
             self.has_new_endpoints = true;
-            self.retry = None;
+            self.lane.retry = None;
             self.origin
                 .iter_mut()
                 .for_each(|origin| origin.networks = crate::core::translate::networks(new));
@@ -112,7 +112,7 @@ impl LocalTask {
             return;
         };
         if let Some(check) = self.origin.as_ref().and_then(|origin| origin.check.clone()) {
-            self.monitor = Some(Monitor::adopted(
+            self.health.monitor = Some(Monitor::adopted(
                 check,
                 started,
                 &container.health,
@@ -135,7 +135,7 @@ impl LocalTask {
             && running
             && !declared
             && !advance_netns
-            && self.retry.is_none()
+            && self.lane.retry.is_none()
             && self.stop.is_none()
     }
 }

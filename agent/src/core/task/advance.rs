@@ -5,7 +5,7 @@ use cluster::{StopOptions, Timestamp};
 use super::record::Record;
 use super::restart::RestartDecision;
 use super::stop::Stop;
-use super::{Container, Files, Goal, LocalTask, NetnsState, Step, Todo};
+use super::{Container, Files, Goal, LocalTask, NetnsState, Pending, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::shared::RetryWait;
@@ -19,19 +19,19 @@ impl LocalTask {
         context: &TaskContext<'_>,
         now: Timestamp,
     ) -> Option<(Step, Action)> {
-        self.wake = None;
-        self.blocked = None;
+        self.lane.wake = None;
+        self.report.blocked = None;
         let goal = match context.shutdown {
             Some(_) => Goal::Stopped(StopOptions::default()),
             None => self.goal(context.synced),
         };
-        if let Some((_, step)) = &self.in_progress {
+        if let Some((_, step)) = &self.lane.in_progress {
             if !can_abandon(step, &goal) {
                 self.note_slowness();
                 return None;
             }
             let stops_pre_start = matches!((step, &goal), (Step::PreStart, Goal::Stopped(_)));
-            self.in_progress = None;
+            self.lane.in_progress = None;
             if stops_pre_start {
                 return Some((Step::StopPreStart, Action::StopPreStart(self.id)));
             }
@@ -42,9 +42,9 @@ impl LocalTask {
             self.netns = NetnsState::Made(path.clone());
         }
         if let Some(shutdown) = context.shutdown {
-            return self.shut_down(shutdown, context, now).err().flatten();
+            return self.shut_down(shutdown, context, now).err()?.into_action();
         }
-        match self.retry.as_ref().and_then(|retry| retry.wait(now)) {
+        match self.lane.retry.as_ref().and_then(|retry| retry.wait(now)) {
             Some(RetryWait::Forever) => return None,
             Some(RetryWait::Until(at)) => {
                 self.wake_at(at);
@@ -53,7 +53,7 @@ impl LocalTask {
             None => {}
         }
         self.note_address(context);
-        self.advance(&goal, context, now).err().flatten()
+        self.advance(&goal, context, now).err()?.into_action()
     }
 
     fn advance(&mut self, goal: &Goal, context: &TaskContext<'_>, now: Timestamp) -> Todo {
@@ -62,7 +62,7 @@ impl LocalTask {
             Goal::Unknown => Ok(()),
             // This comes from stored assignments, and the manager may have removed the task since.
             _ if !context.synced && !self.has_container() => Ok(()),
-            Goal::Removed(_) if context.sharing.is_shared => Err(None),
+            Goal::Removed(_) if context.sharing.is_shared => Err(Pending::OtherTask),
             Goal::Removed(options) | Goal::Stopped(options) if running => {
                 self.stop_container(options, context, now)
             }
@@ -84,23 +84,19 @@ impl LocalTask {
             return Ok(());
         };
         let generation = task.generation;
-        let is_requested = self.record.generation < generation;
+        let is_requested = self.starts.record.generation < generation;
         let first_start = Record {
             generation,
             ..Record::default()
         };
+        let found = self.starts.found_stopped_at;
+        let wait_end = found.map(|found| found.plus_ms(MANAGER_WAIT_MS));
         match &self.container {
             Container::Running { .. } => self.keep_running(context, now),
             // Stored assignments may be outdated, so give a manager some time to send newer ones.
-            _ if !context.synced
-                && self
-                    .found_stopped_at
-                    .is_some_and(|found| now < found.plus_ms(MANAGER_WAIT_MS)) =>
-            {
-                self.wake = self
-                    .found_stopped_at
-                    .map(|found| found.plus_ms(MANAGER_WAIT_MS));
-                Err(None)
+            _ if !context.synced && wait_end.is_some_and(|end| now < end) => {
+                self.lane.wake = wait_end;
+                Err(Pending::Time)
             }
             Container::Absent | Container::Created => {
                 self.prepare(context)?;
@@ -109,10 +105,10 @@ impl LocalTask {
                 if is_requested {
                     self.start(first_start)
                 } else {
-                    Err(Some((Step::Start, Action::Start(self.id))))
+                    Step::Start.with(Action::Start(self.id))
                 }
             }
-            Container::Ended(_) if self.start_recorded => {
+            Container::Ended(_) if self.starts.is_next_recorded => {
                 self.prepare(context)?;
                 self.start(Record::default())
             }
@@ -135,19 +131,19 @@ impl LocalTask {
             return Ok(());
         };
         let generation = task.generation;
-        let is_requested = self.record.generation < generation;
+        let is_requested = self.starts.record.generation < generation;
         let options = if is_requested {
             task.restart_options.clone()
         } else {
             StopOptions::default()
         };
         let owner_gone = context.sharing.owner_gone;
-        if is_requested && self.stop.is_none() && !self.restarting_unhealthy && !owner_gone {
+        if is_requested && self.stop.is_none() && !self.health.is_restarting && !owner_gone {
             // A container that could not start again keeps running.
             self.check(generation)?;
         }
         let is_stopping = self.stop.as_ref().is_some_and(Stop::is_final);
-        if is_requested || is_stopping || self.restarting_unhealthy || owner_gone {
+        if is_requested || is_stopping || self.health.is_restarting || owner_gone {
             return self.stop_container(&options, context, now);
         }
         self.stop = None;
@@ -157,7 +153,7 @@ impl LocalTask {
             None => Ok(()),
             Some(next) => {
                 let exec = Box::new(translate::hook(next, None));
-                Err(Some((Step::PostStart, Action::Hook(self.id, exec))))
+                Step::PostStart.with(Action::Hook(self.id, exec))
             }
         }
     }
@@ -168,14 +164,14 @@ impl LocalTask {
             RestartDecision::Stay => Ok(()),
             RestartDecision::Again { at, .. } if now < at => {
                 self.wake_at(at);
-                Err(None)
+                Err(Pending::Time)
             }
             RestartDecision::Again {
                 streak, restarts, ..
             } => {
                 self.prepare(context)?;
                 self.start(Record {
-                    generation: self.record.generation,
+                    generation: self.starts.record.generation,
                     restarts,
                     streak,
                     previous_exit: None,
@@ -187,20 +183,17 @@ impl LocalTask {
     /// Starts the container after `record` was saved. Otherwise, an agent that replaces this one after a crash
     /// could start it a second time.
     pub(crate) fn start(&mut self, mut record: Record) -> Todo {
-        if self.start_recorded {
-            return Err(Some((Step::Start, Action::Start(self.id))));
+        if self.starts.is_next_recorded {
+            return Step::Start.with(Action::Start(self.id));
         }
         if let Container::Ended(ended) = &self.container {
             record.previous_exit = Some(ended.exit.at);
         }
-        Err(Some((
-            Step::SaveRecord(record.clone()),
-            Action::SaveRecord(self.id, Some(record)),
-        )))
+        Step::SaveRecord(record.clone()).with(Action::SaveRecord(self.id, Some(record)))
     }
 
     pub(crate) fn wake_at(&mut self, at: Timestamp) {
-        self.wake = Some(self.wake.map_or(at, |before| before.min(at)));
+        self.lane.wake = Some(self.lane.wake.map_or(at, |before| before.min(at)));
     }
 }
 

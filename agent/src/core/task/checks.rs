@@ -15,7 +15,7 @@ impl LocalTask {
         if !self.is_alive() || self.is_paused() || self.stop.is_some() {
             return None;
         }
-        let monitor = self.monitor.as_mut()?;
+        let monitor = self.health.monitor.as_mut()?;
         let check = monitor.begin(now);
         if let Some(due) = monitor.due() {
             self.wake_at(due);
@@ -48,12 +48,15 @@ impl LocalTask {
 
     /// Returns the next `post_start` hook to run.
     pub(crate) fn next_hook(&self) -> Option<&Hook> {
-        self.origin.as_ref()?.post_start.get(self.hooks_done)
+        self.origin
+            .as_ref()?
+            .post_start
+            .get(self.hooks.post_start_done)
     }
 
     pub(crate) fn post_start_ended(&mut self, result: &CheckOutput) {
         if result.code == 0 {
-            self.hooks_done = self.hooks_done.saturating_add(1);
+            self.hooks.post_start_done = self.hooks.post_start_done.saturating_add(1);
         } else {
             let output = result.output.trim();
             self.post_start_failed(format!("it exited with code {}: {output}", result.code));
@@ -66,11 +69,11 @@ impl LocalTask {
             .next_hook()
             .and_then(|hook| hook.command.clone())
             .unwrap_or_default();
-        self.hook_failure = Some(format!(
+        self.hooks.post_start_failure = Some(format!(
             "`post_start` hook `{}`: {reason}",
             command.join(" ")
         ));
-        self.hooks_done = usize::MAX;
+        self.hooks.post_start_done = usize::MAX;
     }
 
     pub(crate) fn pre_stop_ended(&mut self) {
@@ -86,10 +89,10 @@ impl LocalTask {
         result: Result<Outcome, Failure>,
         now: Timestamp,
     ) {
-        let Some((_, began)) = self.probe.take_if(|(probe, _)| *probe == id) else {
+        let Some((_, began)) = self.health.probe.take_if(|(probe, _)| *probe == id) else {
             return;
         };
-        let Some(monitor) = &mut self.monitor else {
+        let Some(monitor) = &mut self.health.monitor else {
             return;
         };
         let result = match result {
@@ -106,7 +109,7 @@ impl LocalTask {
             .task
             .as_ref()
             .is_some_and(|task| Policy::of(&task.spec).ever_restarts());
-        self.restarting_unhealthy = unhealthy && restarts;
+        self.health.is_restarting = unhealthy && restarts;
     }
 }
 

@@ -1,11 +1,11 @@
 //! Stops containers, applies the restart policy to those that exited, and removes tasks.
 
-use cluster::{Health, Phase, StopOptions, Task, Timestamp};
+use cluster::{Phase, StopOptions, Task, Timestamp};
 
 use super::record::Record;
 use super::restart::{Policy, RestartDecision, Run};
 use super::stop::{Next, SIGKILL, Stop};
-use super::{Container, FinishedRun, LocalTask, NetnsState, Step, Todo};
+use super::{Container, FinishedRun, LocalTask, NetnsState, Pending, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::translate;
@@ -23,7 +23,7 @@ impl LocalTask {
         };
         *ended
             .decision
-            .get_or_insert(restart_decision(task, &self.record, ended))
+            .get_or_insert(restart_decision(task, &self.starts.record, ended))
     }
 
     pub(crate) fn stop_container(
@@ -32,11 +32,7 @@ impl LocalTask {
         context: &TaskContext<'_>,
         now: Timestamp,
     ) -> Todo {
-        let drains = context.has_ready_peers
-            && self
-                .monitor
-                .as_ref()
-                .is_none_or(|m| *m.state() == Health::Healthy);
+        let drains = context.has_ready_peers && self.health.is_passing();
         let moves = self.task.as_ref().is_some_and(|task| task.outdated);
         let drain_ms = match drains {
             true if moves
@@ -57,24 +53,24 @@ impl LocalTask {
             .shutdown
             .map_or(context.applied_update, |_| u64::MAX);
         match stop.next(options, self.origin.as_ref(), applied, now) {
-            Next::WaitForEndpoints => Err(None),
+            Next::WaitForEndpoints => Err(Pending::Endpoints),
             Next::Wait(at) => {
                 self.wake_at(at);
-                Err(None)
+                Err(Pending::Time)
             }
             Next::Hook(next, timeout_ms) => {
                 let exec = translate::hook(&next, Some(timeout_ms));
-                Err(Some((Step::PreStop, Action::Hook(self.id, Box::new(exec)))))
+                Step::PreStop.with(Action::Hook(self.id, Box::new(exec)))
             }
             Next::Signal(signal) => {
                 stop.signal_sent(now);
                 self.signalled(signal, now);
-                Err(Some((Step::Signal, Action::Signal(self.id, signal))))
+                Step::Signal.with(Action::Signal(self.id, signal))
             }
             Next::Kill => {
                 stop.kill_sent(now);
                 self.signalled(SIGKILL, now);
-                Err(Some((Step::Kill, Action::Kill(self.id))))
+                Step::Kill.with(Action::Kill(self.id))
             }
         }
     }
@@ -92,34 +88,25 @@ impl LocalTask {
             .flat_map(|origin| origin.copies.clone())
             .chain(assigned)
             .collect();
-        names.retain(|name| !self.removed_volumes.contains(name));
+        names.retain(|name| !self.preparation.removed_volumes.contains(name));
         names
     }
 
     pub(crate) fn tear_down(&mut self, context: &TaskContext<'_>) -> Todo {
         if self.container != Container::Absent {
-            return Err(Some((
-                Step::RemoveContainer,
-                Action::RemoveContainer(self.id),
-            )));
+            return Step::RemoveContainer.with(Action::RemoveContainer(self.id));
         }
         if self.netns != NetnsState::Absent {
-            return Err(Some((Step::RemoveNetns, Action::RemoveNetns(self.id))));
+            return Step::RemoveNetns.with(Action::RemoveNetns(self.id));
         }
         // Anonymous volumes stay until a manager asks for their removal.
         if let Some(name) = context.unused_copy.clone() {
-            return Err(Some((
-                Step::RemoveOwnVolume(name.clone()),
-                Action::RemoveVolume(name),
-            )));
+            return Step::RemoveOwnVolume(name.clone()).with(Action::RemoveVolume(name));
         }
-        if self.record_saved {
-            return Err(Some((
-                Step::DeleteRecord,
-                Action::SaveRecord(self.id, None),
-            )));
+        if self.starts.is_saved {
+            return Step::DeleteRecord.with(Action::SaveRecord(self.id, None));
         }
-        self.phase = Phase::Removed;
+        self.report.phase = Phase::Removed;
         Ok(())
     }
 }

@@ -12,33 +12,29 @@ pub(super) mod health;
 mod outcome;
 mod pre_start;
 mod prepare;
+mod progress;
 pub(super) mod record;
 pub(super) mod restart;
 mod status;
 pub(super) mod stop;
 mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use cluster::{
-    DesiredState, Gate, Health, NetworkName, Phase, Problem, SentSignal, StopOptions, Task, TaskId,
-    TaskStatus, Timestamp, VolumeName,
+    DesiredState, Gate, NetworkName, Phase, StopOptions, Task, TaskId, Timestamp, VolumeName,
 };
-use images::ImageConfig;
-use runtime::ContainerConfig;
 
 use super::action::{Action, ActionId};
 use super::endpoints::LocalStatus;
 use super::shared::RetryState;
 use super::sharing::JoinState;
-use super::translate::{self, Volumes};
+use super::translate;
 pub(super) use container::{Container, FinishedRun, NetnsState};
-use health::Monitor;
-use pre_start::PreStart;
+pub(super) use progress::Files;
+use progress::{HealthChecks, Hooks, Preparation, Report, Starts};
 use record::{Origin, Record};
 use stop::Stop;
-pub(super) use volumes::Files;
 
 /// A task on this node.
 #[derive(Clone, Debug)]
@@ -52,64 +48,26 @@ pub(crate) struct LocalTask {
     pub(super) netns: NetnsState,
     /// Whether the interfaces in `netns` must be set again.
     pub(super) has_new_endpoints: bool,
-    /// Set if the container has the socket of orc.
-    pub(super) docker_api: Option<cluster::ApiUse>,
-    pub(super) image: Option<(String, Arc<ImageConfig>)>,
-    /// The ids of images that the container mounts, by reference.
-    pub(super) mounted_images: BTreeMap<String, String>,
-    /// The contents of secrets and configs, by digest.
-    pub(super) blobs: BTreeMap<String, Vec<u8>>,
-    /// The paths of anonymous volumes and copies of bundles, by name.
-    pub(super) own_volumes: Volumes,
-    /// The task's own volumes that were removed already.
-    pub(super) removed_volumes: Vec<String>,
-    /// The state of the tracked files in its mounts.
-    pub(super) files: Files,
-    /// See `TaskStatus::warning`.
-    pub(super) warning: Option<String>,
-    pub(super) pre_start: PreStart,
     /// The resources that the container shares with others, once it exists.
     pub(super) join_state: Option<Box<JoinState>>,
-    /// Set if the container must be updated before its next start. After a reboot, for example, its secrets are
-    /// lost, because they were only in memory.
-    pub(super) stale_config: Option<Box<ContainerConfig>>,
-    pub(super) record: Record,
-    /// Whether the store has a record of this task.
-    pub(super) record_saved: bool,
-    /// Whether the saved record describes the next start.
-    pub(super) start_recorded: bool,
-    /// The generation for which the host was found to have everything that a start needs.
-    pub(super) checked_generation: u64,
-    /// The first update of names and ports that reserves the host ports of a successor. When it is applied, port
-    /// conflicts are known.
-    pub(super) reservation_update: Option<u64>,
-    /// The generation of the last completed start.
-    pub(super) started_generation: u64,
+    /// The action that waits for the container's exit.
+    pub(super) watch: Option<ActionId>,
+    pub(super) lane: Lane,
+    pub(super) preparation: Preparation,
+    pub(super) starts: Starts,
+    pub(super) hooks: Hooks,
+    pub(super) health: HealthChecks,
+    pub(super) stop: Option<Stop>,
+    pub(super) report: Report,
+}
+
+/// The action that a task performs, or the time of its next attempt.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lane {
     pub(super) in_progress: Option<(ActionId, Step)>,
     /// Whether the action in progress takes unusually long.
     pub(super) is_slow: bool,
-    pub(super) watch: Option<ActionId>,
-    pub(super) probe: Option<(ActionId, Timestamp)>,
-    pub(super) monitor: Option<Monitor>,
-    /// Whether a running container was found, and its last known health has not been assigned yet.
-    pub(super) adopted: bool,
-    /// When the container was found stopped; reset by its next start.
-    pub(super) found_stopped_at: Option<Timestamp>,
-    /// Whether the container is being restarted because it is unhealthy.
-    pub(super) restarting_unhealthy: bool,
-    /// The number of `post_start` hooks that were run since the last start.
-    pub(super) hooks_done: usize,
-    /// How a `post_start` hook failed.
-    pub(super) hook_failure: Option<String>,
-    pub(super) stop: Option<Stop>,
-    /// The last signal that was sent to the main process.
-    pub(super) signal: Option<SentSignal>,
     pub(super) retry: Option<RetryState>,
-    /// Why a network, volume or other container that the task needs is not ready.
-    pub(super) blocked: Option<Problem>,
-    pub(super) phase: Phase,
-    /// The status that the manager has.
-    pub(super) reported: TaskStatus,
     /// When to reconcile the task again.
     pub(super) wake: Option<Timestamp>,
 }
@@ -154,9 +112,50 @@ pub(super) enum Goal {
     Running,
 }
 
-/// The result of looking for the next step: `Ok` if the goal is reached, or an error with the next action, or with
-/// `None` if the task must wait. This way, `?` continues with later steps only when the earlier ones are complete.
-pub(super) type Todo = Result<(), Option<(Step, Action)>>;
+/// The result of looking for the next step: `Ok` if the goal is reached. This way, `?` continues with later steps only
+/// when the earlier ones are complete.
+pub(super) type Todo = Result<(), Pending>;
+
+/// The next step of a task, or the thing that the task waits for.
+pub(crate) enum Pending {
+    Step(Step, Action),
+    /// The time in [`Lane::wake`].
+    Time,
+    /// An update of names and ports.
+    Endpoints,
+    /// An image, a network or a volume.
+    Resources,
+    /// A start or stop of another task on this node.
+    OtherTask,
+    /// A manager's renewal of the lease.
+    Lease,
+    /// A new spec, because this one cannot work.
+    NewSpec,
+}
+
+impl Step {
+    /// Makes this the next step, which `action` performs.
+    pub(super) fn with(self, action: Action) -> Todo {
+        Err(Pending::Step(self, action))
+    }
+}
+
+impl Pending {
+    /// Returns whether the step starts a container, or records its start.
+    pub(super) fn is_start(&self) -> bool {
+        matches!(
+            self,
+            Pending::Step(Step::Start | Step::SaveRecord(_) | Step::PreStart, _)
+        )
+    }
+
+    fn into_action(self) -> Option<(Step, Action)> {
+        match self {
+            Pending::Step(step, action) => Some((step, action)),
+            _ => None,
+        }
+    }
+}
 
 impl LocalTask {
     /// Creates a task of which nothing exists on this node.
@@ -168,40 +167,15 @@ impl LocalTask {
             container: Container::Absent,
             netns: NetnsState::Absent,
             has_new_endpoints: false,
-            docker_api: None,
-            image: None,
-            mounted_images: BTreeMap::new(),
-            blobs: BTreeMap::new(),
-            own_volumes: Volumes::new(),
-            removed_volumes: Vec::new(),
-            files: Files::Missing,
-            warning: None,
-            pre_start: PreStart::default(),
             join_state: None,
-            stale_config: None,
-            record: Record::default(),
-            record_saved: false,
-            start_recorded: false,
-            checked_generation: 0,
-            reservation_update: None,
-            started_generation: 0,
-            in_progress: None,
-            is_slow: false,
             watch: None,
-            probe: None,
-            monitor: None,
-            adopted: false,
-            found_stopped_at: None,
-            restarting_unhealthy: false,
-            hooks_done: 0,
-            hook_failure: None,
-            signal: None,
+            lane: Lane::default(),
+            preparation: Preparation::default(),
+            starts: Starts::default(),
+            hooks: Hooks::default(),
+            health: HealthChecks::default(),
             stop: None,
-            retry: None,
-            blocked: None,
-            phase: Phase::Assigned,
-            reported: TaskStatus::default(),
-            wake: None,
+            report: Report::default(),
         }
     }
 
@@ -211,7 +185,7 @@ impl LocalTask {
 
     /// Returns whether nothing of the task is left on this node.
     pub(crate) fn is_gone(&self) -> bool {
-        self.phase == Phase::Removed
+        self.report.phase == Phase::Removed
     }
 
     pub(super) fn goal(&self, synced: bool) -> Goal {
@@ -237,10 +211,7 @@ impl LocalTask {
             .task
             .as_ref()
             .is_some_and(|task| task.desired == DesiredState::Run);
-        let is_healthy = self
-            .monitor
-            .as_ref()
-            .is_none_or(|monitor| *monitor.state() == Health::Healthy);
+        let is_healthy = self.health.is_passing();
         // As in Docker, the ports of a standalone container do not wait for its health.
         let is_standalone = self
             .task
@@ -277,7 +248,7 @@ impl LocalTask {
 
     /// Notes that the action of [`LocalTask::next`] has begun.
     pub(crate) fn begin(&mut self, id: ActionId, step: Step) {
-        (self.in_progress, self.is_slow) = (Some((id, step)), false);
+        (self.lane.in_progress, self.lane.is_slow) = (Some((id, step)), false);
     }
 
     /// Returns whether the container's main process is alive.

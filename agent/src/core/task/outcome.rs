@@ -5,7 +5,7 @@ use runtime::Started;
 
 use super::adopt::ended;
 use super::health::Monitor;
-use super::pre_start::PreStart;
+use super::progress::Hooks;
 use super::{Container, FinishedRun, LocalTask, NetnsState, Step};
 use crate::core::action::{ActionId, Failure, FailureKind, Outcome};
 use crate::core::shared::RetryState;
@@ -14,6 +14,7 @@ impl LocalTask {
     /// Handles the end of the lane's action. Abandoned actions are ignored.
     pub(crate) fn done(&mut self, id: ActionId, result: Result<Outcome, Failure>, now: Timestamp) {
         let Some((_, step)) = self
+            .lane
             .in_progress
             .take_if(|(in_progress, _)| *in_progress == id)
         else {
@@ -21,7 +22,7 @@ impl LocalTask {
         };
         match result {
             Ok(outcome) => {
-                self.retry = None;
+                self.lane.retry = None;
                 self.succeeded(step, outcome, now);
             }
             Err(failure) => self.failed(step, failure, now),
@@ -30,42 +31,46 @@ impl LocalTask {
 
     fn succeeded(&mut self, step: Step, outcome: Outcome, now: Timestamp) {
         match (step, outcome) {
-            (Step::Pull, Outcome::Image { id, config }) => self.image = Some((id, config)),
+            (Step::Pull, Outcome::Image { id, config }) => {
+                self.preparation.image = Some((id, config))
+            }
             (Step::PullMounted(reference), Outcome::Image { id, .. }) => {
-                self.mounted_images.insert(reference, id);
+                self.preparation.mounted_images.insert(reference, id);
             }
             (Step::Fetch(digest), Outcome::Blob(content)) => {
-                drop(self.blobs.insert(digest, content))
+                drop(self.preparation.blobs.insert(digest, content))
             }
             (Step::OwnVolume(name), Outcome::Path(path)) => {
-                drop(self.own_volumes.insert(name, path))
+                drop(self.preparation.own_volumes.insert(name, path))
             }
             (Step::CheckOut(files), Outcome::Saved(paths)) => self.checked_out(files, &paths),
             (Step::Netns, Outcome::Path(path)) => self.netns = NetnsState::Made(path),
             (Step::Attach, _) => self.advance_netns(NetnsState::Attached),
             (Step::Dns, _) => self.advance_netns(NetnsState::Served),
             (Step::Create, outcome) => {
-                self.docker_api = (outcome == Outcome::HasApiSocket).then(Default::default);
+                self.report.docker_api = (outcome == Outcome::HasApiSocket).then(Default::default);
                 self.container = Container::Created;
-                self.blobs.clear();
+                self.preparation.blobs.clear();
             }
             (Step::Check, _) => {
-                self.checked_generation = self.task.as_ref().map_or(0, |task| task.generation)
+                self.preparation.checked_generation =
+                    self.task.as_ref().map_or(0, |task| task.generation)
             }
-            (Step::Refresh, _) => self.stale_config = None,
+            (Step::Refresh, _) => self.preparation.stale_config = None,
             (Step::SaveRecord(record), _) => {
-                (self.record, self.record_saved, self.start_recorded) = (record, true, true);
+                self.starts.record = record;
+                (self.starts.is_saved, self.starts.is_next_recorded) = (true, true);
             }
             (Step::Start, Outcome::Started(started)) => self.started(&started, now),
             (Step::RemoveContainer, _) => self.lose_container(),
             (Step::RemoveNetns, _) => self.netns = NetnsState::Absent,
             (Step::RemoveOwnVolume(name), _) => {
-                self.own_volumes.remove(&name);
-                self.removed_volumes.push(name);
+                self.preparation.own_volumes.remove(&name);
+                self.preparation.removed_volumes.push(name);
             }
-            (Step::DeleteRecord, _) => self.record_saved = false,
+            (Step::DeleteRecord, _) => self.starts.is_saved = false,
             (Step::PreStartImage, Outcome::Image { id, config }) => {
-                self.pre_start.image = Some((id, config))
+                self.hooks.pre_start.image = Some((id, config))
             }
             (Step::PreStart, Outcome::Exited(exit)) => self.pre_start_ended(&exit),
             (Step::StopPreStart, _) => {}
@@ -96,21 +101,20 @@ impl LocalTask {
             main_process_exited: false,
             paused: false,
         };
-        self.phase = self.phase.max(Phase::Started);
-        self.start_recorded = false;
+        self.report.phase = self.report.phase.max(Phase::Started);
+        self.starts.is_next_recorded = false;
         self.stop = None;
-        self.restarting_unhealthy = false;
-        self.found_stopped_at = None;
-        self.reservation_update = None;
-        (self.hooks_done, self.hook_failure) = (0, None);
-        self.pre_start = PreStart::default();
-        self.started_generation = self.record.generation;
-        self.blobs.clear();
+        self.health.is_restarting = false;
+        self.starts.found_stopped_at = None;
+        self.preparation.reservation_update = None;
+        self.hooks = Hooks::default();
+        self.starts.generation = self.starts.record.generation;
+        self.preparation.blobs.clear();
         if let Some(state) = &mut self.join_state {
             state.runs = started.joined;
         }
         let check = self.origin.as_ref().and_then(|origin| origin.check.clone());
-        self.monitor = check.map(|check| Monitor::new(check, now));
+        self.health.monitor = check.map(|check| Monitor::new(check, now));
     }
 
     fn failed(&mut self, step: Step, mut failure: Failure, now: Timestamp) {
@@ -123,9 +127,9 @@ impl LocalTask {
         }
         match (&step, failure.kind) {
             (Step::Start, FailureKind::Command(code)) => {
-                self.start_recorded = false;
-                self.started_generation = self.record.generation;
-                self.phase = self.phase.max(Phase::Started);
+                self.starts.is_next_recorded = false;
+                self.starts.generation = self.starts.record.generation;
+                self.report.phase = self.report.phase.max(Phase::Started);
                 let exit = Exit {
                     code,
                     oom: false,
@@ -133,7 +137,7 @@ impl LocalTask {
                     unhealthy: false,
                     at: now,
                 };
-                self.found_stopped_at = None;
+                self.starts.found_stopped_at = None;
                 self.container = Container::Ended(FinishedRun {
                     exit,
                     at: now,
@@ -149,12 +153,12 @@ impl LocalTask {
             (Step::Start, FailureKind::NetnsGone) => self.netns = NetnsState::Left,
             (Step::RemoveContainer, FailureKind::Gone) => self.lose_container(),
             // The container exited, so no more hooks can run. Its watch reports the exit.
-            (Step::PostStart, FailureKind::Gone) => self.hooks_done = usize::MAX,
+            (Step::PostStart, FailureKind::Gone) => self.hooks.post_start_done = usize::MAX,
             (Step::PostStart, _) => self.post_start_failed(failure.message),
             (Step::PreStop, _) => self.pre_stop_ended(),
             // The container exits by itself or is killed later. Its watch reports the exit.
             (Step::Signal | Step::Kill, _) => {}
-            _ => self.retry = Some(RetryState::after(self.retry.as_ref(), failure, now)),
+            _ => self.lane.retry = Some(RetryState::after(self.lane.retry.as_ref(), failure, now)),
         }
     }
 
@@ -166,11 +170,11 @@ impl LocalTask {
 
     fn lose_container(&mut self) {
         self.container = Container::Absent;
-        self.start_recorded = false;
+        self.starts.is_next_recorded = false;
         self.stop = None;
-        self.monitor = None;
-        self.restarting_unhealthy = false;
-        (self.stale_config, self.join_state) = (None, None);
+        self.health.monitor = None;
+        self.health.is_restarting = false;
+        (self.preparation.stale_config, self.join_state) = (None, None);
     }
 
     /// Notes that the main process exited, so that the container gets no new connections. The exit
@@ -200,7 +204,7 @@ impl LocalTask {
 
     /// Notes that a signal was sent to the main process.
     pub(crate) fn signalled(&mut self, number: i32, at: Timestamp) {
-        self.signal = Some(SentSignal { number, at });
+        self.report.signal = Some(SentSignal { number, at });
     }
 
     /// Handles the exit of the container. If the watch failed, its exit code is unknown.
@@ -217,7 +221,7 @@ impl LocalTask {
         let Container::Running { started, .. } = self.container else {
             return;
         };
-        let stopped = self.stop.is_some() && !self.restarting_unhealthy;
+        let stopped = self.stop.is_some() && !self.health.is_restarting;
         let end = match result {
             Ok(Outcome::Exited(exit)) => ended(&exit, stopped, now),
             Ok(other) => unknown_end(
@@ -229,13 +233,13 @@ impl LocalTask {
             Err(failure) => unknown_end(started, now, failure.message, stopped),
         };
         let exit = Exit {
-            unhealthy: self.restarting_unhealthy,
+            unhealthy: self.health.is_restarting,
             ..end.exit
         };
         self.container = Container::Ended(FinishedRun { exit, ..end });
-        (self.stop, self.monitor, self.probe) = (None, None, None);
+        (self.stop, self.health.monitor, self.health.probe) = (None, None, None);
         // An earlier failure must not delay the next start.
-        self.retry = None;
+        self.lane.retry = None;
     }
 }
 

@@ -1,13 +1,11 @@
 //! Runs the steps of `pre_start`, each in its own container, before a start that a user requested.
 //! Starts by the restart policy or after a reboot do not run them.
 
-use std::sync::Arc;
-
 use cluster::{DesiredState, Task};
-use images::ImageConfig;
 use runtime::Exit;
 
-use super::{Container, LocalTask, Step, Todo};
+use super::progress::PreStart;
+use super::{Container, LocalTask, Pending, Step, Todo};
 use crate::core::AgentCore;
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
@@ -17,14 +15,6 @@ use crate::core::translate;
 /// The replica that runs the steps that run once per service.
 const FIRST_SLOT: u32 = 1;
 
-/// The progress of the steps before the next start.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PreStart {
-    done: usize,
-    /// The image of the next step.
-    pub(crate) image: Option<(String, Arc<ImageConfig>)>,
-}
-
 impl LocalTask {
     /// Runs the steps. Those that are not `per_replica` run for the first replica only, and the
     /// others wait for it.
@@ -32,36 +22,30 @@ impl LocalTask {
         let Some(task) = self.task.clone() else {
             return Ok(());
         };
-        while let Some(step) = task.spec.compose.pre_start.get(self.pre_start.done) {
+        while let Some(step) = task.spec.compose.pre_start.get(self.hooks.pre_start.done) {
             if task.slot != FIRST_SLOT && step.per_replica != Some(true) {
                 if !context.first_replica_done {
-                    return Err(None);
+                    return Err(Pending::OtherTask);
                 }
-                self.pre_start.done += 1;
+                self.hooks.pre_start.done += 1;
                 continue;
             }
-            let Some((image, config)) = &self.pre_start.image else {
+            let Some((image, config)) = &self.hooks.pre_start.image else {
                 let (own, policy) = self.or_permanent_failure(translate::image_of(&task))?;
                 let reference = step.image.clone().unwrap_or(own);
-                return Err(Some((
-                    Step::PreStartImage,
-                    Action::PullImage { reference, policy },
-                )));
+                return Step::PreStartImage.with(Action::PullImage { reference, policy });
             };
             let command = translate::pre_start(&task, step, image, config);
             let command = self.or_permanent_failure(command)?;
-            return Err(Some((
-                Step::PreStart,
-                Action::RunPreStart(self.id, Box::new(command)),
-            )));
+            return Step::PreStart.with(Action::RunPreStart(self.id, Box::new(command)));
         }
         Ok(())
     }
 
     pub(crate) fn pre_start_ended(&mut self, exit: &Exit) {
         if exit.code == 0 {
-            self.pre_start = PreStart {
-                done: self.pre_start.done + 1,
+            self.hooks.pre_start = PreStart {
+                done: self.hooks.pre_start.done + 1,
                 image: None,
             };
         } else {
@@ -74,17 +58,17 @@ impl LocalTask {
         let step = self
             .task
             .as_ref()
-            .and_then(|task| task.spec.compose.pre_start.get(self.pre_start.done));
+            .and_then(|task| task.spec.compose.pre_start.get(self.hooks.pre_start.done));
         let command = step
             .and_then(|step| step.command.clone())
             .unwrap_or_default();
-        let number = self.pre_start.done + 1;
-        self.pre_start = PreStart::default();
+        let number = self.hooks.pre_start.done + 1;
+        self.hooks.pre_start = PreStart::default();
         let message = format!(
             "`pre_start` step {number} `{}`: {reason}",
             command.join(" ")
         );
-        self.retry = Some(RetryState::permanent(message));
+        self.lane.retry = Some(RetryState::permanent(message));
     }
 
     /// Returns whether all steps before the requested start are complete.
@@ -93,8 +77,8 @@ impl LocalTask {
             self.container,
             Container::Running { .. } | Container::Ended(_)
         );
-        let done = self.pre_start.done >= task.spec.compose.pre_start.len();
-        done || started && self.started_generation >= task.generation
+        let done = self.hooks.pre_start.done >= task.spec.compose.pre_start.len();
+        done || started && self.starts.generation >= task.generation
     }
 }
 

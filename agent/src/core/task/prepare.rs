@@ -6,7 +6,7 @@ use cluster::{Phase, Problem, Task, VolumeName};
 use images::volume::VolumeDevice;
 
 use super::record::Origin;
-use super::{Container, LocalTask, NetnsState, Step, Todo};
+use super::{Container, LocalTask, NetnsState, Pending, Step, Todo};
 use crate::core::action::{Action, ActionId};
 use crate::core::context::TaskContext;
 use crate::core::shared::{RetryState, Shared};
@@ -23,7 +23,7 @@ impl LocalTask {
             return Ok(());
         };
         if self.container == Container::Absent {
-            self.phase = self.phase.max(Phase::Preparing);
+            self.report.phase = self.report.phase.max(Phase::Preparing);
             self.prepare_inputs(&task, context)?;
         }
         // The old container still uses the addresses of its successor.
@@ -40,18 +40,18 @@ impl LocalTask {
         self.refresh(&task, context)?;
         if successor {
             self.check(task.generation)?;
-            if context.applied_update < *self.reservation_update.get_or_insert(context.next_update)
-            {
-                return Err(None);
+            let update = &mut self.preparation.reservation_update;
+            if context.applied_update < *update.get_or_insert(context.next_update) {
+                return Err(Pending::Endpoints);
             }
         }
-        self.phase = self.phase.max(Phase::Prepared);
+        self.report.phase = self.report.phase.max(Phase::Prepared);
         Ok(())
     }
 
     /// Checks that the start for a generation will find everything that it needs.
     pub(crate) fn check(&self, generation: u64) -> Todo {
-        if self.checked_generation >= generation {
+        if self.preparation.checked_generation >= generation {
             return Ok(());
         }
         let has_final_mounts = self.task.as_ref().is_some_and(|task| {
@@ -60,10 +60,7 @@ impl LocalTask {
                 && compose.pre_start.is_empty()
                 && translate::checkouts(task).is_empty()
         });
-        Err(Some((
-            Step::Check,
-            Action::Check(self.id, has_final_mounts),
-        )))
+        Step::Check.with(Action::Check(self.id, has_final_mounts))
     }
 
     /// Prepares everything that the task's interfaces need, without creating them.
@@ -72,10 +69,7 @@ impl LocalTask {
             return Ok(());
         }
         if matches!(self.netns, NetnsState::Absent | NetnsState::Left) {
-            return Err(Some((
-                Step::Netns,
-                Action::CreateNetns(self.id, translate::hostname(task)),
-            )));
+            return Step::Netns.with(Action::CreateNetns(self.id, translate::hostname(task)));
         }
         let endpoints = translate::endpoints(task);
         self.or_permanent_failure(endpoints)?;
@@ -88,27 +82,25 @@ impl LocalTask {
 
     /// Prepares the image, the contents of files, and the volumes.
     fn prepare_inputs(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
-        let Some((image, config)) = self.image.clone() else {
+        let Some((image, config)) = self.preparation.image.clone() else {
             let (reference, policy) = self.or_permanent_failure(translate::image_of(task))?;
-            return Err(Some((Step::Pull, Action::PullImage { reference, policy })));
+            return Step::Pull.with(Action::PullImage { reference, policy });
         };
         if self.origin.is_none() {
             let origin = translate::origin(task, &image, &config);
             let origin = self.or_permanent_failure(origin)?;
-            self.record.generation = origin.generation;
-            self.started_generation = origin.generation;
+            self.starts.record.generation = origin.generation;
+            self.starts.generation = origin.generation;
             self.origin = Some(origin);
         }
         let mut mounted = translate::mounted_images(task);
         if let Some(reference) =
-            mounted.find(|reference| !self.mounted_images.contains_key(*reference))
+            mounted.find(|reference| !self.preparation.mounted_images.contains_key(*reference))
         {
             let reference = reference.to_owned();
             let policy = self.or_permanent_failure(translate::pull_policy(task))?;
-            return Err(Some((
-                Step::PullMounted(reference.clone()),
-                Action::PullImage { reference, policy },
-            )));
+            return Step::PullMounted(reference.clone())
+                .with(Action::PullImage { reference, policy });
         }
         self.fetch(task)?;
         self.prepare_volumes(task, context)
@@ -119,13 +111,10 @@ impl LocalTask {
             .spec
             .files
             .iter()
-            .find(|file| !self.blobs.contains_key(&file.digest));
+            .find(|file| !self.preparation.blobs.contains_key(&file.digest));
         match missing.map(|file| file.digest.clone()) {
             None => Ok(()),
-            Some(digest) => Err(Some((
-                Step::Fetch(digest.clone()),
-                Action::FetchBlob { digest },
-            ))),
+            Some(digest) => Step::Fetch(digest.clone()).with(Action::FetchBlob { digest }),
         }
     }
 
@@ -140,28 +129,27 @@ impl LocalTask {
             return Ok(());
         }
         match &self.netns {
-            NetnsState::Absent | NetnsState::Left => Err(Some((
-                Step::Netns,
-                Action::CreateNetns(self.id, translate::hostname(task)),
-            ))),
+            NetnsState::Absent | NetnsState::Left => {
+                Step::Netns.with(Action::CreateNetns(self.id, translate::hostname(task)))
+            }
             NetnsState::Made(_) if isolated && task.spec.standalone().is_none() => Ok(()),
             NetnsState::Made(_) => {
                 let networks = translate::networks(task);
                 let endpoints = translate::endpoints(task);
                 let endpoints = self.or_permanent_failure(endpoints)?;
                 self.wait_for(networks.iter().map(|name| context.networks.get(name)))?;
-                Err(Some((Step::Attach, Action::Attach(self.id, endpoints))))
+                Step::Attach.with(Action::Attach(self.id, endpoints))
             }
             // Without names, the DNS server would deny that they exist.
-            NetnsState::Attached(_) if context.next_update == FIRST => Err(None),
-            NetnsState::Attached(_) => Err(Some((Step::Dns, Action::ServeDns(self.id)))),
+            NetnsState::Attached(_) if context.next_update == FIRST => Err(Pending::Endpoints),
+            NetnsState::Attached(_) => Step::Dns.with(Action::ServeDns(self.id)),
             NetnsState::Served(_) => Ok(()),
         }
     }
 
     fn create(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
-        let (Some((_, config)), Some(origin)) = (&self.image, &self.origin) else {
-            return Err(None);
+        let (Some((_, config)), Some(origin)) = (&self.preparation.image, &self.origin) else {
+            return Err(Pending::Resources);
         };
         let volumes = self.all_volumes(context);
         let devices = devices(origin, context);
@@ -175,32 +163,31 @@ impl LocalTask {
             },
             volumes: &volumes,
             devices: &devices,
-            images: &self.mounted_images,
-            blobs: &self.blobs,
+            images: &self.preparation.mounted_images,
+            blobs: &self.preparation.blobs,
             gateway: gateway(task, context),
         };
         let config = translate::container(task, origin, parts);
         let config = self.or_permanent_failure(config)?;
-        let config = self.join_owners(config, context).ok_or(None)?;
-        Err(Some((
-            Step::Create,
-            Action::CreateContainer(Box::new(config)),
-        )))
+        let config = self
+            .join_owners(config, context)
+            .ok_or(Pending::OtherTask)?;
+        Step::Create.with(Action::CreateContainer(Box::new(config)))
     }
 
     /// Restores the files of a container from an earlier boot that were only in memory.
     fn refresh(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
-        let Some(mut config) = self.stale_config.clone() else {
+        let Some(mut config) = self.preparation.stale_config.clone() else {
             return Ok(());
         };
         self.fetch(task)?;
-        let files = translate::files(task, &self.blobs, gateway(task, context));
+        let files = translate::files(task, &self.preparation.blobs, gateway(task, context));
         config.files = self.or_permanent_failure(files)?;
-        Err(Some((Step::Refresh, Action::CreateContainer(config))))
+        Step::Refresh.with(Action::CreateContainer(config))
     }
 
     fn all_volumes(&self, context: &TaskContext<'_>) -> Volumes {
-        let mut all = self.own_volumes.clone();
+        let mut all = self.preparation.own_volumes.clone();
         for name in self.origin.iter().flat_map(|origin| &origin.volumes) {
             if let Some(path) = context.volumes.get(name).and_then(Shared::ready) {
                 all.insert(name.0.clone(), path.clone());
@@ -218,47 +205,42 @@ impl LocalTask {
         for object in objects {
             if object.and_then(Shared::ready).is_none() {
                 ready = false;
-                self.blocked = self
-                    .blocked
-                    .take()
-                    .or_else(|| object.and_then(Shared::problem));
+                let earlier = self.report.blocked.take();
+                self.report.blocked = earlier.or_else(|| object.and_then(Shared::problem));
             }
         }
-        if ready { Ok(()) } else { Err(None) }
+        ready.then_some(()).ok_or(Pending::Resources)
     }
 
     /// Notes an error that only a new spec can fix.
     pub(crate) fn or_permanent_failure<T>(
         &mut self,
         result: Result<T, String>,
-    ) -> Result<T, Option<(Step, Action)>> {
+    ) -> Result<T, Pending> {
         result.map_err(|message| {
-            self.retry = Some(RetryState::permanent(message));
-            None
+            self.lane.retry = Some(RetryState::permanent(message));
+            Pending::NewSpec
         })
     }
 
     /// Notes that the action takes unusually long.
     pub(crate) fn mark_slow(&mut self, id: ActionId) {
-        self.is_slow |= self
-            .in_progress
-            .as_ref()
-            .is_some_and(|(in_progress, _)| *in_progress == id);
+        self.lane.is_slow |= matches!(self.lane.in_progress, Some((own, _)) if own == id);
     }
 
     /// Reports a step that should take moments but does not end. The usual cause is a mounted file
     /// system that does not respond (NFS, FUSE).
     pub(crate) fn note_slowness(&mut self) {
-        let operation = match &self.in_progress {
-            Some((_, Step::Create | Step::Refresh)) if self.is_slow => "creating",
-            Some((_, Step::Start)) if self.is_slow => "starting",
+        let operation = match &self.lane.in_progress {
+            Some((_, Step::Create | Step::Refresh)) if self.lane.is_slow => "creating",
+            Some((_, Step::Start)) if self.lane.is_slow => "starting",
             _ => return,
         };
         let seconds = SLOW_ACTION_MS / 1000;
         let message = format!(
             "{operation} the container has taken over {seconds} s; a mounted file system may be unresponsive"
         );
-        self.blocked = Some(Problem {
+        self.report.blocked = Some(Problem {
             message,
             retry_at: None,
         });

@@ -21,11 +21,11 @@ impl LocalTask {
         now: Timestamp,
     ) -> Option<TaskStatus> {
         let status = self.status(conflict, synced, now)?;
-        if status == self.reported {
+        if status == self.report.sent {
             return None;
         }
-        self.reported = TaskStatus { at: now, ..status };
-        Some(self.reported.clone())
+        self.report.sent = TaskStatus { at: now, ..status };
+        Some(self.report.sent.clone())
     }
 
     /// Returns the current status with the time of the last report, or `None` if the task is not assigned.
@@ -39,35 +39,33 @@ impl LocalTask {
         let problem = self
             .problem(now)
             .or_else(|| conflict.filter(|_| !self.is_gone()).cloned());
+        let sent = &self.report.sent;
         Some(TaskStatus {
-            phase: self.phase.max(self.reported.phase),
-            at: self.reported.at,
+            phase: self.report.phase.max(sent.phase),
+            at: sent.at,
             container: self.container_status(synced),
             // The generation shows which start the problem belongs to. Without a problem, a report
             // is not worthwhile.
             generation: if problem.is_some() {
                 generation
             } else {
-                self.reported.generation
+                sent.generation
             },
             is_pulling: self.is_pulling(),
             volumes: self.kept_volumes(),
-            warning: self
-                .warning
-                .clone()
-                .or_else(|| self.reported.warning.clone()),
+            warning: self.report.warning.clone().or_else(|| sent.warning.clone()),
             exposed: self
                 .origin
                 .as_ref()
                 .map(|origin| origin.exposed.clone())
                 .unwrap_or_default(),
             networks: self.joined_networks(),
-            docker_api: self.docker_api.clone(),
+            docker_api: self.report.docker_api.clone(),
             problem,
             stopped_generation: if self.is_fully_stopped(synced) {
                 Some(generation)
             } else {
-                self.reported.stopped_generation
+                sent.stopped_generation
             },
         })
     }
@@ -84,23 +82,24 @@ impl LocalTask {
             {
                 crate::core::translate::networks(task)
             }
-            _ => self.reported.networks.clone(),
+            _ => self.report.sent.networks.clone(),
         }
     }
 
     fn is_pulling(&self) -> bool {
+        let retry = self.lane.retry.as_ref();
         let lacks_image =
-            self.image.is_none() && !self.retry.as_ref().is_some_and(|retry| retry.is_missing);
+            self.preparation.image.is_none() && retry.is_none_or(|retry| !retry.is_missing);
         // The end of a pull needs no report of its own while the preparation continues.
         let continues =
-            self.reported.is_pulling && self.retry.is_none() && self.in_progress.is_some();
-        self.phase == Phase::Preparing && (lacks_image || continues)
+            self.report.sent.is_pulling && retry.is_none() && self.lane.in_progress.is_some();
+        self.report.phase == Phase::Preparing && (lacks_image || continues)
     }
 
     /// Returns whether the task should be stopped, and nothing runs or is about to start.
     fn is_fully_stopped(&self, synced: bool) -> bool {
         let starts = matches!(
-            self.in_progress,
+            self.lane.in_progress,
             Some((_, Step::Start | Step::PreStart | Step::StopPreStart))
         );
         let runs = matches!(self.container, Container::Running { .. });
@@ -111,15 +110,19 @@ impl LocalTask {
         let overdue = self.stop.as_ref().is_some_and(|stop| stop.is_overdue(now));
         let stuck = overdue.then(|| Problem {
             message: "killed, but a process is stuck in the kernel".to_owned(),
-            retry_at: self.wake,
+            retry_at: self.lane.wake,
         });
-        let hook = self.hook_failure.clone().map(|message| Problem {
-            message,
-            retry_at: None,
-        });
+        let hook = self
+            .hooks
+            .post_start_failure
+            .clone()
+            .map(|message| Problem {
+                message,
+                retry_at: None,
+            });
         stuck
-            .or_else(|| self.retry.as_ref().map(RetryState::problem))
-            .or_else(|| self.blocked.clone())
+            .or_else(|| self.lane.retry.as_ref().map(RetryState::problem))
+            .or_else(|| self.report.blocked.clone())
             .or(hook)
     }
 
@@ -127,45 +130,29 @@ impl LocalTask {
         let origin = self.origin.as_ref()?;
         if self.container == Container::Absent {
             // The exit code remains visible while the container is being removed.
-            return self.reported.container.clone();
+            return self.report.sent.container.clone();
         }
+        let before = self.report.sent.container.as_ref();
         let (pid, started_at) = match self.container {
             Container::Running { pid, started, .. } => (Some(pid), Some(started)),
             // The time of the last start remains visible after the exit.
-            _ => (
-                None,
-                self.reported
-                    .container
-                    .as_ref()
-                    .and_then(|container| container.started_at),
-            ),
+            _ => (None, before.and_then(|before| before.started_at)),
         };
-        let before = self
-            .reported
-            .container
-            .as_ref()
-            .and_then(|container| container.exit.clone());
         let exit = match &self.container {
             Container::Ended(ended) => Some(ended.exit.clone()),
-            _ => before,
+            _ => before.and_then(|before| before.exit.clone()),
         };
-        let signal = self.signal.or(self
-            .reported
-            .container
-            .as_ref()
-            .and_then(|container| container.signal));
+        let signal = before.and_then(|before| before.signal);
+        let health = self.health.monitor.as_ref().map(Monitor::state);
         Some(ContainerStatus {
             state: self.container_state(synced),
             generation: self.answered_generation(),
             pid,
             started_at,
-            restarts: self.record.restarts,
+            restarts: self.starts.record.restarts,
             exit,
-            signal,
-            health: self
-                .monitor
-                .as_ref()
-                .map_or(Health::None, |monitor| monitor.state().clone()),
+            signal: self.report.signal.or(signal),
+            health: health.cloned().unwrap_or(Health::None),
             checks: self.checks(),
             image: origin.image.clone(),
         })
@@ -175,18 +162,16 @@ impl LocalTask {
     /// do not start before.
     fn answered_generation(&self) -> u64 {
         let running = matches!(self.container, Container::Running { .. });
-        self.started_generation
+        self.starts
+            .generation
             .saturating_sub(u64::from(running && self.next_hook().is_some()))
     }
 
     /// Returns the last health checks. Those of the previous run are kept until there are new ones.
     fn checks(&self) -> Vec<CheckResult> {
-        let checks = self
-            .monitor
-            .as_ref()
-            .map(Monitor::checks)
-            .unwrap_or_default();
-        match (checks, &self.reported.container) {
+        let monitor = self.health.monitor.as_ref();
+        let checks = monitor.map(Monitor::checks).unwrap_or_default();
+        match (checks, &self.report.sent.container) {
             ([], Some(before)) => before.checks.clone(),
             (checks, _) => checks.to_vec(),
         }

@@ -4,37 +4,29 @@ use std::path::PathBuf;
 
 use cluster::{Task, VolumeName};
 
-use super::{LocalTask, Step, Todo};
+use super::{Files, LocalTask, Step, Todo};
 use crate::core::action::{Action, CheckOut};
 use crate::core::context::TaskContext;
 use crate::core::translate;
 
-/// The state of the tracked files in the mounts of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Files {
-    /// The mounted paths may not exist.
-    Missing,
-    /// They exist, perhaps with the files of another commit.
-    Present,
-    /// They have got the files of the task's commit. A restart does not repeat that, because a newer commit may have followed.
-    Current,
-}
-
 impl LocalTask {
     pub(super) fn prepare_volumes(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
         let mut copies = translate::copies(task).chain(translate::writable_copies(task));
-        if let Some((name, bundle)) = copies.find(|(name, _)| !self.own_volumes.contains_key(name))
+        if let Some((name, bundle)) =
+            copies.find(|(name, _)| !self.preparation.own_volumes.contains_key(name))
         {
             let action = Action::CopyBundle(name.clone(), bundle.parts.clone());
-            return Err(Some((Step::OwnVolume(name), action)));
+            return Step::OwnVolume(name).with(action);
         }
         let mut own = self.origin.iter().flat_map(|origin| &origin.anonymous);
-        if let Some((target, name)) = own.find(|(_, name)| !self.own_volumes.contains_key(*name)) {
+        if let Some((target, name)) =
+            own.find(|(_, name)| !self.preparation.own_volumes.contains_key(*name))
+        {
             let (step, labels) = (
                 Step::OwnVolume(name.clone()),
                 translate::volume_labels(task, target),
             );
-            return Err(Some((step, Action::EnsureVolume(name.clone(), labels))));
+            return step.with(Action::EnsureVolume(name.clone(), labels));
         }
         let named: Vec<_> = self
             .origin
@@ -51,7 +43,7 @@ impl LocalTask {
             .task
             .as_ref()
             .zip(self.origin.as_ref())
-            .filter(|_| self.files < wanted)
+            .filter(|_| self.preparation.files < wanted)
         else {
             return Ok(());
         };
@@ -66,21 +58,18 @@ impl LocalTask {
             mounts,
             only_missing: wanted == Files::Present,
         };
-        Err(Some((
-            Step::CheckOut(wanted),
-            Action::CheckOut(Box::new(request)),
-        )))
+        Step::CheckOut(wanted).with(Action::CheckOut(Box::new(request)))
     }
 
     pub(super) fn checked_out(&mut self, files: Files, saved: &[PathBuf]) {
-        self.files = files;
+        self.preparation.files = files;
         if let [first, others @ ..] = saved {
             let more = if others.is_empty() {
                 String::new()
             } else {
                 format!(", with {} more", others.len())
             };
-            self.warning = Some(format!(
+            self.report.warning = Some(format!(
                 "a commit has replaced a file that a container wrote; it is kept as `{}`{more}",
                 first.display()
             ));
@@ -97,7 +86,7 @@ impl LocalTask {
                 .cloned()
                 .map(VolumeName)
                 .collect(),
-            None => self.reported.volumes.clone(),
+            None => self.report.sent.volumes.clone(),
         }
     }
 }
