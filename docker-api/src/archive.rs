@@ -18,7 +18,7 @@ use tonic::Streaming;
 
 use crate::call::{Call, archive, ok, status};
 use crate::error::{Answer, Error, Result};
-use crate::time;
+use crate::json::time;
 
 /// Bits of Go's `FileMode`.
 const DIRECTORY: u32 = 1 << 31;

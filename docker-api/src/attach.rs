@@ -7,11 +7,12 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::call::{Call, produce, status};
-use crate::container::id;
 use crate::error::{Answer, Error, Result};
 use crate::limits::STREAM_PARTS;
 use crate::logs::Selection;
-use crate::relay::{Keyboard, Streams, detach_keys, inputs, relay};
+use crate::model::execs::Streams;
+use crate::model::ids;
+use crate::relay::{Keyboard, detach_keys, inputs, relay};
 
 /// Reads the rows and columns of a `ConsoleSize`.
 pub(crate) fn console_size(value: &Value) -> Option<WindowSize> {
@@ -40,7 +41,7 @@ pub(crate) async fn attach(call: Call) -> Answer {
     {
         return Err(Error::conflict(format!(
             "container {} is paused, unpause the container before attach",
-            id(task.id)
+            ids::container(task.id)
         )));
     }
     let streams = Streams {

@@ -15,13 +15,14 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 
-use crate::call::{Call, Sink, created, error_line, json_line, json_stream, ok, produce, stream};
-use crate::container::config::{config, inherit};
+use crate::call::{Call, Sink, created, error_line, json_stream, ok, produce, stream};
 use crate::error::{Answer, Error, Result};
 use crate::image::join;
+use crate::json::{json_line, object};
 use crate::limits::{BUILD_LINES, CONTEXT_BYTES};
-use crate::registry::{Logins, header};
-use crate::{locked, object};
+use crate::logins::{Logins, header};
+use crate::model::config::{config, inherit};
+use crate::state::locked;
 
 pub(crate) const NO_BUILDKIT: &str = "orc does not serve BuildKit; set DOCKER_BUILDKIT=0, as `orc docker env` does, or use `orc build`";
 /// The parameters that would limit or change a build's commands.

@@ -1,6 +1,7 @@
 //! One request: its caller, its parameters and its body. Also the forms of answers.
 
 use std::convert::Infallible;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -9,23 +10,36 @@ use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use client::Client;
-use cluster::{Access, NodeId, ResourceAction, Timestamp};
+use cluster::{Access, NodeId, ResourceAction, TaskId, Timestamp};
 use futures_util::{Stream, StreamExt};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::connection::{Connection, Minor};
 use crate::error::{Answer, Error, Result};
 use crate::fields::Fields;
 use crate::filters::Filters;
-use crate::limits::DETAIL_WAIT;
-use crate::limits::{CHANGE_WAIT, JSON_BYTES, STREAM_PARTS};
-use crate::view::View;
-use crate::{Api, locked};
+use crate::json::{json_line, json_response};
+use crate::limits::{CHANGE_WAIT, DETAIL_WAIT, JSON_BYTES, STREAM_PARTS};
+use crate::model::View;
+use crate::state::{Api, locked};
+
+/// A client's connection. It counts towards the limit until the last clone is dropped, also after an upgrade.
+pub(crate) struct Connection {
+    pub(crate) api: Arc<Api>,
+    /// The container that has connected; `None` for the host's socket.
+    pub(crate) task: Option<TaskId>,
+    /// A copy of the socket, which shows when the client is gone.
+    pub(crate) socket: OwnedFd,
+    pub(crate) _counted: (OwnedSemaphorePermit, Arc<()>),
+}
+
+/// The number after `1.` in the version of a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Minor(pub(crate) u32);
 
 pub(crate) struct Call {
     pub(crate) api: Arc<Api>,
@@ -239,21 +253,6 @@ impl Call {
             ))
         })?
     }
-}
-
-pub(crate) fn json_response(status: StatusCode, value: &Value) -> Response {
-    (
-        status,
-        [(CONTENT_TYPE, "application/json")],
-        json_line(value),
-    )
-        .into_response()
-}
-
-pub(crate) fn json_line(value: &Value) -> Bytes {
-    let mut line = api::convert::to_json(value);
-    line.push(b'\n');
-    line.into()
 }
 
 pub(crate) fn ok(value: impl Into<Value>) -> Answer {

@@ -1,7 +1,7 @@
 //! Accepts connections, and brings each request into the form that the routes expect.
 
 use std::convert::Infallible;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
@@ -12,27 +12,15 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tower::Service;
 
+use crate::call::{Connection, Minor};
 use crate::error::{Error, Result};
 use crate::limits::{HEAD_BYTES, HOST_CONNECTIONS, RETRY, TASK_CONNECTIONS, VERSIONS};
-use crate::{Api, routes};
-
-/// A client's connection. It counts towards the limit until the last clone is dropped, also after an upgrade.
-pub(crate) struct Connection {
-    pub(crate) api: Arc<Api>,
-    /// The container that has connected; `None` for the host's socket.
-    pub(crate) task: Option<TaskId>,
-    /// A copy of the socket, which shows when the client is gone.
-    pub(crate) socket: OwnedFd,
-    _counted: (OwnedSemaphorePermit, Arc<()>),
-}
-
-/// The number after `1.` in the version of a request.
-#[derive(Clone, Copy)]
-pub(crate) struct Minor(pub(crate) u32);
+use crate::routes;
+use crate::state::Api;
 
 pub(crate) async fn accept(api: Arc<Api>, listener: UnixListener, task: Option<TaskId>) {
     let room = Arc::new(Semaphore::new(

@@ -92,6 +92,19 @@ impl From<std::io::Error> for Error {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        crate::call::json_response(self.status, &json!({"message": self.message}))
+        crate::json::json_response(self.status, &json!({"message": self.message}))
+    }
+}
+
+pub(crate) fn no_such_container(name: &str) -> Error {
+    Error::not_found(format!("No such container: {name}"))
+}
+
+/// Explains why a program did not run. Docker's command line derives its exit code from the last words.
+pub(crate) fn cannot_execute(code: i32, reason: &str) -> String {
+    match code {
+        127 => format!("{reason}: executable file not found in $PATH"),
+        126 => format!("{reason}: permission denied"),
+        _ => reason.to_owned(),
     }
 }

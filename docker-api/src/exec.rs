@@ -1,13 +1,11 @@
 //! Commands in containers. A client creates one, starts it, and asks for its exit code with separate requests.
 
-use std::collections::VecDeque;
-
 use api::node::exec_input::Kind as Input;
 use api::node::exec_output::Kind as Output;
 use api::node::{ExecInput, ExecOutput, ExecStart};
 use bytes::Bytes;
 use client::Client;
-use cluster::{ContainerState, TaskId};
+use cluster::ContainerState;
 use http::StatusCode;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -15,56 +13,12 @@ use tonic::Streaming;
 
 use crate::attach::{console_size, requested_size};
 use crate::call::{Call, created, ok, status};
-use crate::container::life::cannot_execute;
-use crate::container::{self, no_such_container};
-use crate::error::{Answer, Error, Result};
-use crate::limits::{EXECS, STREAM_PARTS};
-use crate::relay::{Keyboard, Streams, detach_keys, input, inputs, relay};
-use crate::{locked, random_id};
-
-/// The commands, the oldest first.
-#[derive(Default)]
-pub(crate) struct Execs(VecDeque<Exec>);
-
-#[derive(Clone)]
-struct Exec {
-    id: String,
-    task: TaskId,
-    start: ExecStart,
-    streams: Streams,
-    escape: Vec<u8>,
-    /// Leads to the process while it runs.
-    input: Option<mpsc::Sender<ExecInput>>,
-    exit_code: Option<i32>,
-}
-
-impl Execs {
-    fn get(&mut self, id: &str) -> Result<&mut Exec> {
-        let found = self.0.iter_mut().rfind(|exec| exec.id == id);
-        found.ok_or_else(|| Error::not_found(format!("No such exec instance: {id}")))
-    }
-
-    fn add(&mut self, exec: Exec) -> Result {
-        if self.0.len() >= EXECS {
-            let oldest = self.0.iter().position(|exec| exec.input.is_none());
-            self.0.remove(oldest.ok_or_else(|| {
-                Error::conflict(format!(
-                    "{EXECS} commands are running already, which is the limit"
-                ))
-            })?);
-        }
-        self.0.push_back(exec);
-        Ok(())
-    }
-
-    pub(crate) fn running_in(&self, task: TaskId) -> Option<Vec<String>> {
-        let running = self
-            .0
-            .iter()
-            .filter(|exec| exec.task == task && exec.input.is_some());
-        Some(Vec::from_iter(running.map(|exec| exec.id.clone()))).filter(|ids| !ids.is_empty())
-    }
-}
+use crate::error::{Answer, Error, cannot_execute, no_such_container};
+use crate::limits::STREAM_PARTS;
+use crate::model::execs::{Exec, Streams};
+use crate::model::ids;
+use crate::relay::{Keyboard, detach_keys, input, inputs, relay};
+use crate::state::locked;
 
 pub(crate) async fn create(call: Call) -> Answer {
     let (view, mut fields) = (call.running_task()?, call.fields().await?);
@@ -101,7 +55,7 @@ pub(crate) async fn create(call: Call) -> Answer {
     let escape = detach_keys(Some(&fields.text("DetachKeys")?), start.tty)?;
     fields.skip(&["Container", "Detach"]);
     fields.finish()?;
-    let id = random_id()?;
+    let id = ids::random()?;
     call.record(
         view.task.id,
         &format!("exec_create: {}", start.args.join(" ")),
@@ -126,11 +80,11 @@ pub(crate) async fn start(call: Call) -> Answer {
         .view()
         .container(exec.task)
         .map(|found| found.view.clone());
-    let view = view.ok_or_else(|| no_such_container(&container::id(exec.task)))?;
+    let view = view.ok_or_else(|| no_such_container(&ids::container(exec.task)))?;
     if !view.task.is_alive() {
         return Err(Error::conflict(format!(
             "container {} is not running",
-            container::id(exec.task)
+            ids::container(exec.task)
         )));
     }
     let client = call.client_at(&view).await?;
@@ -255,7 +209,7 @@ pub(crate) async fn inspect(call: Call) -> Answer {
     let exec = locked(&call.api.execs).get(&call.name)?.clone();
     let start = &exec.start;
     ok(json!({
-        "ID": exec.id, "ContainerID": container::id(exec.task), "Running": exec.input.is_some(), "ExitCode": exec.exit_code, "Pid": 0,
+        "ID": exec.id, "ContainerID": ids::container(exec.task), "Running": exec.input.is_some(), "ExitCode": exec.exit_code, "Pid": 0,
         "OpenStdin": start.stdin, "OpenStdout": exec.streams.stdout, "OpenStderr": exec.streams.stderr, "CanRemove": false, "DetachKeys": "",
         "ProcessConfig": {
             "entrypoint": start.args.first(), "arguments": start.args.get(1..), "tty": start.tty, "privileged": start.privileged,

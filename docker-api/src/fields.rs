@@ -3,8 +3,8 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::Object;
 use crate::error::{Error, Result};
+use crate::json::{Object, object};
 
 /// The remaining fields of an object. As in Go, their names ignore case, and `null` is the zero value.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Fields {
         match value {
             Value::Object(_) | Value::Null => Ok(Self {
                 prefix,
-                remaining: crate::object(value),
+                remaining: object(value),
                 taken: Object::new(),
             }),
             _ if prefix.is_empty() => Err(Error::invalid("the body must be a JSON object")),
@@ -140,7 +140,7 @@ fn is_unset(value: &Value) -> bool {
 
 /// Returns the object without the fields that have their zero value.
 pub(crate) fn without_zeros(value: Value) -> Value {
-    crate::object(value)
+    object(value)
         .into_iter()
         .filter(|(_, value)| !is_zero(value))
         .collect()

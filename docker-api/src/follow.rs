@@ -5,14 +5,12 @@ use std::path::PathBuf;
 use api::control::WatchRequest;
 use api::convert::{WatchUpdate, to_json};
 use client::Kind;
-use cluster::{TaskId, Timestamp};
-use http::StatusCode;
+use cluster::Timestamp;
 use tonic::Status;
 
-use crate::Api;
-use crate::error::{Error, Result};
-use crate::limits::{RETRY, SAVE_PAUSE, STATE_WAIT};
-use crate::view::View;
+use crate::limits::{RETRY, SAVE_PAUSE};
+use crate::model::View;
+use crate::state::Api;
 
 pub(crate) async fn run(api: &Api) {
     loop {
@@ -103,42 +101,5 @@ async fn keep_saved(api: &Api) {
         }
         // Collects the many changes of an update into one write.
         tokio::time::sleep(SAVE_PAUSE).await;
-    }
-}
-
-impl Api {
-    /// Waits until `look` finds something in the view.
-    pub(crate) async fn until<T>(&self, mut look: impl FnMut(&View) -> Option<T>) -> T {
-        let mut view = self.view.subscribe();
-        loop {
-            if let Some(found) = look(&view.borrow_and_update()) {
-                return found;
-            }
-            // The sender lives as long as `self`.
-            let _ = view.changed().await;
-        }
-    }
-
-    /// Waits for a copy of the state that knows the caller. An empty list would make a proxy drop its routes.
-    pub(crate) async fn wait_for_state(&self, caller: Option<TaskId>) -> Result {
-        if self.view.borrow().version == 0 {
-            self.view
-                .send_if_modified(|view| view.refusal.take().is_some());
-            self.wanted.notify_one();
-        }
-        let known = self.until(|view| match &view.refusal {
-            Some(refusal) => Some(Err(refusal.clone())),
-            None => (view.version > 0 && caller.is_none_or(|task| view.task(task).is_some()))
-                .then_some(Ok(())),
-        });
-        let silent = |_| {
-            Error::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "no manager answers; see `orc cluster status`",
-            )
-        };
-        tokio::time::timeout(STATE_WAIT, known)
-            .await
-            .map_err(silent)?
     }
 }

@@ -10,12 +10,13 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::{Call, ok, status};
-use crate::container::config::hide_values;
 use crate::error::{Answer, Error, Result};
-use crate::events::Event;
 use crate::filters::Filters;
+use crate::json::{Object, object, texts, time};
 use crate::limits::IMAGE_CONFIGS;
-use crate::{Object, locked, object, texts, time};
+use crate::model::config::hide_values;
+use crate::model::journal::Event;
+use crate::state::locked;
 
 /// Returns the whole OCI configuration of an image.
 fn document(image: &Image) -> Value {

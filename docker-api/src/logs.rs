@@ -8,10 +8,12 @@ use cluster::{TaskId, Timestamp};
 
 use crate::call::{Call, Sink, produce, stream};
 use crate::error::{Answer, Error, Result};
+use crate::json::time;
 use crate::limits::STREAM_PARTS;
-use crate::relay::Streams;
-use crate::view::View;
-use crate::{Api, swarm, time};
+use crate::model::execs::Streams;
+use crate::model::{View, ids};
+use crate::state::Api;
+use crate::swarm;
 
 /// The lines that a client wants, and their form.
 #[derive(Clone)]
@@ -172,7 +174,7 @@ async fn of_tasks(call: Call, views: Vec<TaskView>, with_details: bool) -> Answe
     let selection = Selection::of(&call, views.iter().any(|view| view.task.spec.compose.tty))?;
     let mut sources = Vec::new();
     for view in &views {
-        let (task, service) = (&view.task, swarm::service_id(&view.task.service));
+        let (task, service) = (&view.task, ids::service(&view.task.service));
         let details = format!(
             "com.docker.swarm.node.id={},com.docker.swarm.service.id={service},com.docker.swarm.task.id={} ",
             task.node, task.id
@@ -183,7 +185,7 @@ async fn of_tasks(call: Call, views: Vec<TaskView>, with_details: bool) -> Answe
             if with_details { details } else { String::new() },
         ));
     }
-    let content_type = selection.streams.content_type(&call);
+    let content_type = selection.streams.content_type(call.minor);
     stream(
         content_type,
         produce(

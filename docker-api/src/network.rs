@@ -1,68 +1,26 @@
-//! Networks, including Docker's own three.
+//! Requests for networks.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use cluster::view::{Member, NetworkView};
-use cluster::{ContainerAction, Network, NetworkName, ResourceAction};
+use cluster::{ContainerAction, NetworkName, ResourceAction};
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::{Call, created, no_content, ok, status};
 use crate::compose_file::{ComposeFile, check_name};
 use crate::create::{attachment, renamed};
-use crate::error::{Answer, Error, Result};
+use crate::error::{Answer, Error, Result, no_such_container};
 use crate::fields::without_zeros;
-use crate::view::View;
-use crate::{container, hash_id, object, texts, time};
-
-/// The networks that always exist, with their drivers.
-const PREDEFINED: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
-
-pub(crate) fn id(name: &str) -> String {
-    hash_id(&format!("network {name}"))
-}
-
-fn is_predefined(name: &str) -> bool {
-    PREDEFINED.iter().any(|(own, _)| *own == name)
-}
-
-fn names(view: &View) -> BTreeSet<&str> {
-    PREDEFINED
-        .iter()
-        .map(|(name, _)| *name)
-        .chain(view.networks.keys().map(|name| name.0.as_str()))
-        .collect()
-}
-
-/// Returns the name of a network, given that name or the beginning of its id.
-pub(crate) fn find(view: &View, text: &str) -> Result<String> {
-    let names = names(view);
-    let mut by_id = names
-        .iter()
-        .filter(|name| !text.is_empty() && id(name).starts_with(text));
-    match names
-        .get(text)
-        .map_or_else(|| (by_id.next(), by_id.next()), |name| (Some(name), None))
-    {
-        (Some(name), None) => Ok((*name).to_owned()),
-        (Some(_), Some(_)) => Err(Error::invalid(format!("network {text} is ambiguous"))),
-        (None, _) => Err(Error::not_found(format!("network {text} not found"))),
-    }
-}
-
-pub(crate) fn prefix_length(network: &Network, address: IpAddr) -> Option<u8> {
-    network
-        .subnets()
-        .find(|subnet| subnet.contains(&address))
-        .map(|subnet| subnet.prefix_len())
-}
+use crate::json::{object, texts, time};
+use crate::model::networks::{PREDEFINED, find, is_predefined, names};
+use crate::model::{View, ids};
 
 fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
     let key = NetworkName(name.to_owned());
     let Some(network) = view.networks.get(&key) else {
         return json!({
-            "Name": name, "Id": id(name), "Created": time(None), "Scope": "local", "EnableIPv6": false, "Internal": false, "Attachable": false,
+            "Name": name, "Id": ids::network(name), "Created": time(None), "Scope": "local", "EnableIPv6": false, "Internal": false, "Attachable": false,
             "Driver": PREDEFINED.iter().find(|(own, _)| *own == name).map(|(_, driver)| driver), "Ingress": false, "ConfigOnly": false,
             "IPAM": {"Driver": "default", "Options": null, "Config": []}, "ConfigFrom": {"Network": ""}, "Containers": {}, "Options": {}, "Labels": {},
         });
@@ -74,7 +32,7 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
     });
     let members = object(details["Containers"].take()).into_iter();
     details["Containers"] = members
-        .filter_map(|(task, member)| Some((container::id(task.parse().ok()?), member)))
+        .filter_map(|(task, member)| Some((ids::container(task.parse().ok()?), member)))
         .collect();
     // Proxies for Swarm ignore the networks of other scopes.
     let has_services = view
@@ -82,7 +40,7 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
         .values()
         .any(|service| service.spec.one_off.is_none() && service.spec.networks.contains_key(&key));
     (details["Id"], details["Scope"]) = (
-        json!(id(name)),
+        json!(ids::network(name)),
         json!(if has_services && !key.is_shared() {
             "swarm"
         } else {
@@ -108,7 +66,7 @@ pub(crate) async fn list(call: Call) -> Answer {
     );
     let named = names(&view).into_iter().filter(|name| {
         has_name(name)
-            && filters.begins("id", &id(name))
+            && filters.begins("id", &ids::network(name))
             && filters.is(
                 "type",
                 if is_predefined(name) {
@@ -230,7 +188,7 @@ pub(crate) async fn create(call: Call) -> Answer {
             "all predefined address pools have been fully subnetted",
         ));
     }
-    created(&json!({"Id": id(&name), "Warning": ""}))
+    created(&json!({"Id": ids::network(&name), "Warning": ""}))
 }
 
 async fn remove_network(call: &Call, name: &str) -> Result {
@@ -255,7 +213,7 @@ async fn remove_network(call: &Call, name: &str) -> Result {
     {
         return Err(Error::forbidden(format!(
             "error while removing network: network {name} id {} has active endpoints: {}",
-            id(name),
+            ids::network(name),
             user.container_name
         )));
     }
@@ -335,7 +293,7 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
     .await?;
     let connected = call.soon(|state| {
         let Some(found) = state.task(view.task.id) else {
-            return Some(Err(container::no_such_container(&call.name)));
+            return Some(Err(no_such_container(&call.name)));
         };
         let is_connected = found
             .task

@@ -3,10 +3,9 @@
 use std::io::ErrorKind;
 
 use api::node::exec_input::Kind as Input;
-use api::node::exec_output::Kind as Output;
-use api::node::{ExecInput, ExecOutput, ExecStart};
+use api::node::{ExecInput, ExecStart};
 use axum::response::IntoResponse;
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
 use hyper::upgrade::OnUpgrade;
@@ -19,43 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::call::{Call, stream};
 use crate::error::{Answer, Error, Result};
 use crate::limits::STREAM_PARTS;
-
-/// The output that a client wants, and its form.
-#[derive(Clone, Copy)]
-pub(crate) struct Streams {
-    pub(crate) stdout: bool,
-    pub(crate) stderr: bool,
-    /// The output of a terminal is raw. Other output is in frames, which name their stream.
-    pub(crate) tty: bool,
-}
-
-impl Streams {
-    /// Returns the bytes to send, if the client wants this stream.
-    pub(crate) fn frame(self, is_stderr: bool, bytes: &[u8]) -> Option<Bytes> {
-        let mut frame = Vec::with_capacity(bytes.len() + 8);
-        if !self.tty {
-            frame.put_slice(&[1 + u8::from(is_stderr), 0, 0, 0]);
-            frame.put_u32(bytes.len().try_into().ok()?);
-        }
-        frame.put_slice(bytes);
-        if is_stderr { self.stderr } else { self.stdout }.then(|| frame.into())
-    }
-
-    pub(crate) fn frame_of(self, output: &ExecOutput) -> Option<Bytes> {
-        match output.kind.as_ref()? {
-            Output::Stdout(bytes) => self.frame(false, bytes),
-            Output::Stderr(bytes) => self.frame(true, bytes),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn content_type(self, call: &Call) -> &'static str {
-        match self.tty || call.minor < 42 {
-            true => "application/vnd.docker.raw-stream",
-            false => "application/vnd.docker.multiplexed-stream",
-        }
-    }
-}
+use crate::model::execs::Streams;
 
 pub(crate) fn input(kind: Input) -> ExecInput {
     ExecInput { kind: Some(kind) }
@@ -76,7 +39,7 @@ pub(crate) fn relay(
     mut output: mpsc::Receiver<Bytes>,
     stdin: Option<Keyboard>,
 ) -> Answer {
-    let content_type = streams.content_type(call);
+    let content_type = streams.content_type(call.minor);
     let Some(upgrade) = call.head.extensions.get::<OnUpgrade>().cloned() else {
         return stream(content_type, output);
     };

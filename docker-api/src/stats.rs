@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use crate::call::{Call, ok, produce, stream};
 use crate::error::{Answer, Error};
+use crate::json::time;
 use crate::limits::{SAMPLE_PAUSE, STREAM_PARTS};
-use crate::{container, time};
+use crate::model::ids;
 
 pub(crate) async fn stats(call: Call) -> Answer {
     let (view, repeats, is_one_shot) = (
@@ -68,7 +69,7 @@ fn sample(view: &TaskView, now: &StatsReply, before: &StatsReply) -> Value {
     let usage = now.tasks.first().cloned().unwrap_or_default();
     let disk = |op, value| json!({"major": 0, "minor": 0, "op": op, "value": value});
     json!({
-        "id": container::id(view.task.id), "name": format!("/{}", view.container_name), "read": read(now), "preread": read(before),
+        "id": ids::container(view.task.id), "name": format!("/{}", view.container_name), "read": read(now), "preread": read(before),
         "cpu_stats": processors(now), "precpu_stats": processors(before), "num_procs": 0, "storage_stats": {}, "pids_stats": {"current": usage.pids},
         // The usage is without the cache already, which clients would subtract.
         "memory_stats": {"usage": usage.memory_bytes, "limit": usage.memory_limit_bytes.unwrap_or(now.machine_memory_bytes), "stats": {"inactive_file": 0}},

@@ -13,19 +13,12 @@ use serde_json::{Value, json};
 use crate::call::{Call, ok};
 use crate::error::{Answer, Error, Result};
 use crate::fields::without_zeros;
+use crate::json::{texts, time};
 use crate::limits::DETAIL_WAIT;
-use crate::view::View;
-use crate::{container, hash_id, network, texts, time};
+use crate::model::networks::prefix_length;
+use crate::model::{View, ids};
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
-
-pub(crate) fn service_id(key: &ServiceKey) -> String {
-    hash_id(&format!("service {key}"))[..25].to_owned()
-}
-
-pub(crate) fn service_name(key: &ServiceKey) -> String {
-    format!("{}_{}", key.stack, key.service)
-}
 
 fn all_services(view: &View) -> impl Iterator<Item = (&ServiceKey, &ServiceView)> {
     view.services
@@ -42,9 +35,9 @@ pub(crate) fn find_service<'v>(
     view: &'v View,
     text: &str,
 ) -> Result<(&'v ServiceKey, &'v ServiceView)> {
-    let named = all_services(view).find(|(key, _)| service_name(key) == text);
+    let named = all_services(view).find(|(key, _)| ids::service_name(key) == text);
     let found =
-        named.or_else(|| all_services(view).find(|(key, _)| service_id(key).starts_with(text)));
+        named.or_else(|| all_services(view).find(|(key, _)| ids::service(key).starts_with(text)));
     found.ok_or_else(|| Error::not_found(format!("service {text} not found")))
 }
 
@@ -77,7 +70,7 @@ fn with_prefix(view: &View, name: &NetworkName, address: IpAddr) -> String {
     let length = view
         .networks
         .get(name)
-        .and_then(|found| network::prefix_length(found, address));
+        .and_then(|found| prefix_length(found, address));
     length.map_or_else(
         || address.to_string(),
         |length| format!("{address}/{length}"),
@@ -102,7 +95,7 @@ fn task_template(call: &Call, key: &ServiceKey, spec: &ServiceSpec) -> Value {
         without_zeros(json!({"Type": mount.kind, "Source": source, "Target": mount.target, "ReadOnly": mount.read_only}))
     });
     let networks = spec.networks.iter().map(|(name, own)| {
-        json!({"Target": network::id(&name.0), "Aliases": Vec::from_iter([&key.service].into_iter().chain(&own.aliases))})
+        json!({"Target": ids::network(&name.0), "Aliases": Vec::from_iter([&key.service].into_iter().chain(&own.aliases))})
     });
     let placement = compose
         .deploy
@@ -147,17 +140,17 @@ fn describe_service(
     }));
     let endpoint =
         json!({"Mode": if service.vips.is_empty() { "dnsrr" } else { "vip" }, "Ports": ports});
-    let vips = service.vips.iter().map(|(name, address)| json!({"NetworkID": network::id(&name.0), "Addr": with_prefix(view, name, *address)}));
+    let vips = service.vips.iter().map(|(name, address)| json!({"NetworkID": ids::network(&name.0), "Addr": with_prefix(view, name, *address)}));
     let desired = if service.run == RunState::Started {
         service.replicas
     } else {
         0
     };
     let mut described = json!({
-        "ID": service_id(key), "Version": {"Index": tasks().map(|task| task.version).max().unwrap_or_default()},
+        "ID": ids::service(key), "Version": {"Index": tasks().map(|task| task.version).max().unwrap_or_default()},
         "CreatedAt": time(tasks().map(|task| task.created_at).min()), "UpdatedAt": time(tasks().map(|task| task.created_at).max()),
         "Spec": {
-            "Name": service_name(key), "Labels": service_labels(key, &service.spec), "TaskTemplate": task_template(call, key, &service.spec),
+            "Name": ids::service_name(key), "Labels": service_labels(key, &service.spec), "TaskTemplate": task_template(call, key, &service.spec),
             "Mode": if service.spec.is_global() { json!({"Global": {}}) } else { json!({"Replicated": {"Replicas": service.replicas}}) },
             "EndpointSpec": endpoint,
         },
@@ -180,8 +173,8 @@ pub(crate) async fn services(call: Call) -> Answer {
         call.view(),
     );
     let matching = all_services(&view).filter(|(key, service)| {
-        filters.begins("id", &service_id(key))
-            && filters.begins("name", &service_name(key))
+        filters.begins("id", &ids::service(key))
+            && filters.begins("name", &ids::service_name(key))
             && filters.is("mode", mode(service))
             && filters.is("runtime", "container")
             && filters.labels(&service_labels(key, &service.spec))
@@ -230,7 +223,7 @@ fn describe_task(call: &Call, view: &View, found: &TaskView) -> Value {
         let name = &endpoint.network;
         let addresses = Vec::from_iter(endpoint.addresses().each().map(|address| with_prefix(view, name, address)));
         let labels = view.networks.get(name).map(|network| &network.spec.compose.labels);
-        json!({"Network": {"ID": network::id(&name.0), "Spec": {"Name": name, "Labels": labels}}, "Addresses": addresses})
+        json!({"Network": {"ID": ids::network(&name.0), "Spec": {"Name": name, "Labels": labels}}, "Addresses": addresses})
     });
     let exit = task
         .final_exit()
@@ -239,11 +232,11 @@ fn describe_task(call: &Call, view: &View, found: &TaskView) -> Value {
     let status = json!({
         "Timestamp": time(task.status.at), "State": task_state(found), "Message": found.waits.as_ref().map(|wait| &wait.reason),
         "Err": task.problem().map(|problem| problem.message.clone()).or(exit),
-        "ContainerStatus": task.container().map(|_| json!({"ContainerID": container::id(task.id), "ExitCode": task.final_exit().map_or(0, |exit| exit.code)})),
+        "ContainerStatus": task.container().map(|_| json!({"ContainerID": ids::container(task.id), "ExitCode": task.final_exit().map_or(0, |exit| exit.code)})),
     });
     without_zeros(json!({
         "ID": task.id, "Version": {"Index": task.version}, "CreatedAt": time(task.created_at), "UpdatedAt": time(task.status.at),
-        "Spec": task_template(call, &task.service, &task.spec), "ServiceID": service_id(&task.service), "NodeID": task.node.to_string(),
+        "Spec": task_template(call, &task.service, &task.spec), "ServiceID": ids::service(&task.service), "NodeID": task.node.to_string(),
         "Slot": if task.spec.is_global() { 0 } else { task.slot }, "Status": without_zeros(status), "DesiredState": desired_state(task),
         "NetworksAttachments": Vec::from_iter(attachments),
     }))
@@ -281,7 +274,12 @@ pub(crate) async fn tasks(call: Call) -> Answer {
             && filters.begins("id", &task.id.to_string())
             && filters.begins(
                 "name",
-                &format!("{}.{}.{}", service_name(&task.service), task.slot, task.id),
+                &format!(
+                    "{}.{}.{}",
+                    ids::service_name(&task.service),
+                    task.slot,
+                    task.id
+                ),
             )
             && filters.any("_up-to-date", |_| found.current)
             && filters.labels(&service_labels(&task.service, &service.spec))

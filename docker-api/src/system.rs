@@ -7,9 +7,10 @@ use crate::call::{Call, ok};
 use crate::container::list;
 use crate::error::Answer;
 use crate::filters::Filters;
+use crate::json::time;
 use crate::limits::VERSIONS;
 use crate::swarm::{address, is_manager};
-use crate::{image, time, volume};
+use crate::{image, volume};
 
 /// The release of Docker whose API this is. Clients choose features by it, and some refuse versions below 1.6.
 const DOCKER_VERSION: &str = "26.1.0+orc";

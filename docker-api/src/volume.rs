@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::call::{Call, created, no_content, ok};
 use crate::compose_file::{ComposeFile, check_name};
 use crate::error::{Answer, Error, Result};
-use crate::view::View;
-use crate::{container, random_id, time};
+use crate::json::time;
+use crate::model::{Container, View, ids};
 
 /// Docker's label for the volumes that `prune` removes by default.
 pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
@@ -26,7 +26,7 @@ fn users(view: &View, name: &VolumeName) -> Vec<String> {
     };
     view.containers(None)
         .filter(|found| uses(&found.view.task) && !found.service.removing)
-        .map(container::Container::id)
+        .map(Container::id)
         .collect()
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn create(call: Call) -> Answer {
     let (mut name, mut labels): (_, BTreeMap<String, String>) =
         (fields.text("Name")?, fields.get("Labels")?);
     if name.is_empty() {
-        name = random_id()?;
+        name = ids::random()?;
         labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
     }
     check_name("volume", &name)?;

@@ -8,12 +8,9 @@ use cluster::{
     StopOptions, TaskId,
 };
 
-use super::{Container, no_such_container};
 use crate::call::Call;
-use crate::error::{Error, Result};
-use crate::view::View;
-
-use super::life::cannot_execute;
+use crate::error::{Error, Result, cannot_execute, no_such_container};
+use crate::model::{Container, View, ids};
 
 pub(super) const SIGKILL: i32 = 9;
 
@@ -173,7 +170,7 @@ impl Call {
 /// Returns the result of the last requested start, once there is one.
 fn start_result(view: &View, id: TaskId) -> Option<Result> {
     let Some(TaskView { task, waits, .. }) = view.task(id) else {
-        return Some(Err(no_such_container(&super::id(id))));
+        return Some(Err(no_such_container(&ids::container(id))));
     };
     let answered = task.container().filter(|status| {
         status.generation >= task.generation && status.state != ContainerState::Created

@@ -9,13 +9,14 @@ use cluster::{Access, Endpoint, Health, TaskStatus, VolumeName};
 use compose_spec::{Mount, MountKind};
 use serde_json::{Value, json};
 
-use super::config::{command, config, hide_values, host_config};
-use super::{Container, no_such_container};
 use crate::call::{Call, ok};
-use crate::error::{Answer, Result};
+use crate::error::{Answer, Result, no_such_container};
+use crate::json::{Object, time};
 use crate::limits::DETAIL_WAIT;
-use crate::view::View;
-use crate::{Object, hash_id, network, time};
+use crate::model::config::{command, config, hide_values, host_config};
+use crate::model::networks::prefix_length;
+use crate::model::{Container, View, ids};
+use crate::state::locked;
 
 pub(crate) async fn inspect(call: Call) -> Answer {
     let mut described = describe(&call).await?;
@@ -58,7 +59,7 @@ async fn describe(call: &Call) -> Result<Value> {
         "State": state(container, own_status.as_ref()), "RestartCount": container.status.restarts, "Image": container.status.image,
         "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": "", "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
         "Driver": "overlay2", "Platform": "linux", "GraphDriver": {"Name": "overlay2", "Data": {}},
-        "ExecIDs": crate::locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),
+        "ExecIDs": locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),
         "Mounts": mounts(call, container, &config), "NetworkSettings": network_settings(&view, container, &config), "Config": config,
     }))
 }
@@ -197,7 +198,7 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             alive.and_then(|alive| alive.v4).map(IpAddr::V4),
             alive.and_then(|alive| alive.v6).map(IpAddr::V6),
         );
-        let prefix = |address: Option<IpAddr>| network::prefix_length(network?, address?);
+        let prefix = |address: Option<IpAddr>| prefix_length(network?, address?);
         let text = |address: Option<IpAddr>| {
             address
                 .map(|address| address.to_string())
@@ -222,7 +223,7 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             "Links": Some(&task.spec.compose.external_links).filter(|links| !links.is_empty()), "DriverOpts": null,
             "Aliases": (!aliases.is_empty()).then_some(&aliases),
             "DNSNames": (name != "bridge" && endpoint.is_some()).then(|| Vec::from_iter(names)),
-            "NetworkID": network::id(name), "EndpointID": alive.map(|_| hash_id(&format!("{name}/{}", task.id))).unwrap_or_default(),
+            "NetworkID": ids::network(name), "EndpointID": alive.map(|_| ids::hash(&format!("{name}/{}", task.id))).unwrap_or_default(),
             "MacAddress": attachment.and_then(|own| own.mac.as_deref()).or(task.spec.compose.mac_address.as_deref()).unwrap_or_default(),
             "Gateway": text(network.and_then(|network| network.gateway4).map(IpAddr::V4)), "IPAddress": text(v4), "IPPrefixLen": prefix(v4).unwrap_or(0),
             "IPv6Gateway": text(network.and_then(|network| network.gateway6).map(IpAddr::V6)),

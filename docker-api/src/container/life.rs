@@ -7,19 +7,11 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::change::{SIGKILL, at_once};
-use super::{Container, id};
 use crate::call::{Call, json_stream, no_content, ok, status};
-use crate::error::{Answer, Error};
-use crate::view::View;
-
-/// Explains why a program did not run. Docker's command line derives its exit code from the last words.
-pub(crate) fn cannot_execute(code: i32, reason: &str) -> String {
-    match code {
-        127 => format!("{reason}: executable file not found in $PATH"),
-        126 => format!("{reason}: permission denied"),
-        _ => reason.to_owned(),
-    }
-}
+use crate::compose_file::check_name;
+use crate::error::{Answer, Error, Result};
+use crate::fields::Fields;
+use crate::model::{Container, View, ids};
 
 pub(crate) async fn start(call: Call) -> Answer {
     call.fields().await?.finish()?;
@@ -62,7 +54,7 @@ pub(crate) async fn kill(call: Call) -> Answer {
         return Err(Error::conflict(format!(
             "cannot kill container: {}: container {} is not running",
             call.name,
-            id(view.task.id)
+            ids::container(view.task.id)
         )));
     }
     if signal == SIGKILL {
@@ -97,7 +89,7 @@ async fn set_paused(call: Call, paused: bool) -> Answer {
         let state = if paused { "already" } else { "not" };
         return Err(Error::conflict(format!(
             "container {} is {state} paused",
-            id(view.task.id)
+            ids::container(view.task.id)
         )));
     }
     let mut client = call.client_at(&view).await?;
@@ -160,7 +152,7 @@ pub(crate) async fn wait(call: Call) -> Answer {
 
 pub(crate) async fn rename(call: Call) -> Answer {
     let view = call.task()?;
-    let name = crate::create::free_name(&call, call.required("name")?)?;
+    let name = free_name(&call, call.required("name")?)?;
     call.change_container(&view, ContainerAction::Rename(name), "`container_name`")
         .await?;
     no_content()
@@ -174,7 +166,7 @@ pub(crate) async fn update(call: Call) -> Answer {
         .one_off
         .as_ref()
         .is_some_and(|one_off| one_off.auto_remove);
-    let policy = crate::create::restart_policy(&mut fields, auto_remove)?;
+    let policy = restart_policy(&mut fields, auto_remove)?;
     let kept = || {
         view.task
             .spec
@@ -249,7 +241,7 @@ pub(crate) async fn prune(call: Call) -> Answer {
         call.remove_task(view)
             .await
             .ok()
-            .map(|()| (id(view.task.id), bytes))
+            .map(|()| (ids::container(view.task.id), bytes))
     };
     let (deleted, bytes): (Vec<_>, Vec<_>) =
         futures_util::future::join_all(Vec::from_iter(unused.iter().map(remove)))
@@ -258,4 +250,47 @@ pub(crate) async fn prune(call: Call) -> Answer {
             .flatten()
             .unzip();
     ok(json!({"ContainersDeleted": deleted, "SpaceReclaimed": bytes.iter().sum::<u64>()}))
+}
+
+/// Checks a new name for a container.
+pub(crate) fn free_name(call: &Call, text: &str) -> Result<String> {
+    let name = text.strip_prefix('/').unwrap_or(text);
+    check_name("container", name)?;
+    match call
+        .view()
+        .containers(None)
+        .find(|other| other.name() == name && !other.service.removing)
+    {
+        None => Ok(name.to_owned()),
+        Some(other) => Err(Error::conflict(format!(
+            "Conflict. The container name \"/{name}\" is already in use by container \"{}\". You have to remove (or rename) that \
+             container to be able to reuse that name.",
+            other.id()
+        ))),
+    }
+}
+
+/// Reads `RestartPolicy` as the attribute `restart`.
+pub(crate) fn restart_policy(fields: &mut Fields, auto_remove: bool) -> Result<Option<String>> {
+    let mut policy = fields.object("RestartPolicy")?;
+    let (name, retries) = (
+        policy.text("Name")?,
+        policy.get::<u32>("MaximumRetryCount")?,
+    );
+    policy.finish()?;
+    match (name.as_str(), retries) {
+        ("", 0) => Ok(None),
+        ("no", 0) => Ok(Some(name)),
+        _ if auto_remove => Err(Error::invalid(
+            "can't create 'AutoRemove' container with restart policy",
+        )),
+        ("always" | "unless-stopped" | "on-failure", 0) => Ok(Some(name)),
+        ("on-failure", _) => Ok(Some(format!("{name}:{retries}"))),
+        (_, 0) => Err(Error::invalid(format!(
+            "invalid restart policy: unknown policy '{name}'"
+        ))),
+        _ => Err(Error::invalid(
+            "invalid restart policy: maximum retry count can only be used with 'on-failure'",
+        )),
+    }
 }

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use cluster::{TaskId, Timestamp};
 use serde_json::{Value, json};
 
-use super::Container;
-use super::config::{command, config, network_mode, with_protocol};
 use super::describe::{mounts, networks, ports};
 use crate::call::{Call, ok};
 use crate::error::{Answer, Error, Result};
 use crate::filters::Filters;
-use crate::view::View;
-use crate::{Object, network, texts};
+use crate::json::{Object, texts};
+use crate::model::config::{command, config, network_mode, with_protocol};
+use crate::model::{Container, View, ids};
 
 const FILTERS: [&str; 14] = [
     "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "name",
@@ -187,7 +186,7 @@ fn matches(row: &Value, filters: &Filters) -> bool {
         && filters.any("expose", |wanted| has_port("PrivatePort", wanted))
         && filters.any("publish", |wanted| has_port("PublicPort", wanted))
         && filters.any("network", |wanted| {
-            networks().any(|name| name == wanted || network::id(name).starts_with(wanted))
+            networks().any(|name| name == wanted || ids::network(name).starts_with(wanted))
         })
         && filters.any("volume", |wanted| {
             items("Mounts").any(|mount| {

@@ -1,130 +1,18 @@
-//! Tasks as Docker's containers.
+//! Requests for containers, and the lookup that they share.
 
 mod change;
-pub(crate) mod config;
 pub(crate) mod describe;
 pub(crate) mod life;
 pub(crate) mod list;
 
-use std::collections::BTreeMap;
-
 use client::Client;
-use cluster::view::{ServiceView, TaskView};
-use cluster::{ContainerState, ContainerStatus, DesiredState, Health, Phase, TaskId};
+use cluster::TaskId;
+use cluster::view::TaskView;
 
 use crate::call::Call;
-use crate::error::{Error, Result};
-use crate::events::Event;
-use crate::view::View;
-use crate::{Object, hash_id, texts};
-
-#[derive(Clone, Copy)]
-pub(crate) struct Container<'a> {
-    pub(crate) service: &'a ServiceView,
-    pub(crate) view: &'a TaskView,
-    pub(crate) status: &'a ContainerStatus,
-}
-
-/// Returns the id of a container. It begins with that of its task, so that prefixes work with `orc`, too.
-pub(crate) fn id(task: TaskId) -> String {
-    let own = task.to_string();
-    format!("{own}{}", &hash_id(&own)[own.len()..])
-}
-
-impl<'a> Container<'a> {
-    /// Returns the container of a task. That of a successor is hidden until it takes over the name and the addresses.
-    pub(crate) fn new(service: &'a ServiceView, view: &'a TaskView) -> Option<Self> {
-        let status = view
-            .task
-            .container()
-            .filter(|_| view.task.status.phase != Phase::Removed && !view.task.is_successor())?;
-        Some(Self {
-            service,
-            view,
-            status,
-        })
-    }
-
-    pub(crate) fn id(self) -> String {
-        id(self.view.task.id)
-    }
-
-    pub(crate) fn name(self) -> &'a str {
-        &self.view.container_name
-    }
-
-    pub(crate) fn image(self) -> &'a str {
-        self.view
-            .task
-            .spec
-            .compose
-            .image
-            .as_deref()
-            .unwrap_or_default()
-    }
-
-    pub(crate) fn is_standalone(self) -> bool {
-        self.view.task.spec.standalone().is_some()
-    }
-
-    pub(crate) fn state(self) -> &'static str {
-        let is_leaving = matches!(self.view.task.desired, DesiredState::Remove(_));
-        match self.status.state {
-            _ if self.view.is_node_down => "dead",
-            _ if is_leaving && !(self.is_standalone() && self.status.is_alive()) => "removing",
-            ContainerState::Created => "created",
-            ContainerState::Running | ContainerState::Stopping => "running",
-            ContainerState::Paused => "paused",
-            ContainerState::Restarting { .. } => "restarting",
-            ContainerState::Exited => "exited",
-        }
-    }
-
-    pub(crate) fn is_running(self) -> bool {
-        matches!(self.state(), "running" | "paused" | "restarting")
-    }
-
-    pub(crate) fn health(self) -> &'static str {
-        match self.status.health {
-            Health::None => "none",
-            Health::Starting => "starting",
-            Health::Healthy => "healthy",
-            Health::Unhealthy { .. } => "unhealthy",
-        }
-    }
-
-    /// Returns the code of the last exit; 0 while the container runs.
-    pub(crate) fn exit_code(self) -> i32 {
-        self.status
-            .exit
-            .as_ref()
-            .filter(|_| !self.status.is_alive())
-            .map_or(0, |exit| exit.code)
-    }
-
-    /// Returns the labels, with those of the image's `config`. `files` are the Compose files of the stack.
-    pub(crate) fn labels(
-        self,
-        image: Option<&Object>,
-        files: &[String],
-    ) -> BTreeMap<String, String> {
-        let task = &self.view.task;
-        let mut labels = texts(image.and_then(|config| config.get("Labels")));
-        labels.extend(task.spec.compose.labels.clone());
-        if !self.is_standalone() {
-            labels.extend(client::docker::container::compose_labels(task, files));
-        }
-        labels
-    }
-}
-
-impl View {
-    pub(crate) fn files_of(&self, container: Container<'_>) -> &[String] {
-        self.config_files
-            .get(&container.view.task.service.stack)
-            .map_or(&[], Vec::as_slice)
-    }
-}
+use crate::error::{Error, Result, no_such_container};
+use crate::model::journal::Event;
+use crate::model::{Container, View, ids};
 
 impl Call {
     /// Finds a container by its id, its name, or the beginning of its id.
@@ -172,7 +60,7 @@ impl Call {
             true => Ok(view),
             false => Err(Error::conflict(format!(
                 "container {} is not running",
-                id(view.task.id)
+                ids::container(view.task.id)
             ))),
         }
     }
@@ -206,8 +94,4 @@ impl Call {
             );
         }
     }
-}
-
-pub(crate) fn no_such_container(name: &str) -> Error {
-    Error::not_found(format!("No such container: {name}"))
 }

@@ -15,35 +15,27 @@ use cluster::{
 use serde_json::{Value, json};
 
 pub(crate) use networks::attachment;
-pub(crate) use options::{renamed, restart_policy};
+use options::Existing;
+pub(crate) use options::renamed;
 
 use crate::call::{Call, created};
-use crate::compose_file::{ComposeFile, SERVICE, check_name};
-use crate::container::config::{command, inherit};
+use crate::compose_file::{ComposeFile, SERVICE};
+use crate::container;
 use crate::error::{Answer, Error, Result};
 use crate::fields::Fields;
-use crate::view::View;
-use crate::{Object, container, random_id, texts};
-
-/// The objects that a request can refer to.
-pub(crate) trait Existing {
-    /// Returns the task of a container, and its mounts as `inspect` shows them.
-    fn container(&self, text: &str) -> Result<(TaskId, Vec<Value>)>;
-    /// Returns the name of a network.
-    fn network(&self, text: &str) -> Result<String>;
-    fn has_volume(&self, name: &str) -> bool;
-    /// Returns whether a path of the host stands for this API.
-    fn is_api_socket(&self, path: &str) -> bool;
-}
+use crate::json::{Object, texts};
+use crate::model::config::{command, inherit};
+use crate::model::{View, ids};
+use crate::state::locked;
 
 impl Existing for Call {
     fn container(&self, text: &str) -> Result<(TaskId, Vec<Value>)> {
         let view = self.view();
         let found = self.find(&view, text)?;
-        let image = crate::locked(&self.api.image_configs)
+        let image = locked(&self.api.image_configs)
             .get(&found.status.image)
             .cloned();
-        let config = container::config::config(&found.view.task, image.as_deref());
+        let config = crate::model::config::config(&found.view.task, image.as_deref());
         Ok((
             found.view.task.id,
             container::describe::mounts(self, found, &config),
@@ -51,7 +43,7 @@ impl Existing for Call {
     }
 
     fn network(&self, text: &str) -> Result<String> {
-        crate::network::find(&self.view(), text)
+        crate::model::networks::find(&self.view(), text)
     }
 
     fn has_volume(&self, name: &str) -> bool {
@@ -76,10 +68,10 @@ struct Request {
 
 pub(crate) async fn create(call: Call) -> Answer {
     let mut fields = call.fields().await?;
-    let random = random_id()?;
+    let random = ids::random()?;
     let name = call.text("name").map_or_else(
         || Ok(format!("orc_{}", &random[8..16])),
-        |name| free_name(&call, name),
+        |name| container::life::free_name(&call, name),
     )?;
     crate::registry::check_platform(&call)?;
     let reference = fields.text("Image")?;
@@ -114,7 +106,7 @@ pub(crate) async fn create(call: Call) -> Answer {
     call.change(&ResourceAction::Container(key.service.clone(), action))
         .await?;
     match call.soon(|view| creation_result(view, &key)).await {
-        Ok(task) => created(&json!({"Id": container::id(task), "Warnings": warnings})),
+        Ok(task) => created(&json!({"Id": ids::container(task), "Warnings": warnings})),
         Err(error) => {
             let remove = RunAction::Remove(StopOptions::default());
             call.client()
@@ -145,24 +137,6 @@ fn creation_result(view: &View, key: &ServiceKey) -> Option<Result<TaskId>> {
     match task.problem() {
         _ if task.container().is_some() => Some(Ok(task.id)),
         problem => failed(&problem?.message),
-    }
-}
-
-/// Checks a new name for a container.
-pub(crate) fn free_name(call: &Call, text: &str) -> Result<String> {
-    let name = text.strip_prefix('/').unwrap_or(text);
-    check_name("container", name)?;
-    match call
-        .view()
-        .containers(None)
-        .find(|other| other.name() == name && !other.service.removing)
-    {
-        None => Ok(name.to_owned()),
-        Some(other) => Err(Error::conflict(format!(
-            "Conflict. The container name \"/{name}\" is already in use by container \"{}\". You have to remove (or rename) that \
-             container to be able to reuse that name.",
-            other.id()
-        ))),
     }
 }
 

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::{OWN_SOCKET, VolumeName};
 use serde_json::{Value, json};
 
-use super::Existing;
-use super::options::renamed;
+use super::options::{Existing, renamed};
 use crate::compose_file::{ComposeFile, check_name};
 use crate::error::{Error, Result};
 use crate::fields::{Fields, without_zeros};
+use crate::json::{Object, object};
+use crate::model::ids;
 use crate::volume::ANONYMOUS_LABEL;
-use crate::{Object, object, random_id};
 
 struct Mounts<'a> {
     existing: &'a dyn Existing,
@@ -135,7 +135,7 @@ impl Mounts<'_> {
     fn volume(&mut self, name: &str, mut attributes: Value) -> Result<String> {
         let name = match name {
             "" => {
-                let name = random_id()?;
+                let name = ids::random()?;
                 attributes["labels"][ANONYMOUS_LABEL] = json!("");
                 self.anonymous.insert(VolumeName(name.clone()));
                 name

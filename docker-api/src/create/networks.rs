@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use cluster::{Attachment, NetworkName, ServiceSpec};
 use serde_json::{Value, json};
 
-use super::Existing;
-use super::options::{renamed, shared_mode};
-use crate::Object;
+use super::options::{Existing, renamed, shared_mode};
 use crate::compose_file::{ComposeFile, SERVICE};
-use crate::container::config::with_protocol;
 use crate::error::{Error, Result};
 use crate::fields::{Fields, without_zeros};
+use crate::json::Object;
+use crate::model::config::with_protocol;
 
 /// The networks that a container joins. They exist already, so they are not part of its Compose file.
 pub(super) struct Joined {

@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::Existing;
-use crate::Object;
 use crate::compose_file::ComposeFile;
-use crate::container::config::with_protocol;
+use crate::container::life::restart_policy;
 use crate::error::{Error, Result};
 use crate::fields::{Fields, without_zeros};
+use crate::json::Object;
+use crate::model::config::with_protocol;
+
+/// The objects that a request can refer to.
+pub(crate) trait Existing {
+    /// Returns the task of a container, and its mounts as `inspect` shows them.
+    fn container(&self, text: &str) -> Result<(cluster::TaskId, Vec<Value>)>;
+    /// Returns the name of a network.
+    fn network(&self, text: &str) -> Result<String>;
+    fn has_volume(&self, name: &str) -> bool;
+    /// Returns whether a path of the host stands for this API.
+    fn is_api_socket(&self, path: &str) -> bool;
+}
 
 /// Fields of `Config` whose value is that of an attribute.
 const CONFIG: [(&str, &str); 8] = [
@@ -285,30 +296,5 @@ pub(super) fn shared_mode(mode: String, existing: &dyn Existing) -> Result<Strin
     match mode.strip_prefix("container:") {
         Some(name) => Ok(format!("container:{}", existing.container(name)?.0)),
         None => Ok(mode),
-    }
-}
-
-/// Reads `RestartPolicy` as the attribute `restart`.
-pub(crate) fn restart_policy(fields: &mut Fields, auto_remove: bool) -> Result<Option<String>> {
-    let mut policy = fields.object("RestartPolicy")?;
-    let (name, retries) = (
-        policy.text("Name")?,
-        policy.get::<u32>("MaximumRetryCount")?,
-    );
-    policy.finish()?;
-    match (name.as_str(), retries) {
-        ("", 0) => Ok(None),
-        ("no", 0) => Ok(Some(name)),
-        _ if auto_remove => Err(Error::invalid(
-            "can't create 'AutoRemove' container with restart policy",
-        )),
-        ("always" | "unless-stopped" | "on-failure", 0) => Ok(Some(name)),
-        ("on-failure", _) => Ok(Some(format!("{name}:{retries}"))),
-        (_, 0) => Err(Error::invalid(format!(
-            "invalid restart policy: unknown policy '{name}'"
-        ))),
-        _ => Err(Error::invalid(
-            "invalid restart policy: maximum retry count can only be used with 'on-failure'",
-        )),
     }
 }

@@ -11,7 +11,7 @@ impl Existing for Host {
             vec![json!({"Type": "volume", "Name": "old", "Destination": "/data", "RW": true})];
         (text == "db")
             .then_some((TaskId(0xdb), mounts))
-            .ok_or_else(|| container::no_such_container(text))
+            .ok_or_else(|| crate::error::no_such_container(text))
     }
 
     fn network(&self, text: &str) -> Result<String> {
@@ -31,7 +31,7 @@ impl Existing for Host {
 }
 
 fn translated(request: &Value) -> Result<Request> {
-    let image = crate::object(
+    let image = crate::json::object(
         json!({"Cmd": ["serve"], "Volumes": {"/data": {}}, "ExposedPorts": {"80/tcp": {}}}),
     );
     translate(

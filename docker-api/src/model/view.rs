@@ -11,9 +11,10 @@ use cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::container::Container;
+use super::container::Container;
+use super::ids;
+use super::journal::{self, Event, Journal};
 use crate::error::Error;
-use crate::events::{Event, Journal};
 use crate::limits::REMOVED_CONTAINERS;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -66,6 +67,12 @@ impl View {
                 .filter_map(move |view| Container::new(service, view))
         });
         all.filter(move |container| node.is_none_or(|node| container.view.task.node == node))
+    }
+
+    pub(crate) fn files_of(&self, container: Container<'_>) -> &[String] {
+        self.config_files
+            .get(&container.view.task.service.stack)
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Applies the updates of one version. If they are the `whole` state, everything else is removed.
@@ -212,8 +219,8 @@ impl View {
         }
         if let Some(action) = action.filter(|_| self.services[key].spec.one_off.is_none()) {
             self.journal.push(
-                Event::new("service", action, crate::swarm::service_id(key), now)
-                    .with("name", crate::swarm::service_name(key)),
+                Event::new("service", action, ids::service(key), now)
+                    .with("name", ids::service_name(key)),
             );
         }
         if is_removed {
@@ -235,13 +242,8 @@ impl View {
             .config_files
             .get(&key.stack)
             .map_or(&[][..], Vec::as_slice);
-        let events = crate::events::of_container(
-            &mut self.tracker,
-            service,
-            (old.as_ref(), new),
-            files,
-            now,
-        );
+        let events =
+            journal::of_container(&mut self.tracker, service, (old.as_ref(), new), files, now);
         events
             .into_iter()
             .for_each(|event| self.journal.push(event));
@@ -258,7 +260,7 @@ impl View {
     fn set_object(&mut self, object: Object, now: Timestamp) {
         let event = match object {
             Object::Network(name, new) => set(&mut self.networks, &name, new).map(|action| {
-                Event::new("network", action, crate::network::id(&name.0), now)
+                Event::new("network", action, ids::network(&name.0), now)
                     .with("name", name.0)
                     .with("type", "bridge")
             }),

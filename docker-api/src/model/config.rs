@@ -6,7 +6,7 @@ use cluster::{ServiceSpec, Task};
 use serde_json::{Value, json};
 
 use crate::fields::{is_zero, without_zeros};
-use crate::{Object, object};
+use crate::json::{Object, object};
 
 /// Returns the `Config` of a container, without its labels. `image` is the `config` of its image, if that is known.
 pub(crate) fn config(task: &Task, image: Option<&Object>) -> Object {
