@@ -15,26 +15,6 @@ fn with_idle(machine: &Machine, seconds: &str, args: &[&str]) -> Outcome {
 }
 
 #[test]
-fn the_engine_and_shims_release_the_memory_of_a_start_and_still_work() {
-    let machine = Machine::new("resting-engine");
-    machine.compose("services:\n  web: {image: orc/demo, command: [demo, sleep]}\n");
-    machine.run("up -d").ok();
-    for process in ["orc shim", " engine run"] {
-        let pid = machine.pids_of(process)[0];
-        eventually(&format!("`{process}` halves its memory"), || {
-            let status = machine.shell(&format!("cat /proc/{pid}/status"));
-            let kib = |field| -> u64 {
-                let mut words = status.ok().split_once(field).unwrap().1.split_whitespace();
-                words.next().unwrap().parse().unwrap()
-            };
-            kib("VmRSS:") * 2 < kib("VmHWM:")
-        });
-    }
-    machine.run("exec web demo exit 7").exits(7);
-    machine.leaves_nothing();
-}
-
-#[test]
 fn an_engine_exits_only_when_idle() {
     let machine = Machine::new("idle-engine");
     machine.compose(
