@@ -134,8 +134,9 @@ impl BuildOptions {
         let shown = self.display_path(&local.context, &file);
         let mut sources = self.own_sources();
         let id = sources.sources.add(&file, shown.clone(), text.clone());
-        let mut request = local.request(shown, text, &file, &fetched.or(files()));
-        if let Some(remote) = crate::remote::current() {
+        let site = client.site.clone();
+        let mut request = local.request(&site, shown, text, &file, &fetched.or(files()));
+        if let Some(remote) = site.remote() {
             client
                 .send_directories(remote, &mut request, &mut held)
                 .await?;
@@ -218,6 +219,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
 
     fn request(
         &self,
+        site: &crate::Site,
         shown: String,
         text: String,
         file: &Path,
@@ -231,7 +233,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             target: self.target.clone().unwrap_or_default(),
             args: proxies::of_host(self.network.as_deref() == Some("host"))
                 // A server does not reach the internet as a laptop does.
-                .filter(|_| crate::remote::current().is_none())
+                .filter(|_| site.host().is_none())
                 .chain(self.args.clone())
                 .collect(),
             context_ignores: self.read_context_ignore_files(files).collect(),

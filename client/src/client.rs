@@ -1,7 +1,6 @@
 //! The connection to the engine. Each request is a function; each error names the failed operation.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use api::control::control_client::ControlClient;
@@ -9,7 +8,6 @@ use api::control::{self, Accepted, ApplyStackReply, BlobChunk, VersionReply, Wat
 use api::convert;
 use api::membership::membership_client::MembershipClient;
 use api::node::node_client::NodeClient;
-use api::unix::ConnectError;
 use cluster::view::{Resources, StackView};
 use cluster::{
     ApplyStack, NodeId, ResourceAction, RunAction, ServiceSpec, StopOptions, VolumeName,
@@ -17,15 +15,15 @@ use cluster::{
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::Reply;
 use crate::engine::dirs::Dirs;
 use crate::engine::identity::check_engine;
 use crate::engine::service::Service;
 use crate::engine::{identity, start};
-use crate::failure::{Context, Failure, Outcome};
+use crate::failure::Outcome;
 pub use crate::refusal::{incompatible_reply, refusal};
-use crate::remote;
 use crate::report::Report;
+pub(crate) use crate::site::listener_pid;
+use crate::{Reply, Site};
 
 /// A connection to an engine. Cloning it is cheap and shares the connection.
 #[derive(Clone)]
@@ -41,48 +39,28 @@ pub struct Client {
     pub(crate) stale: Option<String>,
     /// The node that requests about containers and images are for; `None` means the engine's own.
     pub(crate) target: Option<NodeId>,
-    pub(crate) dirs: Dirs,
+    pub(crate) site: Site,
     /// The `config.json` with the logins for builds, if it is not the user's.
     pub(crate) logins: Option<String>,
 }
 
 impl Client {
+    /// Returns the site that this client leads to.
+    pub fn site(&self) -> &Site {
+        &self.site
+    }
+
     /// Returns the data directory of the engine.
     pub fn data_dir(&self) -> &Path {
-        &self.dirs.data
+        self.site.data_dir()
     }
 
-    /// Connects to the engine with these directories, and starts it if needed. Refuses an engine of a later release.
-    pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
-        if let Some(mut client) = Self::running(dirs).await? {
-            if remote::current().is_some() || !dirs.has_format_1() {
-                return client.refuse_newer_engine().await.map(|()| client);
-            }
-            // This program cannot read the answers of that engine.
-            start::restart(dirs)?;
-        }
-        start::start(dirs)?;
-        let client = Self::running(dirs).await?;
-        client.ok_or_else(|| start::exited_early(dirs))
-    }
-
-    /// Connects to the engine with these directories, if it is running.
-    pub async fn running(dirs: &Dirs) -> Outcome<Option<Self>> {
-        if let Some(remote) = remote::current() {
-            return Ok(Some(Self::over(remote.channel(), dirs)));
-        }
-        check_socket_owner(&dirs.socket())?;
-        match api::unix::connect(&dirs.socket()).await {
-            Ok(channel) => Ok(Some(Self::over(channel, dirs))),
-            Err(ConnectError::Absent { .. }) => Ok(None),
-            Err(error @ ConnectError::WrongOwner { .. }) => Err(Failure::new(error.to_string())
-                .hint("it may not be the engine, so nothing was sent to it")),
-            Err(error) => Err(Failure::new("cannot reach the engine").because(&error)),
-        }
-    }
-
-    /// Creates a client for an engine that is connected already, such as that of this process.
+    /// Creates a client for an engine of this host that is connected already, such as that of this process.
     pub fn over(channel: Channel, dirs: &Dirs) -> Self {
+        Self::new(channel, Site::local(dirs.clone()))
+    }
+
+    pub(crate) fn new(channel: Channel, site: Site) -> Self {
         Self {
             control: api::control_client(channel.clone()),
             node: api::node_client(channel.clone()),
@@ -92,7 +70,7 @@ impl Client {
             membership: api::membership_client(channel),
             target: None,
             logins: None,
-            dirs: dirs.clone(),
+            site,
         }
     }
 
@@ -108,14 +86,15 @@ impl Client {
     /// Restarts the engine if it is another build. Containers keep running.
     pub async fn restart_if_outdated(&mut self, output: &dyn Report) -> Outcome {
         // The program of another host is not ours to replace.
-        if remote::current().is_some() {
+        let site = self.site.clone();
+        let Some(dirs) = site.dirs() else {
             return Ok(());
-        }
+        };
         let version = self.version().await?;
         if version.build_id == identity::build_id() && version.protocol == api::PROTOCOL {
             return Ok(());
         }
-        if Service::installed(&self.dirs).is_some_and(|service| service.has_other_program()) {
+        if Service::installed(dirs).is_some_and(|service| service.has_other_program()) {
             output.note("the engine's service runs another build of orc; run `orc engine install` to replace it");
             return Ok(());
         }
@@ -124,10 +103,11 @@ impl Client {
             "restarting the engine, which is another version (orc {})",
             version.program
         ));
-        start::restart(&self.dirs)?;
-        *self = Self::running(&self.dirs.clone())
+        start::restart(dirs)?;
+        *self = site
+            .running()
             .await?
-            .ok_or_else(|| start::exited_early(&self.dirs))?;
+            .ok_or_else(|| start::exited_early(dirs))?;
         Ok(())
     }
 
@@ -338,50 +318,4 @@ impl Client {
         let reply = self.control.watch(request).await;
         Ok(self.unpack(reply.map_err(|status| refusal("cannot follow the engine", &status))?))
     }
-}
-
-/// Rejects a socket that belongs to neither this user nor root, because its owner decides which process listens there.
-fn check_socket_owner(socket: &Path) -> Outcome {
-    // A missing socket is not an error here.
-    let Ok(found) = std::fs::symlink_metadata(socket) else {
-        return Ok(());
-    };
-    let user = rustix::process::geteuid().as_raw();
-    if found.uid() == user || found.uid() == 0 {
-        return Ok(());
-    }
-    let message = format!(
-        "the socket `{}` belongs to user {}, not to user {user}",
-        socket.display(),
-        found.uid()
-    );
-    Err(Failure::new(message).hint("it may not belong to the engine, so nothing was sent to it"))
-}
-
-/// Returns the process that listens on a socket, if there is one.
-pub(crate) fn listener_pid(socket: &Path) -> Outcome<Option<rustix::process::Pid>> {
-    use std::io::ErrorKind;
-    check_socket_owner(socket)?;
-    let stream = match std::os::unix::net::UnixStream::connect(socket) {
-        Ok(stream) => stream,
-        Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::ConnectionRefused
-            ) =>
-        {
-            return Ok(None);
-        }
-        Err(error) => {
-            return Err(
-                Failure::new(format!("cannot reach `{}`", socket.display())).because(&error)
-            );
-        }
-    };
-    let credentials = rustix::net::sockopt::socket_peercred(&stream);
-    Ok(Some(
-        credentials
-            .doing(|| "cannot identify the process that listens on the socket".to_owned())?
-            .pid,
-    ))
 }

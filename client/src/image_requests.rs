@@ -19,6 +19,7 @@ impl Client {
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
         crate::remote::send_logins(
+            &self.site,
             &request.reference,
             &mut request.docker_config,
             &mut request.environment,

@@ -2,6 +2,8 @@
 //!
 //! The command line is one front end. This crate does not print, parse flags or use a terminal: [`report::Report`] receives
 //! messages for the user, and [`exec_session::Console`] is the user's side of an interactive command.
+//!
+//! A front end begins with a [`Site`], which says where its command runs, and gets a [`Client`] from that.
 
 pub mod activity;
 pub mod audit;
@@ -39,10 +41,12 @@ pub mod pulls;
 mod recovery;
 mod references;
 mod refusal;
+mod released;
 #[cfg(test)]
 mod released_tests;
 pub mod remote;
 pub mod report;
+mod site;
 pub mod source;
 pub mod stack_request;
 pub mod task_text;
@@ -57,3 +61,4 @@ pub use client::{Client, incompatible_reply, refusal};
 pub use cluster::{convergence, step};
 pub use host::architecture;
 pub use refusal::{Kind, Reply};
+pub use site::Site;

@@ -149,7 +149,7 @@ impl Client {
     ) -> Outcome<MembershipReply> {
         let start = Instant::now();
         loop {
-            let connected = Self::connect(&self.dirs.clone()).await;
+            let connected = self.site.connect().await;
             let described = match connected {
                 Ok(client) => {
                     *self = client;

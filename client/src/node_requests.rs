@@ -34,7 +34,7 @@ impl Client {
     pub(crate) fn environment<T: FromIterator<(String, String)>>(&self) -> T {
         let variables = crate::project::environment().into_iter();
         variables
-            .filter(|_| self.target.is_none() && remote::current().is_none())
+            .filter(|_| self.target.is_none() && self.site.host().is_none())
             .collect()
     }
 
@@ -173,7 +173,13 @@ impl Client {
             .chain(request.contexts.values())
             .chain([&request.dockerfile]);
         let text = Vec::from_iter(values.map(String::as_str)).join("\n");
-        remote::send_logins(&text, &mut request.docker_config, &mut request.environment).await;
+        remote::send_logins(
+            &self.site,
+            &text,
+            &mut request.docker_config,
+            &mut request.environment,
+        )
+        .await;
         let reply = self.node.image_build(self.request(request)).await;
         reply.or_refused("cannot build the image")
     }
@@ -185,6 +191,7 @@ impl Client {
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
         remote::send_logins(
+            &self.site,
             &request.reference,
             &mut request.docker_config,
             &mut request.environment,
@@ -217,6 +224,7 @@ impl Client {
     pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
         request.environment = self.environment();
         remote::send_logins(
+            &self.site,
             &request.reference,
             &mut request.docker_config,
             &mut request.environment,

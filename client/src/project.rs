@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster::VolumeName;
-use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Project, Severity, Target};
+use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Project};
 
-use crate::engine::dirs::Dirs;
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::DiskFiles;
-use crate::host;
 use crate::provider::Providers;
-use crate::remote;
+pub use crate::released::{for_engine, load_runnable};
 use crate::report::Report;
 
 /// Adds the working directory and the environment of this process to a request.
@@ -25,27 +23,6 @@ pub fn request(options: LoadRequest) -> Outcome<LoadRequest> {
         env,
         ..options
     }))
-}
-
-/// The entry in the environment of a request that marks it for the Docker back end. No shell can set this name.
-const DOCKER_BACKEND: &str = "=docker";
-
-/// Adapts a request to the engine that will run the project: clusters and back ends do not support the same attributes.
-pub fn for_engine(mut request: LoadRequest, dirs: &Dirs) -> Outcome<LoadRequest> {
-    request.target = if dirs.is_node() {
-        Target::Cluster
-    } else {
-        Target::Node
-    };
-    // In a cluster, each node has its own back end, and refuses for itself.
-    let has_docker = || match remote::current() {
-        Some(remote) => Ok(remote.greeting().has_docker),
-        None => crate::engine::backend::docker_socket(dirs).map(|socket| socket.is_some()),
-    };
-    if !dirs.is_node() && has_docker()? {
-        request.env.insert(DOCKER_BACKEND.to_owned(), String::new());
-    }
-    Ok(request)
 }
 
 /// Loads a project and reports all diagnostics. Fails if there are errors.
@@ -64,32 +41,6 @@ pub fn load_from(request: &LoadRequest, files: &dyn Files, output: &dyn Report) 
     }
 }
 
-/// Loads a project to run it, and checks that the engine supports all of its attributes.
-///
-/// The returned diagnostics were reported, and may contain errors. The caller first runs its own checks, so that users
-/// see all problems at once, and then calls [`refuse_errors`]. `shown` contains diagnostics of an earlier load, which are
-/// not repeated.
-pub fn load_runnable(
-    request: &LoadRequest,
-    files: &dyn Files,
-    shown: &[Diagnostic],
-    output: &dyn Report,
-) -> Outcome<(Loaded, Vec<Diagnostic>)> {
-    let loaded = compose_spec::load(request, files);
-    let mut findings = findings(&loaded, request);
-    let stranded = remote::mounts::check(&loaded);
-    findings.extend(stranded.iter().cloned());
-    findings.retain(|finding| shown.iter().all(|known| known.message != finding.message));
-    show(&loaded, &findings, output);
-    let Some(project) = loaded.project.as_ref().filter(|_| stranded.is_empty()) else {
-        return Err(Failure::Exit(1));
-    };
-    if project.services.is_empty() {
-        return Err(no_services(&loaded));
-    }
-    Ok((loaded, findings))
-}
-
 /// Fails if there are errors among the reported diagnostics.
 pub fn refuse_errors(findings: &[Diagnostic]) -> Outcome {
     if findings.iter().any(Diagnostic::is_error) {
@@ -99,55 +50,23 @@ pub fn refuse_errors(findings: &[Diagnostic]) -> Outcome {
     }
 }
 
-/// Returns all diagnostics for a project that will run.
-pub(crate) fn findings(loaded: &Loaded, request: &LoadRequest) -> Vec<Diagnostic> {
-    let mut findings = loaded.diagnostics.clone();
-    let mut refusals = compose_spec::check_support(loaded);
-    for finding in &mut findings {
-        // For a misspelled value, there is a warning with the likely spelling, and an error. Keep one of them.
-        let is_same = |refusal: &Diagnostic| {
-            finding.code == Code::Suspicious
-                && refusal.code == Code::Unsupported
-                && refusal.span == finding.span
-                && loaded
-                    .requirements
-                    .iter()
-                    .any(|found| Some(found.span) == finding.span && found.has_fixed_values())
-        };
-        if refusals.iter().any(is_same) {
-            refusals.retain(|refusal| !is_same(refusal));
-            finding.severity = Severity::Error;
-        }
+/// Fails if there is nothing to run, and explains why.
+pub fn refuse_empty(loaded: &Loaded) -> Outcome {
+    if !project(loaded)?.services.is_empty() {
+        return Ok(());
     }
-    findings.extend(refusals);
-    if let Some(project) = loaded
-        .project
-        .as_ref()
-        .filter(|_| request.target == Target::Node)
-    {
-        let found = match remote::current() {
-            Some(remote) => remote.check_host(project, &loaded.project_directory),
-            None => host::check_all(project),
-        };
-        findings.extend(found.place(loaded));
-    }
-    if request.env.contains_key(DOCKER_BACKEND) {
-        host::docker::adjust(loaded, &mut findings);
-    }
-    findings
-}
-
-/// Explains why there is nothing to run.
-fn no_services(loaded: &Loaded) -> Failure {
     if loaded.disabled.is_empty() {
-        return Failure::new("the Compose files define no services")
-            .hint("add one below `services:`");
+        return Err(
+            Failure::new("the Compose files define no services").hint("add one below `services:`")
+        );
     }
     let profiles: Vec<&str> = loaded.profiles.iter().map(String::as_str).collect();
-    Failure::new("all services belong to profiles, and none is enabled").hint(format!(
-        "enable one with `--profile`: {}",
-        profiles.join(", ")
-    ))
+    Err(
+        Failure::new("all services belong to profiles, and none is enabled").hint(format!(
+            "enable one with `--profile`: {}",
+            profiles.join(", ")
+        )),
+    )
 }
 
 /// Returns the project of a successful load.
@@ -229,7 +148,7 @@ pub fn load_briefly(request: &LoadRequest, output: &dyn Report) -> Outcome<Loade
     Ok(loaded)
 }
 
-fn show(loaded: &Loaded, findings: &[Diagnostic], output: &dyn Report) {
+pub(crate) fn show(loaded: &Loaded, findings: &[Diagnostic], output: &dyn Report) {
     if !findings.is_empty() {
         output.diagnostics(findings, loaded);
     }

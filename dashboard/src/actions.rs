@@ -11,7 +11,6 @@ use client::membership::find_node;
 use client::ops::lifecycle::{self, OneOffs, Target};
 use client::project::Stack;
 use client::report::Messages;
-use client::source::Sources;
 use client::stack_request::StackRequest;
 use cluster::{Availability, MembershipAction, Retry, RevisionOrigin, StackName, StopOptions};
 
@@ -46,8 +45,8 @@ async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
     };
     match form.get("action") {
         "restart" => {
-            let mut target = Target::find(
-                &ui.dirs,
+            let mut target = Target::find_at(
+                &ui.site,
                 stack,
                 &[name.to_owned()],
                 OneOffs::Excluded,
@@ -85,12 +84,8 @@ async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
                 stack: Some(StackName(stack.name)),
                 ..Retry::default()
             };
-            let view = Sources::connect(&ui.dirs)
-                .await?
-                .sync(name, Some(&retry))
-                .await?
-                .next()
-                .await?;
+            let mut sources = ui.site.sources().await?;
+            let view = sources.sync(name, Some(&retry)).await?.next().await?;
             Ok(format!(
                 "{name} is at {}.",
                 view.commit
@@ -108,7 +103,7 @@ async fn roll_back(client: &mut Client, stack: &str, revision: &str, output: &Me
         .history(stack)
         .await?
         .ok_or_else(|| Failure::new(format!("stack `{stack}` has no history")))?;
-    let note = history::note(RevisionOrigin::Rollback, None);
+    let note = client.site().note(RevisionOrigin::Rollback, None);
     let put = history::restore(
         &found,
         history::find(&found, stack, revision)?,

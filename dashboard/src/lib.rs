@@ -19,7 +19,7 @@ use std::time::Duration;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Router, middleware};
-use client::Client;
+use client::Site;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
 use client::report::Report;
@@ -42,7 +42,7 @@ struct Ui {
     /// The name of the engine's host.
     host: String,
     is_read_only: bool,
-    dirs: Dirs,
+    site: Site,
     model: watch::Sender<Model>,
     /// Has a receiver for each open page.
     viewers: watch::Sender<()>,
@@ -51,14 +51,26 @@ struct Ui {
 }
 
 impl Dashboard {
-    /// Starts the engine if needed, and listens on a port of 127.0.0.1; 0 chooses a free one.
+    /// For programs written against 0.2; see [`Dashboard::open_at`].
+    #[expect(clippy::disallowed_methods, reason = "this is a released entry point")]
     pub async fn open(
         dirs: Dirs,
         port: u16,
         is_read_only: bool,
         output: &dyn Report,
     ) -> Outcome<Self> {
-        let mut client = Client::connect(&dirs).await?;
+        let site = client::Client::connect(&dirs).await?.site().clone();
+        Self::open_at(site, port, is_read_only, output).await
+    }
+
+    /// Starts the engine if needed, and listens on a port of 127.0.0.1; 0 chooses a free one.
+    pub async fn open_at(
+        site: Site,
+        port: u16,
+        is_read_only: bool,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let mut client = site.connect().await?;
         client.restart_if_outdated(output).await?;
         if client.is_worker().await {
             return Err(
@@ -80,7 +92,7 @@ impl Dashboard {
                 .to_string_lossy()
                 .into_owned()
         };
-        let host = client::remote::current().map_or_else(own, |remote| remote.host.clone());
+        let host = site.host().map_or_else(own, str::to_owned);
         Ok(Self {
             link: format!("http://{}{root}/", listener.local_addr().doing(doing)?),
             listener,
@@ -88,7 +100,7 @@ impl Dashboard {
                 root,
                 host,
                 is_read_only,
-                dirs,
+                site,
                 model: watch::Sender::default(),
                 viewers: watch::Sender::default(),
                 opened: Notify::new(),

@@ -6,7 +6,6 @@ use api::control::WatchRequest;
 use api::convert::WatchUpdate;
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::source::Sources;
 use cluster::load::LoadView;
 use cluster::view::{ClusterView, Object, StackView};
 use cluster::{Node, NodeId, SourceView, StackName};
@@ -65,7 +64,7 @@ impl Ui {
     pub(crate) async fn follow_state(&self) {
         loop {
             let changed = Notify::new();
-            let lost = match Client::running(&self.dirs).await {
+            let lost = match self.site.running().await {
                 Ok(Some(client)) => tokio::select! {
                     lost = self.watch(client.clone(), &changed) => lost.err(),
                     () = self.follow_details(client, &changed) => None,
@@ -126,7 +125,7 @@ impl Ui {
         let cluster = client.cluster().await.ok();
         self.model
             .send_modify(|model| model.cluster = cluster.or(model.cluster.take()));
-        if let Ok(sources) = async { Sources::connect(&self.dirs).await?.list().await }.await {
+        if let Ok(sources) = async { self.site.sources().await?.list().await }.await {
             self.model.send_modify(|model| model.sources = sources);
         }
     }

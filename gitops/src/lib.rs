@@ -28,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use client::Site;
 use client::engine::dirs::Dirs;
 use client::now_ms;
 use cluster::{StackName, State, SyncStep, Timestamp, Version};
@@ -45,7 +46,7 @@ pub struct Follower(Arc<Inner>);
 
 struct Inner {
     sources: Sources,
-    dirs: Dirs,
+    site: Site,
     remotes: Remotes,
     caches: Mutex<BTreeMap<String, sync::SharedCache>>,
     /// The warnings of `up`, by source and stack.
@@ -81,7 +82,7 @@ impl Follower {
         Self(Arc::new(Inner {
             remotes: Remotes::new(sources.clone(), dirs.clone()),
             sources,
-            dirs,
+            site: Site::local(dirs),
             caches: Mutex::default(),
             warnings: Mutex::default(),
             reading: Semaphore::new(limits::PARALLEL_READS),
@@ -100,7 +101,7 @@ impl Follower {
 
     /// Receives webhooks, also while another manager leads. Returns only if the manager has stopped.
     pub async fn listen(&self) {
-        webhook::listen(&self.0.sources, &self.0.dirs).await;
+        webhook::listen(&self.0.sources, &self.0.site).await;
     }
 
     async fn run_jobs(&self) -> Result<(), Status> {

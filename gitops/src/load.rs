@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use client::Site;
 use client::failure::Failure;
 use client::source::{self, StackLoader};
-use cluster::compose_spec::Target;
 use cluster::compose_spec::manifest::{Manifest, Repository, StackEntry};
 use cluster::{
     Commit, Definition, ResourceAction, RevisionNote, RevisionOrigin, RolloutPolicy, Source,
@@ -40,7 +40,7 @@ pub(crate) struct CommitReader<'a> {
     pub(crate) source: &'a Source,
     pub(crate) commit: &'a Commit,
     pub(crate) files: CommitFiles,
-    pub(crate) target: Target,
+    pub(crate) site: Site,
     pub(crate) storage: Storage,
     pub(crate) names: Names,
     pub(crate) host: HostFiles,
@@ -122,7 +122,7 @@ impl CommitReader<'_> {
             files,
             root: self.files.root(),
             settings: &self.source.settings,
-            target: self.target,
+            target: self.site.target(),
         }
     }
 
@@ -272,15 +272,15 @@ impl CommitReader<'_> {
         entry: &StackEntry,
     ) -> Result<Box<Prepared>, String> {
         let root = files.commit().root();
-        let (loaded, warnings) = self
-            .loader(files)
-            .load_with_warnings(name.map(|name| name.0.as_str()), entry)?;
+        let (loaded, warnings) =
+            self.loader(files)
+                .load_at(&self.site, name.map(|name| name.0.as_str()), entry)?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
-        let mut prepared = prepare(files, &loaded, project, &self.storage)
+        let mut prepared = prepare(&self.site, files, &loaded, project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
         prepared
             .request
-            .check(self.target == Target::Cluster)
+            .check(self.site.is_node())
             .map_err(Failure::in_one_line)?;
         prepared.warnings = warnings;
         let put = &mut prepared.request.put;

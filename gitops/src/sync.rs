@@ -7,7 +7,6 @@ use client::Client;
 use client::failure::{Failure, Outcome};
 use client::ops::up::{MovedTags, Up};
 use client::report::Messages;
-use cluster::compose_spec::Target;
 use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, State, SyncStep};
 use tokio::sync::Mutex;
 use tonic::Status;
@@ -238,11 +237,7 @@ impl Follower {
     ) -> Result<T, Status> {
         let _permit = self.0.reading.acquire().await;
         let name = name.to_owned();
-        let target = if self.0.dirs.is_node() {
-            Target::Cluster
-        } else {
-            Target::Node
-        };
+        let site = self.0.site.clone();
         for (variable, digest) in &source.settings.secret_env {
             let value = String::from_utf8_lossy(&self.0.sources.blob(digest).await?).into_owned();
             source.settings.env.insert(variable.clone(), value);
@@ -269,7 +264,7 @@ impl Follower {
                 source: &source,
                 commit: &snapshot.commit,
                 files,
-                target,
+                site,
                 storage,
                 names,
                 host,
@@ -293,7 +288,7 @@ impl Follower {
     }
 
     pub(crate) async fn client(&self) -> Outcome<Client> {
-        let client = Client::running(&self.0.dirs).await?;
+        let client = self.0.site.running().await?;
         client.ok_or_else(|| Failure::new("the engine is stopping"))
     }
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use axum::Router;
 use axum::extract::{Path, Request};
 use axum::routing::post;
-use client::engine::dirs::Dirs;
+use client::Site;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -18,7 +18,7 @@ use crate::limits::{WEBHOOK_BODY_BYTES, WEBHOOK_CONNECTIONS, WEBHOOK_TIMEOUT};
 use crate::signature::Check;
 
 /// Listens on the addresses that sources name, until the manager stops or the future is dropped.
-pub(crate) async fn listen(sources: &crate::Sources, dirs: &Dirs) {
+pub(crate) async fn listen(sources: &crate::Sources, site: &Site) {
     let mut known = Default::default();
     let secrets = watch::Sender::default();
     let mut listeners = BTreeMap::new();
@@ -36,7 +36,7 @@ pub(crate) async fn listen(sources: &crate::Sources, dirs: &Dirs) {
         for address in addresses {
             let receiver = Receiver {
                 secrets: secrets.subscribe(),
-                dirs: dirs.clone(),
+                site: site.clone(),
             };
             listeners
                 .entry(address)
@@ -50,7 +50,7 @@ pub(crate) async fn listen(sources: &crate::Sources, dirs: &Dirs) {
 #[derive(Clone)]
 struct Receiver {
     secrets: watch::Receiver<BTreeMap<String, String>>,
-    dirs: Dirs,
+    site: Site,
 }
 
 impl Receiver {
@@ -92,12 +92,7 @@ impl Receiver {
             return Err(StatusCode::UNAUTHORIZED);
         }
         // The engine forwards this request if another manager leads.
-        let announce = async {
-            client::source::Sources::connect(&self.dirs)
-                .await?
-                .announce(name)
-                .await
-        };
+        let announce = async { self.site.sources().await?.announce(name).await };
         announce.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
     }
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 
 use axum::Router;
 use axum::routing::get;
+use client::Site;
 use client::engine::dirs::Dirs;
-use client::source::Sources;
 use cluster::view::{GroupView, TaskView};
 use cluster::{NodeState, RunState, SourceView, State};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
@@ -71,7 +71,7 @@ impl Metrics {
         let Some(state) = &self.state else {
             return page;
         };
-        let list = async { Sources::connect(&self.dirs).await?.list().await };
+        let list = async { Site::local(self.dirs.clone()).sources().await?.list().await };
         let sources = tokio::time::timeout(SOURCES_WAIT, list)
             .await
             .ok()

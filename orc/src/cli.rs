@@ -12,6 +12,7 @@ use crate::command::{
     rollback, run, scale, secret, stats, top, ui, unshare, up, version, volume, volumes, wait,
     watch, why,
 };
+use crate::effect::{Description, Effect};
 use crate::global::Global;
 use crate::help;
 use crate::lazy::Lazy;
@@ -24,72 +25,59 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Whether the command can change anything at the engine.
-    #[arg(skip)]
-    pub(crate) is_changing: bool,
 }
-
-/// Commands, and last words of commands, that change nothing at the engine, or that do not work with one on another host.
-const UNCHANGING: &str = "backup completion config context diff engine env events export graph history images import inspect login logout logs ls man \
-                          plan port ps save stats status top unshare version volumes wait why";
-
-/// Commands that a followed stack refuses without `--override`.
-const MANUAL: [&str; 7] = ["up", "create", "down", "scale", "stop", "kill", "rm"];
-
-/// Commands that print a plan with `--dry-run`.
-const PLANNED: [&str; 15] = [
-    "build",
-    "create",
-    "down",
-    "kill",
-    "pause",
-    "rebalance",
-    "restart",
-    "rm",
-    "rollback",
-    "scale",
-    "start",
-    "stop",
-    "unpause",
-    "up",
-    "watch",
-];
 
 /// Returns the definition of the command line.
 pub(crate) fn command() -> clap::Command {
     let command = Cli::command();
     let template = help::template(&command);
-    command
-        .help_template(template)
-        .mut_subcommands(|mut command| {
-            if MANUAL.contains(&command.get_name()) {
-                let help = "Change a stack that follows a source, and suspend it";
-                let flag = Arg::new("overrides").long("override").help(help);
-                command = command.arg(flag.action(ArgAction::SetTrue));
+    let mut planned = Description::all();
+    planned.retain(|found| found.effect.has_plan());
+    let planned = Vec::from_iter(
+        planned
+            .iter()
+            .map(|found| (found.name.as_str(), found.effect)),
+    );
+    show_flags(command.help_template(template), &planned)
+}
+
+/// Adds `--dry-run` and `--override` to these subcommands. Each has the name of a hidden global flag, and takes its place.
+fn show_flags(command: clap::Command, planned: &[(&str, Effect)]) -> clap::Command {
+    let flag = |id, long, help| {
+        Arg::new(id)
+            .long(long)
+            .help(help)
+            .action(ArgAction::SetTrue)
+    };
+    command.mut_subcommands(|mut command| {
+        let mut below = Vec::new();
+        for &(name, effect) in planned {
+            match name.split_once(' ') {
+                Some((group, rest)) if group == command.get_name() => below.push((rest, effect)),
+                None if name == command.get_name() => {
+                    if effect == Effect::Manual {
+                        let help = "Change a stack that follows a source, and suspend it";
+                        command = command.arg(flag("overrides", "override", help));
+                    }
+                    // A command defines the flag itself if it conflicts with another one.
+                    if command.get_arguments().all(|arg| arg.get_id() != "dry_run") {
+                        let help = "Print what the command would do, without doing it";
+                        command = command.arg(flag("dry_run", "dry-run", help));
+                    }
+                }
+                _ => {}
             }
-            if !PLANNED.contains(&command.get_name()) {
-                return command;
-            }
-            // It has the name of the global flag, and hides that.
-            let help = "Print what the command would do, without doing it";
-            command.arg(
-                Arg::new("dry_run")
-                    .long("dry-run")
-                    .action(ArgAction::SetTrue)
-                    .help(help),
-            )
-        })
+        }
+        match below.is_empty() {
+            true => command,
+            false => show_flags(command, &below),
+        }
+    })
 }
 
 /// Reads a command line, the program's name first.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    let mut matches = command().try_get_matches_from(words)?;
-    let is_changing = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand())
-        .all(|(name, _)| {
-            UNCHANGING.split(' ').all(|word| word != name)
-                || name == "import" && matches.subcommand_name() != Some(name)
-        });
-    Cli::from_arg_matches_mut(&mut matches).map(|cli| Cli { is_changing, ..cli })
+    Cli::from_arg_matches_mut(&mut command().try_get_matches_from(words)?)
 }
 
 /// A command and its flags.
@@ -250,6 +238,8 @@ mod tests {
             );
         };
         check("orc --dry-run create web");
+        check("orc image build --dry-run .");
+        check("orc --dry-run image build .");
         check("orc run --rm -i=false -p 80:80 -v a:/b --cap-add ALL web demo -f -d --dry");
         check("orc cp -aL web:/x -");
         check("orc attach --sig-proxy=false --detach-keys ctrl-a web");
@@ -279,18 +269,5 @@ mod tests {
         check("orc join 10.0.0.11,n2:4791 --token - --label disk=ssd --resource gpu=2");
         check("orc node set n2 --label disk- --resource gpu=1");
         check("orc node rm n2 --lose-volumes");
-    }
-
-    #[test]
-    fn dry_run_is_shown_only_for_commands_with_a_plan() {
-        for mut command in command().get_subcommands().cloned() {
-            let offered = command.render_long_help().to_string().contains("--dry-run");
-            assert_eq!(
-                offered,
-                PLANNED.contains(&command.get_name()),
-                "{}",
-                command.get_name()
-            );
-        }
     }
 }

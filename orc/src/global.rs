@@ -1,14 +1,16 @@
 //! The options that all commands share.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use clap::builder::FalseyValueParser;
 use client::engine::dirs::Dirs;
 use client::failure::{Failure, Outcome};
 use client::project::variable;
+use client::remote::Address;
 use client::remote::contexts::Contexts;
-use client::remote::{self, Address};
+use client::{Client, Site};
 
 use crate::output::{Ansi, ProgressMode};
 
@@ -109,15 +111,27 @@ pub(crate) struct Global {
     /// Called as `docker-compose` or `orc compose`: tables look as in docker compose.
     #[arg(skip)]
     pub(crate) as_compose: bool,
+    /// The result of [`Global::site`], which all copies of the options share.
+    #[arg(skip)]
+    pub(crate) site: Arc<OnceLock<Site>>,
 }
 
 impl Global {
-    /// Returns the directories of the engine that the command talks to.
-    pub(crate) fn dirs(&self) -> Outcome<Dirs> {
-        match self.remote()? {
-            Some((_, address)) => Ok(remote::connect(&address, engine::logins::find)?.dirs()),
-            None => Dirs::new(self.data_dir.as_deref()),
+    /// Returns where the command runs. The first call connects to an engine on another host.
+    pub(crate) fn site(&self) -> Outcome<&Site> {
+        if let Some(site) = self.site.get() {
+            return Ok(site);
         }
+        let site = match self.remote()? {
+            Some((_, address)) => Site::over_ssh(&address, engine::logins::find)?,
+            None => Site::local(Dirs::new(self.data_dir.as_deref())?),
+        };
+        Ok(self.site.get_or_init(|| site))
+    }
+
+    /// Connects to the engine, and starts it if needed.
+    pub(crate) async fn connect(&self) -> Outcome<Client> {
+        self.site()?.connect().await
     }
 
     /// Returns the engine of another host that the command talks to, with the name of its context. Flags come before variables,

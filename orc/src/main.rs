@@ -9,6 +9,7 @@
 mod attach;
 mod cli;
 mod command;
+mod effect;
 mod global;
 mod help;
 mod lazy;

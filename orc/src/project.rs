@@ -3,7 +3,7 @@
 use compose_spec::LoadRequest;
 
 pub(crate) use client::project::{
-    Stack, docker_config_text, load, load_briefly, load_runnable, project, refuse_errors,
+    Stack, docker_config_text, load, load_briefly, project, refuse_errors,
 };
 
 use crate::global::Global;
@@ -13,11 +13,6 @@ use client::failure::Outcome;
 /// Returns a request for the loader, with the working directory and the environment of this process.
 pub(crate) fn request(global: &Global, services: &[String]) -> Outcome<LoadRequest> {
     client::project::request(load_options(global, services))
-}
-
-/// Like [`request`], for a project that will run on this engine.
-pub(crate) fn runnable_request(global: &Global, services: &[String]) -> Outcome<LoadRequest> {
-    client::project::for_engine(request(global, services)?, &global.dirs()?)
 }
 
 /// Returns the stack that a command refers to, by its name or its file.

@@ -1,6 +1,5 @@
 //! Checks services against a list of common rules for the safety of containers.
 
-pub(crate) mod access;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::path::Path;
 use compose_spec::{Device, MountKind, Network, ResourceLimits, Service};
 
 use super::Risk::{self, High, Low, Medium};
-use super::{Volumes, access};
+use super::Volumes;
 
 /// The rules that a Compose file cannot answer.
 pub const NOT_CHECKED: [&str; 7] = [
@@ -306,12 +306,9 @@ pub(super) const RULES: [Rule; 16] = [
 impl Subject<'_> {
     /// Returns those of the attributes that give access to the host.
     fn with_access(&self, attributes: &[&str]) -> Vec<String> {
-        let all = access::privileges(self.service)
-            .into_iter()
-            .chain(access::host_objects(self.service, Path::new("/")));
-        all.filter(|(name, is_used)| *is_used && attributes.contains(name))
-            .map(|(name, _)| name.to_owned())
-            .collect()
+        let used = crate::site::walk::access(self.service);
+        let named = attributes.iter().map(ToString::to_string);
+        named.filter(|name| used.contains(name)).collect()
     }
 
     /// Returns the mounts whose path on the host matches.

@@ -19,8 +19,7 @@ impl Daemon {
     pub(crate) fn find(dirs: &Dirs) -> Option<Self> {
         let is_other = |path: &String| host_ops::file::is_other_socket(path.as_ref(), &dirs.run);
         // A `DOCKER_HOST` that names a remote or missing daemon does not mean the local one.
-        let named =
-            crate::project::docker_socket().filter(|_| crate::remote::current().is_none())?;
+        let named = crate::project::docker_socket()?;
         let socket = [named, DOCKER_SOCKETS[0].to_owned()]
             .into_iter()
             .find(is_other)?;

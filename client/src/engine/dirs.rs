@@ -171,15 +171,7 @@ impl Dirs {
     pub fn has_format_1(&self) -> bool {
         // That release also creates an empty log beside the files of a later one, before it fails.
         let has = |name| self.manager().join(name).exists();
-        has("log.redb") && !has("entries.redb") && !self.is_node()
-    }
-
-    /// Returns whether the engine belongs to a cluster.
-    pub fn is_node(&self) -> bool {
-        crate::remote::current().map_or_else(
-            || self.data.join(NODE_FILE).exists(),
-            |remote| remote.greeting().is_node,
-        )
+        has("log.redb") && !has("entries.redb") && !self.data.join(NODE_FILE).exists()
     }
 
     /// Returns the log file of the engine.

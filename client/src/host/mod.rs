@@ -3,19 +3,18 @@
 
 pub(crate) mod abilities;
 pub(crate) mod docker;
+mod findings;
 mod limits;
 mod mounts;
 
+pub(crate) use findings::Findings;
 pub(crate) use mounts::mounts_below;
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use compose_spec::{
-    Code, Diagnostic, Loaded, LogTarget, Project, Service, SyslogAddress, is_device_name,
-};
-use serde::{Deserialize, Serialize};
+use compose_spec::{LogTarget, Project, Service, SyslogAddress, is_device_name};
 
 /// Directories with device descriptions; see the Container Device Interface.
 const DEVICE_DESCRIPTIONS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
@@ -48,73 +47,6 @@ fn check(project: &Project) -> Findings {
         limits::check(name, service, &mut findings);
     }
     findings
-}
-
-/// Problems of the attributes of services. They have no places yet, because another host may have found them.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Findings {
-    list: Vec<Finding>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Finding {
-    is_error: bool,
-    path: Vec<String>,
-    message: String,
-    hint: String,
-}
-
-impl Findings {
-    /// Adds an error about a value of a service. `path` leads to it from the service.
-    pub(crate) fn error(
-        &mut self,
-        service: &str,
-        path: &[&str],
-        message: String,
-        hint: impl Into<String>,
-    ) {
-        let path = ["services", service]
-            .iter()
-            .chain(path)
-            .map(ToString::to_string)
-            .collect();
-        self.list.push(Finding {
-            is_error: true,
-            path,
-            message,
-            hint: hint.into(),
-        });
-    }
-
-    /// Adds a warning about a value of a service.
-    pub(crate) fn warning(
-        &mut self,
-        service: &str,
-        path: &[&str],
-        message: String,
-        hint: impl Into<String>,
-    ) {
-        self.error(service, path, message, hint);
-        self.list
-            .iter_mut()
-            .rev()
-            .take(1)
-            .for_each(|added| added.is_error = false);
-    }
-
-    /// Returns the findings with their locations in the files.
-    pub(crate) fn place(self, loaded: &Loaded) -> Vec<Diagnostic> {
-        let place = |found: Finding| {
-            let span = loaded.place_of(&Vec::from_iter(found.path.iter().map(String::as_str)));
-            match found.is_error {
-                true => Diagnostic::error(Code::Value, span, found.message).hint(found.hint),
-                false => {
-                    Diagnostic::warning(Code::Suspicious, span, found.message).hint(found.hint)
-                }
-            }
-        };
-        self.list.into_iter().map(place).collect()
-    }
 }
 
 fn devices(name: &str, service: &Service, findings: &mut Findings) {

@@ -95,7 +95,7 @@ impl NeededImages<'_> {
                 .await
                 .0?;
         }
-        match crate::remote::current() {
+        match client.site.clone().remote() {
             Some(remote) => self.pull_private(client, remote, project, output).await,
             None => self.mention_newer_files(client, kept, output).await,
         }
@@ -144,7 +144,12 @@ impl NeededImages<'_> {
         services: impl Iterator<Item = &Service>,
         output: &dyn Report,
     ) {
-        let Some(daemon) = Daemon::find(&client.dirs).filter(|_| !self.dry_run) else {
+        let Some(daemon) = client
+            .site
+            .dirs()
+            .and_then(Daemon::find)
+            .filter(|_| !self.dry_run)
+        else {
             return;
         };
         let services =

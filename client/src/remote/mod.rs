@@ -1,7 +1,6 @@
 //! An engine on another host, which is reached through the user's `ssh`.
 //!
-//! Like its working directory, a process has at most one. After [`connect`], every [`crate::Client`] leads there, and the files of
-//! projects travel with their requests.
+//! [`Site::over_ssh`] connects to it. The files of projects then travel with their requests.
 
 mod address;
 pub mod contexts;
@@ -10,10 +9,10 @@ pub(crate) mod mounts;
 mod ssh;
 pub(crate) mod upload;
 
+use std::fmt;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::OnceLock;
 
 use api::convert::{from_json, to_json};
 use api::membership::CheckHostRequest;
@@ -23,14 +22,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+pub use crate::released::{connect, current};
 pub use address::Address;
 
-use crate::engine::dirs::Dirs;
+use crate::Site;
 use crate::failure::{Context, Failure, Outcome};
 use crate::host::{self, Findings};
 use crate::project::variable;
-
-static CURRENT: OnceLock<Remote> = OnceLock::new();
 
 /// Returns a `config.json` with the user's logins for an image, or for the images that any other text may name.
 pub type FindLogins = fn(String) -> Pin<Box<dyn Future<Output = Option<String>> + Send>>;
@@ -55,57 +53,105 @@ impl Greeting {
 pub struct Remote {
     /// The host that has answered, with its user.
     pub host: String,
+    /// The data directory on that host.
+    pub(crate) data: PathBuf,
     greeting: watch::Receiver<Greeting>,
     channel: Channel,
     find_logins: FindLogins,
     /// Drives the channel. A command may have several runtimes, one after the other.
-    runtime: Runtime,
+    runtime: Background,
 }
 
-/// Returns the engine that [`connect`] has reached.
-#[must_use]
-pub fn current() -> Option<&'static Remote> {
-    CURRENT.get()
-}
-
-/// Connects to the first host that can change stacks, or else to the first that answers. A second call does nothing.
-pub fn connect(address: &Address, find_logins: FindLogins) -> Outcome<&'static Remote> {
-    if let Some(remote) = current() {
-        return Ok(remote);
+impl fmt::Debug for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.host)
     }
-    let (host, (stream, greeting)) = choose(address)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build();
-    let runtime = runtime.doing(|| "cannot start".to_owned())?;
-    let (greeted, greeting) = watch::channel(greeting);
-    let (address, name) = (address.clone(), host.clone());
-    // Images and builds are on this host, so the command stays with it.
-    let reopen = move || {
-        let (address, host, greeted) = (address.clone(), name.clone(), greeted.clone());
-        async move {
-            let opened = tokio::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
-            let (stream, greeting) =
-                opened.map_err(|failure| std::io::Error::other(failure.in_one_line()))?;
-            greeted.send_replace(greeting);
-            tokio::net::UnixStream::from_std(stream)
-        }
-    };
-    let channel = {
-        let _inside = runtime.enter();
-        api::unix::connect_over(
-            tokio::net::UnixStream::from_std(stream).doing(|| "cannot start".to_owned())?,
-            reopen,
-        )
-    };
-    Ok(CURRENT.get_or_init(|| Remote {
-        host,
-        greeting,
-        channel,
-        find_logins,
-        runtime,
-    }))
+}
+
+/// A runtime that may be dropped inside another one, where a plain runtime would panic.
+struct Background(Option<Runtime>);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.0
+            .take()
+            .into_iter()
+            .for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Remote {
+    /// Connects to the first host that can change stacks, or else to the first that answers.
+    pub(crate) fn open(address: &Address, find_logins: FindLogins) -> Outcome<Self> {
+        let (host, (stream, greeting)) = choose(address)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
+        let runtime = runtime.doing(|| "cannot start".to_owned())?;
+        let data = greeting.data.clone();
+        let (greeted, greeting) = watch::channel(greeting);
+        let (address, name) = (address.clone(), host.clone());
+        // Images and builds are on this host, so the command stays with it.
+        let reopen = move || {
+            let (address, host, greeted) = (address.clone(), name.clone(), greeted.clone());
+            async move {
+                let opened =
+                    tokio::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
+                let (stream, greeting) =
+                    opened.map_err(|failure| std::io::Error::other(failure.in_one_line()))?;
+                greeted.send_replace(greeting);
+                tokio::net::UnixStream::from_std(stream)
+            }
+        };
+        let channel = {
+            let _inside = runtime.enter();
+            api::unix::connect_over(
+                tokio::net::UnixStream::from_std(stream).doing(|| "cannot start".to_owned())?,
+                reopen,
+            )
+        };
+        Ok(Self {
+            host,
+            data,
+            greeting,
+            channel,
+            find_logins,
+            runtime: Background(Some(runtime)),
+        })
+    }
+
+    pub(crate) fn greeting(&self) -> Greeting {
+        self.greeting.borrow().clone()
+    }
+
+    pub(crate) fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    pub(crate) async fn logins(&self, text: &str) -> Option<String> {
+        (self.find_logins)(text.to_owned()).await
+    }
+
+    /// Returns what the engine's host lacks for a project. If it does not say, the start of the service will.
+    pub(crate) fn check_host(&self, project: &Project, directory: &Path) -> Findings {
+        let project_json = to_json(&mounts::without_own(project, directory));
+        let (mut client, (answer, answered)) = (
+            api::membership_client(self.channel()),
+            std::sync::mpsc::channel(),
+        );
+        self.runtime.0.as_ref().map(move |runtime| {
+            runtime.spawn(async move {
+                answer
+                    .send(client.check_host(CheckHostRequest { project_json }).await)
+                    .is_ok()
+            })
+        });
+        let reply = answered.recv().ok().and_then(Result::ok);
+        reply
+            .and_then(|reply| from_json(&reply.get_ref().findings_json, "findings").ok())
+            .unwrap_or_default()
+    }
 }
 
 fn choose(address: &Address) -> Outcome<(String, ssh::Opened)> {
@@ -136,47 +182,6 @@ fn choose(address: &Address) -> Outcome<(String, ssh::Opened)> {
     })
 }
 
-impl Remote {
-    /// Returns the directories for [`crate::Client::connect`]. They are not on this host.
-    #[must_use]
-    pub fn dirs(&self) -> Dirs {
-        Dirs {
-            data: self.greeting().data,
-            run: format!("ssh://{}", self.host).into(),
-        }
-    }
-
-    pub(crate) fn greeting(&self) -> Greeting {
-        self.greeting.borrow().clone()
-    }
-
-    pub(crate) fn channel(&self) -> Channel {
-        self.channel.clone()
-    }
-
-    pub(crate) async fn logins(&self, text: &str) -> Option<String> {
-        (self.find_logins)(text.to_owned()).await
-    }
-
-    /// Returns what the engine's host lacks for a project. If it does not say, the start of the service will.
-    pub(crate) fn check_host(&self, project: &Project, directory: &Path) -> Findings {
-        let project_json = to_json(&mounts::without_own(project, directory));
-        let (mut client, (answer, answered)) = (
-            api::membership_client(self.channel()),
-            std::sync::mpsc::channel(),
-        );
-        self.runtime.spawn(async move {
-            answer
-                .send(client.check_host(CheckHostRequest { project_json }).await)
-                .is_ok()
-        });
-        let reply = answered.recv().ok().and_then(Result::ok);
-        reply
-            .and_then(|reply| from_json(&reply.get_ref().findings_json, "findings").ok())
-            .unwrap_or_default()
-    }
-}
-
 /// Answers the request of a client on another host to check this one.
 #[must_use]
 pub fn check_for_client(project: &Project) -> Vec<u8> {
@@ -185,11 +190,12 @@ pub fn check_for_client(project: &Project) -> Vec<u8> {
 
 /// Replaces the path of the user's `config.json` with the logins that a text needs, if the engine is on another host.
 pub(crate) async fn send_logins(
+    site: &Site,
     text: &str,
     docker_config: &mut String,
     environment: &mut impl Extend<(String, String)>,
 ) {
-    if let Some(remote) = current() {
+    if let Some(remote) = site.remote() {
         docker_config.clear();
         environment.extend(
             remote

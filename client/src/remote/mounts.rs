@@ -11,11 +11,11 @@ use compose_spec::{Diagnostic, Loaded, Mount, MountKind, Project, Service};
 use dockerfile::IgnoreFile;
 
 use super::{files, sha256};
-use crate::Client;
 use crate::bundle::Packer;
 use crate::failure::{Context, Failure, Outcome};
 use crate::host::Findings;
 use crate::limits::MOUNTED_BYTES;
+use crate::{Client, Site};
 
 /// Returns the path on this host that a mount means, if it does. `${PWD}/data` is absolute, and still belongs to the project.
 pub(crate) fn own_path<'a>(
@@ -62,17 +62,17 @@ pub(super) fn without_own(project: &Project, directory: &Path) -> Project {
 }
 
 /// Returns errors for the mounts that cannot travel.
-pub(crate) fn check(loaded: &Loaded) -> Vec<Diagnostic> {
+pub(crate) fn check(site: &Site, loaded: &Loaded) -> Vec<Diagnostic> {
     let found = loaded
         .project
         .as_ref()
-        .map(|project| problems(project, &loaded.project_directory));
+        .map(|project| problems(site, project, &loaded.project_directory));
     found.unwrap_or_default().place(loaded)
 }
 
-fn problems(project: &Project, directory: &Path) -> Findings {
+fn problems(site: &Site, project: &Project, directory: &Path) -> Findings {
     let mut findings = Findings::default();
-    let Some(host) = super::current().map(|remote| &remote.host) else {
+    let Some(host) = site.host() else {
         return findings;
     };
     for (name, index, path) in own_mounts(project, directory) {
@@ -119,13 +119,13 @@ pub(crate) struct Packed {
 
 impl Packed {
     /// Replaces the mounts of a project with bundles. Does nothing for an engine on this host.
-    pub(crate) fn take_from(project: &mut Project, loaded: &Loaded) -> Outcome<Self> {
+    pub(crate) fn take_at(site: &Site, project: &mut Project, loaded: &Loaded) -> Outcome<Self> {
         let (mut packed, directory) = (Self::default(), &loaded.project_directory);
-        if super::current().is_none() {
+        if site.host().is_none() {
             return Ok(packed);
         }
         // These come from flags, because those of the files were refused before.
-        if let Some(problem) = problems(project, directory).place(loaded).pop() {
+        if let Some(problem) = problems(site, project, directory).place(loaded).pop() {
             return Err(problem
                 .hint
                 .into_iter()

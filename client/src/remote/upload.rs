@@ -100,7 +100,7 @@ impl Client {
         let place = format!(
             "{}\0{}\0{}\0{ignore}",
             remote.host,
-            crate::history::user_name(),
+            self.site.user_name(),
             top.display()
         );
         let (memory, doing) = (cache_file("contexts", place.as_bytes()), || {

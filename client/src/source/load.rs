@@ -6,9 +6,10 @@ use cluster::{NetworkName, NetworkSpec, ResourceAction, SourceSettings, VolumeNa
 use compose_spec::manifest::{self, Manifest, NameOf, Repository, Shared, StackEntry};
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, Target};
 
-use super::restricted;
-use crate::project::{findings, mention_attributes_without_effect};
+use crate::Site;
+use crate::project::mention_attributes_without_effect;
 use crate::report::{Messages, Report};
+use crate::site::{RESTRICTED, is_virtual};
 
 /// Reads the `orc.yaml` in a directory of a repository, if there is one.
 pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
@@ -45,7 +46,7 @@ fn create_shared(
 ) -> Result<Vec<ResourceAction>, Vec<Diagnostic>> {
     let check = |span: Span, object: String, gives_access: bool, valid: Result<(), String>| {
         let allowed = match is_restricted && gives_access {
-            true => Err(format!("{object} {}", restricted::REASON)),
+            true => Err(format!("{object} {RESTRICTED}")),
             false => valid.map_err(|reason| format!("{object}: {reason}")),
         };
         allowed.map_err(|message| vec![Diagnostic::error(Code::Value, span, message)])
@@ -57,7 +58,7 @@ fn create_shared(
         check(
             span,
             object,
-            !restricted::is_virtual(&spec.compose),
+            !is_virtual(&spec.compose.driver),
             spec.options().map(drop),
         )?;
         actions.push(ResourceAction::CreateNetwork(Box::new(spec)));
@@ -95,6 +96,16 @@ impl StackLoader<'_> {
         name: Option<&str>,
         entry: &StackEntry,
     ) -> Result<(Loaded, Vec<String>), String> {
+        self.load_at(&Site::assumed(self.target), name, entry)
+    }
+
+    /// Like [`StackLoader::load_with_warnings`], and also applies the limits of an engine.
+    pub fn load_at(
+        &self,
+        site: &Site,
+        name: Option<&str>,
+        entry: &StackEntry,
+    ) -> Result<(Loaded, Vec<String>), String> {
         let request = self.request(name, entry);
         let loaded = compose_spec::load(&request, self.files);
         // The loader also looks in parent directories, whose files belong to other stacks.
@@ -105,8 +116,9 @@ impl StackLoader<'_> {
                 entry.path.display()
             ));
         }
-        let mut all = restricted::check(&loaded, self.root, self.settings.restricted);
-        all.extend(findings(&loaded, &request));
+        let mut all = site
+            .for_source(self.root, self.settings.restricted)
+            .findings(&loaded);
         if let Some(error) = first_error(&all, &loaded.sources, self.root) {
             return Err(error);
         }

@@ -2,7 +2,6 @@
 
 mod load;
 mod remote;
-mod restricted;
 pub mod ssh;
 mod tags;
 
@@ -20,10 +19,9 @@ pub use load::{StackLoader, located, manifest, read_manifest};
 pub use remote::*;
 pub use tags::is_moved;
 
-use crate::Reply;
 use crate::client::{Client, incompatible_reply, refusal};
-use crate::engine::dirs::Dirs;
 use crate::failure::{Context, Failure, Outcome};
+use crate::{Reply, Site};
 
 /// The part of the engine that follows sources.
 pub struct Sources(SourcesClient<Channel>);
@@ -31,17 +29,20 @@ pub struct Sources(SourcesClient<Channel>);
 /// The states of a source during a sync.
 pub struct SyncWatch(Streaming<SyncReply>);
 
-impl Sources {
-    /// Connects to the running engine.
-    pub async fn connect(dirs: &Dirs) -> Outcome<Self> {
-        if let Some(remote) = crate::remote::current() {
-            return Ok(Self(api::sources_client(remote.channel())));
-        }
-        let channel = api::unix::connect(&dirs.socket()).await;
-        let channel = channel.doing(|| "cannot reach the engine".to_owned())?;
-        Ok(Self(api::sources_client(channel)))
+impl Site {
+    /// Connects to the sources of the running engine.
+    pub async fn sources(&self) -> Outcome<Sources> {
+        let channel = match self.remote() {
+            Some(remote) => remote.channel(),
+            None => api::unix::connect(&self.own_dirs()?.socket())
+                .await
+                .doing(|| "cannot reach the engine".to_owned())?,
+        };
+        Ok(Sources(api::sources_client(channel)))
     }
+}
 
+impl Sources {
     /// Adds, changes or removes a source.
     pub async fn change(&mut self, name: &str, action: &SourceAction) -> Outcome {
         let request = ChangeRequest {
@@ -118,7 +119,7 @@ impl Client {
     /// Returns all stacks that belong to a source, with the source's name. Commands about stacks also work without a
     /// manager, so the list is empty if none answers.
     pub async fn followed_stacks(&self) -> Vec<(StackName, String, FollowedView)> {
-        let list = async { Sources::connect(&self.dirs).await?.list().await };
+        let list = async { self.site.sources().await?.list().await };
         let stacks = list
             .await
             .unwrap_or_default()

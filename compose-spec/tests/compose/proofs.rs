@@ -128,13 +128,16 @@ fn the_support_page_is_up_to_date() {
         }
     }
     let page = workspace().join("docs/compose-support.md");
-    let made = support_markdown(&proofs);
+    // A test of `client` generates the last section.
+    let before = read("docs/compose-support.md");
+    let last = before.find("\n## Further limits\n").unwrap_or(before.len());
+    let made = support_markdown(&proofs) + &before[last..];
     if std::env::var_os("BLESS").is_some() {
         fs::write(&page, &made).expect("a writable page");
     }
     let found = fs::read_to_string(&page).expect("the page is there");
     assert!(
         found == made,
-        "docs/compose-support.md is out of date: BLESS=1 cargo test -p compose-spec --test compose support"
+        "docs/compose-support.md is out of date: BLESS=1 cargo test -p compose-spec the_support_page"
     );
 }

@@ -55,6 +55,7 @@ impl Origin<'_> {
 
 /// Creates the request for a project. This blocks, and changes nothing.
 pub(super) fn prepare(
+    site: &client::Site,
     files: &Recorder<'_>,
     loaded: &Loaded,
     project: &Project,
@@ -75,7 +76,8 @@ pub(super) fn prepare(
         // The loader has read these files already, and only development uses the paths of `develop`.
         (service.env_file, service.label_file, service.develop) = Default::default();
     }
-    let mut request = StackRequest::new(loaded, &project, files).map_err(Failure::in_one_line)?;
+    let mut request =
+        StackRequest::new_at(site, loaded, &project, files).map_err(Failure::in_one_line)?;
     for (service, bundle) in &mounts.bundles {
         if let Some(spec) = request.put.spec.services.get_mut(service) {
             Arc::make_mut(spec).add_bundle(bundle.clone());

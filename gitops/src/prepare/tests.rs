@@ -50,7 +50,11 @@ fn spec_with(
         .project
         .as_ref()
         .ok_or_else(|| located(&loaded.diagnostics[0], &loaded, commit.root()))?;
-    Ok(prepare(&files, &loaded, project, storage)?.request.put.spec)
+    let site = client::Site::assumed(compose_spec::Target::Node);
+    Ok(prepare(&site, &files, &loaded, project, storage)?
+        .request
+        .put
+        .spec)
 }
 
 #[test]

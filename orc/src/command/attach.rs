@@ -7,7 +7,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use crate::terminal::{self, Terminal};
-use client::Client;
 use client::exec_session::{self, Kind, Session};
 use client::failure::Outcome;
 use client::pick;
@@ -36,7 +35,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let keys = exec_session::detach_keys(&args.detach_keys)?;
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
     let compose = &task.task.spec.compose;

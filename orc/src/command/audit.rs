@@ -7,7 +7,6 @@ use super::ps::Format;
 use crate::global::Global;
 use crate::output::{Output, paint};
 use crate::project;
-use client::Client;
 use client::audit::{self, ACCEPT, Finding, NOT_CHECKED, Risk};
 use client::failure::{Failure, Outcome};
 
@@ -31,7 +30,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let findings = if args.running || global.project_name.is_some() && global.files.is_empty() {
         let name = project::stack(global, output)?.name;
-        let mut client = Client::connect(&global.dirs()?).await?;
+        let mut client = global.connect().await?;
         let missing = || {
             Failure::new(format!("stack `{name}` is not running"))
                 .hint("check its file with `orc -f FILE audit`")

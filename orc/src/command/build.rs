@@ -188,7 +188,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         output.note("no service has a `build` section");
         return Ok(());
     }
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
     // A name that orc has chosen belongs to no registry.
     let names = builds.iter().flat_map(|build| {

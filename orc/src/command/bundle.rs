@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 use client::ops::offline::{self, Index, Options};
 
@@ -41,7 +40,7 @@ enum Command {
 }
 
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     if let Some(Command::Extract {
         force,
         bundle,

@@ -1,8 +1,8 @@
 //! `orc cluster`: creates a cluster, admits nodes with tokens, and shows the state of all nodes.
 
 mod recovery;
-mod settings;
-mod tokens;
+pub(crate) mod settings;
+pub(crate) mod tokens;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -92,7 +92,7 @@ pub(crate) struct InitArgs {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match command {
         Command::Init(args) => init(&mut client, args, global, output).await,
         Command::Token(command) => tokens::run(&mut client, command, output).await,

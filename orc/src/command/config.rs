@@ -62,9 +62,9 @@ pub(crate) struct Args {
     /// List what the file needs and what `up` would reject (orc only)
     #[arg(long, group = "what")]
     check: bool,
-    /// Where the stack would run, for `--check`
-    #[arg(long, value_enum, default_value_t, requires = "check")]
-    target: RunsOn,
+    /// Where the stack would run, for `--check` [default: where `up` would run it]
+    #[arg(long, value_enum, requires = "check")]
+    target: Option<RunsOn>,
     /// Print the JSON Schema of Compose files, for editors (orc only)
     #[arg(long, group = "what")]
     schema: bool,
@@ -109,7 +109,6 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
         return Ok(());
     }
     let request = LoadRequest {
-        target: args.target.into(),
         // The list of variables does not depend on their values.
         no_interpolate: args.no_interpolate || args.variables,
         no_normalize: args.no_normalize,
@@ -121,10 +120,11 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
         merge_included: args.format == Format::Json,
         ..project::request(global, &args.names)?
     };
-    let mut loaded = project::load(&request, output)?;
     if args.check {
-        return config_check::run(&loaded, args.format, output);
+        let site = config_check::site(args.target, global)?;
+        return config_check::run(&site, request, args.format, output);
     }
+    let mut loaded = project::load(&request, output)?;
     if args.resolve_image_digests || args.lock_image_digests {
         super::run_async(config_pin::pin(&mut loaded, global))?;
     }

@@ -1,19 +1,23 @@
 //! `orc config --check`: lists what a file needs and what `up` would reject. Docker compose has no such flag.
 
-use compose_spec::{Loaded, Requirement, Support, Target};
+use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
 use serde_json::json;
 
 use super::config::Format;
+use crate::global::Global;
 use crate::output::Output;
 use crate::output::table::Table;
+use crate::project;
+use client::Site;
 use client::failure::{Failure, Outcome};
+use client::files::DiskFiles;
 use client::report::Report;
+use client::stack_request::StackRequest;
 
 /// Where the stack would run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum RunsOn {
     /// One machine
-    #[default]
     Node,
     /// Several machines
     Cluster,
@@ -28,33 +32,72 @@ impl From<RunsOn> for Target {
     }
 }
 
-/// Prints the list. Fails if `up` would reject the file.
-pub(crate) fn run(loaded: &Loaded, format: Format, output: &Output) -> Outcome {
-    let found = &loaded.requirements;
-    output.data(&match format {
-        Format::Json => as_json(loaded, found)?,
-        Format::Yaml => as_table(loaded, found),
-    });
-    let unstartable = &loaded.unstartable;
-    if !unstartable.is_empty() {
-        output.diagnostics(unstartable, loaded);
-    }
-    if !unstartable.is_empty()
-        || found
-            .iter()
-            .any(|requirement| requirement.support.is_refused())
-    {
-        Err(Failure::Exit(1))
-    } else {
-        Ok(())
+/// Returns the site of the command, unless `--target` asks about another kind.
+pub(crate) fn site(on: Option<RunsOn>, global: &Global) -> Outcome<Site> {
+    match (on.map(Target::from), global.site()) {
+        (None, site) => site.cloned(),
+        (Some(target), Ok(site)) if site.target() == target => Ok(site.clone()),
+        (Some(target), _) => Ok(Site::assumed(target)),
     }
 }
 
-fn as_table(loaded: &Loaded, found: &[Requirement]) -> String {
+/// Prints the list. Fails if `up` would reject the file.
+pub(crate) fn run(
+    site: &Site,
+    mut request: LoadRequest,
+    format: Format,
+    output: &Output,
+) -> Outcome {
+    request.target = site.target();
+    let files = DiskFiles::new(&request);
+    let loaded = compose_spec::load(&request, &files);
+    if loaded.has_errors() {
+        output.diagnostics(&loaded.diagnostics, &loaded);
+        return Err(Failure::Exit(1));
+    }
+    let findings = site.findings(&loaded);
+    let errors = Vec::from_iter(findings.iter().filter(|found| found.is_error()));
+    // A back end can accept more than the table of the loader.
+    let applies = |needed: &&Requirement| {
+        !needed.support.is_refused() || errors.iter().any(|error| error.span == Some(needed.span))
+    };
+    let rows = Vec::from_iter(loaded.requirements.iter().filter(applies));
+    let is_row = |found: &&Diagnostic| {
+        let mut refused = rows.iter().filter(|row| row.support.is_refused());
+        !loaded
+            .diagnostics
+            .iter()
+            .any(|own| own.message == found.message)
+            && refused.any(|row| Some(row.span) == found.span)
+    };
+    let others = Vec::from_iter(findings.iter().filter(|found| !is_row(found)).cloned());
+    let verdict =
+        project::refuse_errors(&findings).and_then(|()| check_request(site, &loaded, &files));
+    output.data(&match format {
+        Format::Json => as_json(&loaded, &rows, &errors)?,
+        Format::Yaml => as_table(&loaded, &rows, verdict.is_ok()),
+    });
+    if !others.is_empty() {
+        output.diagnostics(&others, &loaded);
+    }
+    verdict
+}
+
+/// Creates the request of `up`, which reads secrets and configs, and checks it.
+fn check_request(site: &Site, loaded: &Loaded, files: &dyn Files) -> Outcome {
+    // Without interpolation, the values are unknown.
+    let Some(project) = &loaded.project else {
+        return Ok(());
+    };
+    client::project::refuse_empty(loaded)?;
+    StackRequest::new_at(site, loaded, project, files)?.check(site.is_node())
+}
+
+fn as_table(loaded: &Loaded, found: &[&Requirement], is_accepted: bool) -> String {
     let mut text = String::new();
-    if found.is_empty() {
+    if found.is_empty() && is_accepted {
         text.push_str("all attributes are supported\n");
-    } else {
+    } else if !found.is_empty() {
         let mut table = Table::new(&["PLACE", "ATTRIBUTE", "STATUS", "REASON"]);
         for requirement in found {
             let (status, reason) = in_words(requirement.support);
@@ -83,7 +126,7 @@ fn as_table(loaded: &Loaded, found: &[Requirement]) -> String {
     text
 }
 
-fn as_json(loaded: &Loaded, found: &[Requirement]) -> Outcome<String> {
+fn as_json(loaded: &Loaded, found: &[&Requirement], errors: &[&Diagnostic]) -> Outcome<String> {
     let rows: Vec<_> = found
         .iter()
         .map(|requirement| {
@@ -98,11 +141,22 @@ fn as_json(loaded: &Loaded, found: &[Requirement]) -> Outcome<String> {
             })
         })
         .collect();
+    let errors = Vec::from_iter(errors.iter().map(|error| {
+        json!({
+            "message": error.message,
+            "hint": error.hint,
+            "file": error.span.map(|span| loaded.sources.display_path(span.file)),
+            "line": error.span.map(|span| span.line),
+            "column": error.span.map(|span| span.column),
+        })
+    }));
     let outside: Vec<_> = loaded
         .files_outside()
         .map(|path| path.display().to_string())
         .collect();
-    super::config::encode(&json!({ "attributes": rows, "files_outside": outside }))
+    super::config::encode(
+        &json!({ "attributes": rows, "errors": errors, "files_outside": outside }),
+    )
 }
 
 fn in_words(support: Support) -> (&'static str, &'static str) {

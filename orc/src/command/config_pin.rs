@@ -8,7 +8,6 @@ use serde_json::{Map, Value, json};
 
 use crate::global::Global;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 
 /// Adds the current digest from the registry to each image that has none.
@@ -22,7 +21,7 @@ pub(super) async fn pin(loaded: &mut Loaded, global: &Global) -> Outcome {
         return Ok(());
     }
     let docker_config = project::docker_config_text();
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     for (image, pinned) in &mut pinned {
         let request = ImageResolveRequest {
             reference: image.clone(),

@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use client::Client;
+use client::Site;
 use client::engine::backend;
 use client::engine::dirs::{Dirs, SYSTEM_DATA};
 use client::failure::{Context, Failure, Outcome};
@@ -73,10 +73,11 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool) -> Outcome {
 }
 
 async fn greet(dirs: &Dirs) -> Outcome<Greeting> {
+    let site = Site::local(dirs.clone());
     let is_able = async {
-        let mut client = Client::connect(dirs).await?;
+        let mut client = site.connect().await?;
         Outcome::Ok(
-            !dirs.is_node()
+            !site.is_node()
                 || client
                     .cluster()
                     .await
@@ -88,7 +89,7 @@ async fn greet(dirs: &Dirs) -> Outcome<Greeting> {
         .doing(|| "the engine does not answer".to_owned())??;
     Ok(Greeting {
         data: dirs.data.clone(),
-        is_node: dirs.is_node(),
+        is_node: site.is_node(),
         is_able,
         has_docker: backend::docker_socket(dirs)?.is_some(),
     })

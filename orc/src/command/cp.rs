@@ -45,7 +45,7 @@ const QUEUE: usize = 16;
 /// Copies files between the host and containers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     match (
         container_path(&args.source),

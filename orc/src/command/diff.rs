@@ -12,7 +12,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::escape::printable;
 use crate::project;
-use client::Client;
 use client::failure::{Failure, Outcome};
 use client::history::{self, ServiceChange, Services};
 
@@ -40,7 +39,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return compare_with_file(args, global, output).await;
     };
     let stack = project::stack(global, output)?.name;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let found = client.history(&stack).await?;
     let found = found.ok_or_else(|| no_history(&stack))?;
     let revision = |name: &str| {
@@ -66,7 +65,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 async fn compare_with_file(args: &Args, global: &Global, output: &Output) -> Outcome {
     let put = up::request_of_file(global, output).await?;
     let stack = &put.spec.name.0;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let found = client.history(stack).await?;
     let mut running = history::running_services(found.as_ref());
     let new = history::services_in(&put);

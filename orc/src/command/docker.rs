@@ -1,6 +1,5 @@
 //! `orc docker`: points Docker's clients at the engine, and decides what services may do with that API.
 
-use client::Client;
 use client::cluster::{ResourceAction, ServiceKey, StackName};
 use client::docker::daemon::Daemon;
 use client::engine::backend;
@@ -53,10 +52,7 @@ async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
         output.line("unset DOCKER_HOST DOCKER_BUILDKIT COMPOSE_BAKE");
         return Ok(());
     }
-    Client::connect(&dirs)
-        .await?
-        .restart_if_outdated(output)
-        .await?;
+    global.connect().await?.restart_if_outdated(output).await?;
     std::fs::create_dir_all(dirs.docker_api())
         .and_then(|()| std::fs::write(&marker, ""))
         .doing(failed)?;
@@ -73,7 +69,7 @@ async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
 
 async fn grant(service: &str, is_full: bool, global: &Global, output: &Output) -> Outcome {
     let key = ServiceKey::new(&StackName(project::stack(global, output)?.name), service);
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let doing = format!("cannot change the access of `{service}`");
     client
         .set_resource(
@@ -108,7 +104,7 @@ pub(crate) async fn backend(name: Option<&str>, dirs: &Dirs, output: &Output) ->
         };
         backend::set(dirs, daemon.as_ref().map(|daemon| daemon.socket.as_path()))?;
         // A node of a cluster must not stay away.
-        Client::connect(dirs).await?;
+        client::Site::local(dirs.clone()).connect().await?;
     }
     output.line(&backend::docker_socket(dirs)?.map_or_else(
         || "native".to_owned(),

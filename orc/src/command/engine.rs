@@ -12,7 +12,7 @@ use super::ps::Format;
 use crate::global::Global;
 use crate::limits;
 use crate::output::{Output, error, raw};
-use client::Client;
+use client::Site;
 use client::engine::dirs::Dirs;
 use client::engine::service::{self, Init, Service};
 use client::engine::{log, privileges, start};
@@ -76,15 +76,14 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let dirs = match command {
-        Command::Status { .. } => global.dirs()?,
+    let dirs = || match command {
         // Other programs run these, with the variables and the home directory of any user.
         Command::Run { .. }
         | Command::Connect { .. }
         | Command::Shutdown {
             if_host_stops: true,
-        } => Dirs::new(global.data_dir.as_deref())?,
-        _ => global.local_dirs("engine")?,
+        } => Dirs::new(global.data_dir.as_deref()),
+        _ => global.local_dirs("engine"),
     };
     match command {
         Command::Connect { read_only } => {
@@ -93,16 +92,18 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         Command::Run { idle, child } => {
             let idle = (*idle > 0).then(|| Duration::from_secs(*idle));
             if *child {
-                return self::child(&dirs, idle, output);
+                return self::child(&dirs()?, idle, output);
             }
-            serve::run(&dirs, idle, || {
+            serve::run(&dirs()?, idle, || {
                 output.note("engine started");
                 install::notify_ready();
             })
         }
-        Command::Status { format } => super::runtime()?.block_on(status(&dirs, *format, output)),
+        Command::Status { format } => {
+            super::runtime()?.block_on(status(global.site()?, *format, output))
+        }
         Command::Stop => {
-            let ran = start::stop(&dirs)?;
+            let ran = start::stop(&dirs()?)?;
             output.note(if ran {
                 "engine stopped; containers keep running"
             } else {
@@ -111,8 +112,8 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             Ok(())
         }
         Command::Restart => {
-            super::runtime()?.block_on(refuse_newer_engine(&dirs))?;
-            engine::shutdown::restart(&dirs)?;
+            super::runtime()?.block_on(refuse_newer_engine(&dirs()?))?;
+            engine::shutdown::restart(&dirs()?)?;
             output.note(concat!(
                 "engine restarted with orc ",
                 env!("CARGO_PKG_VERSION")
@@ -121,23 +122,23 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         }
         Command::Shutdown { if_host_stops } => {
             if !if_host_stops || service::is_host_stopping() {
-                engine::shutdown::run(&dirs)?;
+                engine::shutdown::run(&dirs()?)?;
                 output.note("containers and engine stopped");
             }
             Ok(())
         }
         Command::Backend { name } => {
-            super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs, output))
+            super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs()?, output))
         }
-        Command::Metrics { address } => metrics(address.as_deref(), &dirs, output),
+        Command::Metrics { address } => metrics(address.as_deref(), &dirs()?, output),
         Command::Logs => {
-            print_log(&dirs.log(), output)?;
-            print_journal(&dirs)
+            print_log(&dirs()?.log(), output)?;
+            print_journal(&dirs()?)
         }
-        Command::Install => install(&dirs, output),
+        Command::Install => install(&dirs()?, output),
         Command::Uninstall => {
             privileges::check()?;
-            output.note(if install::uninstall(&dirs)? {
+            output.note(if install::uninstall(&dirs()?)? {
                 "service removed; containers keep running"
             } else {
                 "the engine is not installed as a system service"
@@ -221,17 +222,17 @@ fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
 }
 
 async fn refuse_newer_engine(dirs: &Dirs) -> Outcome {
-    match Client::running(dirs).await? {
+    match Site::local(dirs.clone()).running().await? {
         Some(mut client) => client.refuse_newer_engine().await,
         None => Ok(()),
     }
 }
 
-async fn status(dirs: &Dirs, format: Format, output: &Output) -> Outcome {
-    let Some(mut client) = Client::running(dirs).await? else {
+async fn status(site: &Site, format: Format, output: &Output) -> Outcome {
+    let Some(mut client) = site.running().await? else {
         match format {
             Format::Json => {
-                output.line(&json!({"Running": false, "DataDir": dirs.data}).to_string())
+                output.line(&json!({"Running": false, "DataDir": site.data_dir()}).to_string())
             }
             Format::Table => output.line("engine: not running (starts automatically when needed)"),
         }
@@ -241,11 +242,16 @@ async fn status(dirs: &Dirs, format: Format, output: &Output) -> Outcome {
     let version = client.version().await?;
     let stacks = client.list(None).await?;
     let cache = client.build_cache().await?;
+    let host = site.host().unwrap_or_default();
     if format == Format::Json {
+        let run_dir = site.dirs().map_or_else(
+            || format!("ssh://{host}"),
+            |dirs| dirs.run.display().to_string(),
+        );
         let object = json!({
             "Running": true, "Pid": version.pid, "Version": version.program, "BuildID": version.build_id,
-            "EngineID": version.engine_id, "StartedAt": version.started_at_ms, "DataDir": dirs.data,
-            "RunDir": dirs.run, "BuildCacheBytes": cache.bytes, "BuildCacheLimitBytes": cache.limit_bytes, "Stacks": stacks.iter().map(|stack| stack.name.0.clone()).collect::<Vec<_>>(),
+            "EngineID": version.engine_id, "StartedAt": version.started_at_ms, "DataDir": site.data_dir(),
+            "RunDir": run_dir, "BuildCacheBytes": cache.bytes, "BuildCacheLimitBytes": cache.limit_bytes, "Stacks": stacks.iter().map(|stack| stack.name.0.clone()).collect::<Vec<_>>(),
         });
         output.line(&object.to_string());
         return Ok(());
@@ -258,8 +264,11 @@ async fn status(dirs: &Dirs, format: Format, output: &Output) -> Outcome {
     output.line(&format!("stacks  {}", stacks.len()));
     let (size, limit) = (bytes(cache.bytes), bytes(cache.limit_bytes));
     output.line(&format!("builds  {size} cached of at most {limit}"));
-    output.line(&format!("data    {}", dirs.data.display()));
-    output.line(&format!("socket  {}", dirs.socket().display()));
+    output.line(&format!("data    {}", site.data_dir().display()));
+    output.line(&match site.dirs() {
+        Some(dirs) => format!("socket  {}", dirs.socket().display()),
+        None => format!("host    {host}"),
+    });
     Ok(())
 }
 

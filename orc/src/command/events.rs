@@ -8,7 +8,6 @@ use super::logs::time;
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::container_events::{ContainerEvent, EventTracker};
 use client::docker::event::line;
 use client::failure::Outcome;
@@ -44,7 +43,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .map(|text| time(text, "--until"))
         .transpose()?;
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let mut watch = StackWatch::open(&mut client, &stack.name).await?;
     let wanted = |event: &ContainerEvent| {
         let named = args.services.is_empty() || args.services.contains(&event.service);

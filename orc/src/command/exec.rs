@@ -6,7 +6,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use crate::terminal::{self, Terminal};
-use client::Client;
 use client::exec_session::{self, Kind, Session};
 use client::failure::Outcome;
 use client::pick;
@@ -51,7 +50,7 @@ pub(crate) struct Args {
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
     let tty = !args.no_tty && !args.detach && terminal::interactive();

@@ -8,7 +8,6 @@ use tokio::io::AsyncWriteExt;
 use crate::global::Global;
 use crate::output::{Output, raw};
 use crate::project;
-use client::Client;
 use client::failure::{Context, Failure, Outcome};
 use client::pick;
 
@@ -32,7 +31,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .hint("write it to a file with `--output`"));
     }
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let task = pick::container(&stack, view.as_ref(), &args.service, args.index)?;
     let id = task.task.id.to_string();

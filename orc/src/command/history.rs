@@ -11,7 +11,6 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
-use client::Client;
 use client::failure::{Failure, Outcome};
 use client::history::{origin_text, result_parts};
 
@@ -53,7 +52,7 @@ impl StackFlags {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
     let stack = project::stack(global, output)?.name;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let history = client.history(&stack).await?;
     client.warn_if_stale(output);
     let history = history.ok_or_else(|| no_history(&stack))?;

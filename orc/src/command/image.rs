@@ -13,7 +13,6 @@ use super::ps::{self, Format};
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::table::Table;
-use client::Client;
 use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::now_ms;
@@ -91,7 +90,7 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match command {
         Command::Ls {
             quiet,

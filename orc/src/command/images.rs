@@ -14,7 +14,6 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::pick;
@@ -35,7 +34,7 @@ pub(crate) struct Args {
 /// Prints a line for each container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let services = pick::services(&stack, view.as_ref(), &args.services)?;
     let tasks = services

@@ -43,6 +43,6 @@ pub(crate) async fn run(
             _ => std::future::pending().await,
         }
     };
-    let request = project::runnable_request(global, &[])?;
+    let request = project::request(global, &[])?;
     client::ops::import::from_docker(&dirs, &request, *replace, interrupted, output).await
 }

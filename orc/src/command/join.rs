@@ -83,14 +83,13 @@ impl NodeFlags {
         if self.no_install {
             return Ok(());
         }
-        if client::remote::current().is_some() {
+        let Some(dirs) = global.site()?.dirs() else {
             output.note(
                 "run `orc engine install` on that host, so that the node returns after a reboot",
             );
             return Ok(());
-        }
-        let dirs = global.dirs()?;
-        match install::install_if_possible(&dirs) {
+        };
+        match install::install_if_possible(dirs) {
             Ok(None) => return Ok(()),
             Ok(Some(file)) => output.note(&format!(
                 "installed the engine as a system service: `{}`",
@@ -99,7 +98,7 @@ impl NodeFlags {
             Err(failure) => output.warning(&failure.in_one_line()),
         }
         // The service manager has started another engine.
-        *client = Client::connect(&dirs).await?;
+        *client = global.connect().await?;
         Ok(())
     }
 }
@@ -117,9 +116,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }),
         recreate: args.recreate.clone(),
     };
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     if let Some((stack, source, _)) = client.followed_stacks().await.pop()
-        && !global.dirs()?.is_node()
+        && !global.site()?.is_node()
     {
         let hint = format!(
             "run `orc git rm {source}`, join, and add it again with `--adopt`; its stacks keep running"

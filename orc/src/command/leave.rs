@@ -5,7 +5,6 @@ use std::time::Instant;
 use super::join::{elapsed, show_done};
 use crate::global::Global;
 use crate::output::Output;
-use client::Client;
 use client::failure::Outcome;
 
 /// Flags of `orc leave`.
@@ -19,7 +18,7 @@ pub(crate) struct Args {
 /// Leaves the cluster, and lists the volumes that stay on this machine.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let start = Instant::now();
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let left = client.leave_cluster(args.force).await?;
     let text = format!("left {}", left.cluster);
     show_done(&left.name, &text, &elapsed(start), output);

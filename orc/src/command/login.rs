@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, IsTerminal};
 
-use client::Client;
 use client::api::node::{LoginReply, LoginRequest};
 use client::failure::{Context, Failure, Outcome};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -90,12 +89,7 @@ pub(crate) async fn log_out(args: &LogoutArgs, global: &Global, output: &Output)
 async fn send(request: LoginRequest, global: &Global) -> Outcome<LoginReply> {
     match global.remote()? {
         Some(_) => engine::logins::log_in(request).await,
-        None => {
-            Client::connect(&global.dirs()?)
-                .await?
-                .log_in(request)
-                .await
-        }
+        None => global.connect().await?.log_in(request).await,
     }
 }
 

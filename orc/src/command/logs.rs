@@ -6,7 +6,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::project;
-use client::Client;
 use client::activity;
 use client::failure::Outcome;
 use client::logs::{Lines, Query};
@@ -75,7 +74,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         until_ms: until.map(|text| time(text, "--until")).transpose()?,
     };
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     // A worker shows the logs of the containers that it has now.
     let watch = match args.follow && !client.is_worker().await {
         true => Some(StackWatch::open(&mut client, &stack.name).await?),

@@ -12,7 +12,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
-use client::Client;
 use client::failure::Outcome;
 use client::limits::NODE_ANSWER;
 use client::now_ms;
@@ -38,7 +37,7 @@ pub(crate) struct Args {
 /// Prints the stacks.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let names = name_filter(&args.filter)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let now = Timestamp(now_ms());
     let is_running = |status: &str| {
         [
@@ -64,7 +63,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     // Only the leader answers for sources, and the list must also work without one.
-    let patience = if global.dirs()?.is_node() {
+    let patience = if global.site()?.is_node() {
         NODE_ANSWER
     } else {
         Duration::MAX

@@ -60,6 +60,7 @@ pub(crate) mod watch;
 pub(crate) mod why;
 
 use crate::cli::{Cli, Command};
+use crate::effect::{Description, Effect};
 use crate::global::Global;
 use crate::output::Output;
 use client::failure::{Context, Failure, Outcome};
@@ -67,33 +68,23 @@ use client::failure::{Context, Failure, Outcome};
 /// Runs a command.
 pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
     let global = &cli.global;
-    check_dry_run(&cli.command, global)?;
+    let Description { name, effect } = Description::of(&cli.command);
+    check_flags(effect, global)?;
     warn_of_flags(global, output);
-    if cli.is_changing
-        && let Some((context, address)) = global.remote()?
+    if effect.changes_engine()
+        && let Some((context, _)) = global.remote()?
+        && let Some(host) = global.site()?.host()
     {
-        let host = &client::remote::connect(&address, ::engine::logins::find)?.host;
         output.note(&context.map_or_else(
             || format!("on {host}"),
             |name| format!("on {name} ({host})"),
         ));
     }
-    if !global.overrides || global.dry_run {
-        return dispatch(cli.command, global, output);
+    let run = || dispatch(cli.command, global, output);
+    match global.overrides && !global.dry_run {
+        true => git::with_override(&name, global, output, run),
+        false => run(),
     }
-    let name = match cli.command {
-        Command::Up(_) => "up",
-        Command::Create(_) => "create",
-        Command::Down(_) => "down",
-        Command::Scale(_) => "scale",
-        Command::Stop(_) => "stop",
-        Command::Kill(_) => "kill",
-        Command::Rm(_) => "rm",
-        _ => return Err(Failure::new("`--override` does not work with this command")),
-    };
-    git::with_override(name, global, output, || {
-        dispatch(cli.command, global, output)
-    })
 }
 
 fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
@@ -166,49 +157,26 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
     }
 }
 
-/// Rejects `--dry-run` for commands that would ignore it and change something.
-fn check_dry_run(command: &Command, global: &Global) -> Outcome {
-    use Command::{
-        Build, Completion, Config, Create, Diff, Down, Events, Graph, History, Images, Kill, Logs,
-        Ls, Man, Pause, Plan, Port, Ps, Restart, Rm, Rollback, Scale, Start, Stats, Stop, Top,
-        Unpause, Up, Version, Volumes, Wait, Why,
+/// Rejects `--dry-run` for a command that would ignore it and change something, and `--override` where it has no meaning.
+fn check_flags(effect: Effect, global: &Global) -> Outcome {
+    let (flag, takes_it): (_, fn(Effect) -> bool) = match (global.dry_run, global.overrides) {
+        (true, _) if effect != Effect::Reads => ("--dry-run", Effect::has_plan),
+        (false, true) => ("--override", |effect| effect == Effect::Manual),
+        _ => return Ok(()),
     };
-    let is_image_build =
-        matches!(command, Command::Image(image) if matches!(**image, image::Command::Build(_)));
-    let planned = is_image_build
-        || matches!(command, Command::Git(git::Command::Add(_)))
-        || matches!(
-            command,
-            Build(_)
-                | Create(_)
-                | Down(_)
-                | Plan(_)
-                | Command::Rebalance
-                | Rollback(_)
-                | Scale(_)
-                | Up(_)
-                | Command::Watch(_)
-        )
-        || matches!(
-            command,
-            Kill(_) | Pause(_) | Restart(_) | Rm(_) | Start(_) | Stop(_) | Unpause(_)
-        );
-    let only_reads = match command {
-        Events(_) | Images(_) | Logs(_) | Ls(_) | Port(_) | Ps(_) | Stats(_) | Top(_) => true,
-        Diff(_) | History(_) | Volumes(_) | Why(_) => true,
-        Wait(args) => !args.down_project,
-        _ => false,
-    };
-    let is_local = matches!(
-        command,
-        Completion(_) | Config(_) | Graph(_) | Man(_) | Version(_)
-    );
-    if !global.dry_run || planned || only_reads || is_local {
+    if takes_it(effect) {
         return Ok(());
     }
-    Err(Failure::new("`--dry-run` does not work with this command").hint(
-        "it works with `up`, `down`, `build`, `create`, `scale`, `start`, `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rebalance`, `rollback`, `watch` and `git add`",
-    ))
+    let others = Description::all().into_iter();
+    let names = Vec::from_iter(
+        others
+            .filter(|other| takes_it(other.effect))
+            .map(|other| other.name),
+    );
+    Err(
+        Failure::new(format!("`{flag}` does not work with this command"))
+            .hint(format!("it works with `{}`", names.join("`, `"))),
+    )
 }
 
 /// Warns about flags of docker compose that have no effect, if users would expect one.
@@ -238,4 +206,36 @@ pub(crate) fn runtime() -> Outcome<tokio::runtime::Runtime> {
         .enable_all()
         .build();
     runtime.doing(|| "cannot start".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_that_a_command_would_ignore_is_refused_with_the_commands_that_take_it() {
+        for (line, expect) in [
+            ("--dry-run volumes", ""),
+            ("--dry-run volume ls", ""),
+            ("--dry-run audit", ""),
+            ("node inspect --dry-run n1", ""),
+            ("--dry-run git add .", ""),
+            ("--dry-run volume rm a", "`watch`, `git add`, `image build`"),
+            ("--dry-run volume export a", "it works with `up`"),
+            ("--dry-run wait --down-project a", "it works with `up`"),
+            ("--override stop", ""),
+            ("--override ps", "it works with `up`, `create`, `down`"),
+        ] {
+            let words = format!("orc {line}");
+            let cli = crate::cli::parse(words.split(' ').map(Into::into)).unwrap();
+            let hint = match check_flags(Description::of(&cli.command).effect, &cli.global) {
+                Err(Failure::Problem(problem)) => problem.hint.unwrap(),
+                result => result.map(|()| String::new()).unwrap(),
+            };
+            assert!(
+                hint.contains(expect) && hint.is_empty() == expect.is_empty(),
+                "{line}: {hint}"
+            );
+        }
+    }
 }

@@ -64,7 +64,7 @@ pub(super) async fn drain(
 
 /// Spreads the tasks over the nodes again.
 pub(crate) async fn rebalance(global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let cluster = client.cluster().await?;
     let moves = client.plan_moves().await?;
     if moves.is_empty() {

@@ -110,7 +110,7 @@ pub(crate) struct CreateArgs {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match command {
         Command::Create(args) => create(&mut client, args, output).await,
         Command::Ls {

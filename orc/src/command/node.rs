@@ -117,7 +117,7 @@ fn parse_change(text: &str) -> Result<Change, String> {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let cluster = client.cluster().await?;
     client.warn_if_stale(output);
     match command {

@@ -2,7 +2,6 @@
 
 use std::io::Read;
 
-use client::Client;
 use client::docker::rfc3339;
 use client::failure::{Context, Outcome};
 use serde_json::json;
@@ -37,7 +36,7 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match command {
         Command::Add { url } => {
             client.restart_if_outdated(output).await?;

@@ -5,7 +5,6 @@ use client::cluster::view::{PublishedPort, ServiceView};
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::failure::{Failure, Outcome};
 use client::pick;
 
@@ -27,7 +26,7 @@ pub(crate) struct Args {
 /// Prints host addresses, one per line.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let found = pick::services(&stack, view.as_ref(), std::slice::from_ref(&args.service))?;
     let wanted = |port: &&PublishedPort| {

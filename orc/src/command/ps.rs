@@ -11,7 +11,6 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project::{self, Stack};
-use client::Client;
 use client::docker::container::{About, Row, labels_of_images, row_ports};
 use client::failure::{Failure, Outcome};
 use client::now_ms;
@@ -92,7 +91,7 @@ type Pending<'a> = (&'a String, u32, &'a Wait);
 /// Prints the tasks of a stack.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     client.warn_if_stale(output);
     let pulls = client.pulls().await;

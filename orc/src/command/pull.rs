@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::global::Global;
 use crate::output::{Output, ProgressMode};
 use crate::project;
-use client::Client;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::ops::transfer;
@@ -58,7 +57,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             *always |= !matches!(policy, "missing" | "if_not_present");
         }
     }
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
     let mut failed = Vec::new();

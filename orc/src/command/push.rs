@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
-    let client = Client::connect(&global.dirs()?).await?;
+    let client = global.connect().await?;
     push_all(&client, images, args.ignore_push_failures, output).await
 }
 

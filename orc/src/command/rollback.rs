@@ -44,13 +44,15 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
     let stack = project::stack(global, output)?.name;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
     let found = client.history(&stack).await?;
     let found = found.ok_or_else(|| no_history(&stack))?;
     let target = target_of(args, &found, &stack)?;
     let mut watch = StackWatch::open(&mut client, &stack).await?;
-    let note = history::note(RevisionOrigin::Rollback, args.message.as_deref());
+    let note = client
+        .site()
+        .note(RevisionOrigin::Rollback, args.message.as_deref());
     let mut put = history::restore(&found, target, watch.view(), &stack, note);
     put.stop_options = client::ops::grace(args.timeout);
     let changes = history::compare(

@@ -26,12 +26,12 @@ pub(crate) struct Args {
     #[arg(long, global = true)]
     config: bool,
     #[command(subcommand)]
-    command: Command,
+    pub(crate) command: Command,
 }
 
 /// The subcommands of `orc secret`.
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// Create a secret from a file
     Create {
         /// Name of the secret
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         true => FileKind::Config,
         false => FileKind::Secret,
     };
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match &args.command {
         Command::Create { name, file } => create(&mut client, kind, name, file, output).await,
         Command::Update { detach, name, file } => {
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             let action = ResourceAction::UpdateFile {
                 key,
                 file: file.clone(),
-                author: client::history::user_name(),
+                author: client.site().user_name(),
             };
             let version = client
                 .set_resource(&action, &format!("cannot update {kind} `{name}`"))

@@ -12,7 +12,6 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::pick::{self, Selection};
@@ -42,7 +41,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Prints a line for each container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let names: Vec<String> = args.service.iter().cloned().collect();
     let live = !args.no_stream && matches!(args.format, Form::Table) && output.redraws();
     let mut before = BTreeMap::new();

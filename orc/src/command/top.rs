@@ -6,7 +6,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::table::Table;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::now_ms;
@@ -22,7 +21,7 @@ pub(crate) struct Args {
 /// Prints a line for each process, with the columns of docker compose.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let mut table = Table::new(&[
         "SERVICE", "#", "UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD",

@@ -19,7 +19,8 @@ pub(crate) struct Args {
 
 /// Serves until the user ends it.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let dashboard = Dashboard::open(global.dirs()?, args.port, args.read_only, output).await?;
+    let dashboard =
+        Dashboard::open_at(global.site()?.clone(), args.port, args.read_only, output).await?;
     output.line(dashboard.link());
     output.note("Open this link in a browser, and keep it to yourself. Ctrl-C ends the dashboard.");
     dashboard.serve().await;

@@ -1,6 +1,6 @@
 //! `orc volume`: volumes of all stacks, and those that users create by hand.
 
-mod data;
+pub(crate) mod data;
 pub(super) mod list;
 
 use client::cluster::view::VolumeView;
@@ -92,7 +92,7 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     match command {
         Command::Create {
             driver,

@@ -8,7 +8,7 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::project;
 use client::failure::Outcome;
-use client::{Client, pick};
+use client::pick;
 
 /// Flags of `orc volumes`.
 #[derive(Debug, clap::Args)]
@@ -26,7 +26,7 @@ pub(crate) struct Args {
 /// Prints a line for each volume.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let mut resources = client.resources().await?;
     let services = pick::services(&stack, view.as_ref(), &args.services)?;

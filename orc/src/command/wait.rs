@@ -17,7 +17,7 @@ use client::{activity, exec_session};
 pub(crate) struct Args {
     /// Remove the stack when the first container exits
     #[arg(long)]
-    pub(super) down_project: bool,
+    pub(crate) down_project: bool,
     /// Services, or replicas such as `web-2`
     #[arg(required = true)]
     services: Vec<String>,

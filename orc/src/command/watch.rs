@@ -38,11 +38,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         ..up::Options::default()
     };
     (options.images.build, options.images.quiet_build) = (BuildPolicy::Always, args.quiet);
-    let (to_load, dirs) = (
-        project::runnable_request(global, &args.services)?,
-        global.dirs()?,
-    );
-    let (mut request, loaded) = up::load(&to_load, &options, |_| Ok(()), output).await?;
+    let (to_load, site) = (project::request(global, &args.services)?, global.site()?);
+    let (mut request, loaded) = up::load_at(site, &to_load, &options, |_| Ok(()), output).await?;
     let watched = Watched::start(&loaded, &options, output)?;
     if global.dry_run {
         output.line(&format!(
@@ -52,7 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     if !args.no_up {
-        let mut up = Up::prepare(&dirs, &mut request, &loaded, &options, output).await?;
+        let mut up = Up::prepare_at(site, &mut request, &loaded, &options, output).await?;
         up.apply(&request, output).await?;
         // The next change may be the fix for a service that fails.
         if let Err(failure) = up.wait(&up.condition(&request.put, &options), output).await {
@@ -60,7 +57,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     }
     let (client, options) = (
-        Client::connect(&dirs).await?,
+        site.connect().await?,
         Options {
             up: options,
             prune: args.prune,

@@ -10,7 +10,7 @@ use crate::backend::unsupported;
 /// Holds `runtime` in the stored configuration, where the built-in runtime would refuse the names of Docker's.
 const RUNTIME: &str = "dev.orc.docker.runtime";
 
-/// Refuses what Docker cannot do, and returns the configuration to store. `client/src/host/docker.rs` reports the same with
+/// Refuses what Docker cannot do, and returns the configuration to store. `client/src/site/attributes.rs` refuses the same with
 /// the line in the file.
 pub(super) fn for_store(mut config: ContainerConfig) -> Result<ContainerConfig> {
     let is_special = |mount: &Mount| match &mount.source {

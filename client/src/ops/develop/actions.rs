@@ -87,7 +87,7 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         services,
         ..context.to_load.clone()
     };
-    let (request, loaded) = up::load(&to_load, &options, |_| Ok(()), &output)
+    let (request, loaded) = up::load_at(&client.site, &to_load, &options, |_| Ok(()), &output)
         .await
         .map_err(|failure| output.explain(failure))?;
     let mut project = loaded
@@ -123,8 +123,8 @@ impl Built {
     /// Replaces the containers that have another image.
     pub(super) async fn apply(mut self, context: &Context<'_>) -> Outcome {
         let output = Mistakes::new(context);
-        let mut up = Up::prepare(
-            &context.client.dirs,
+        let mut up = Up::prepare_at(
+            &context.client.site,
             &mut self.request,
             &self.loaded,
             &self.options,
@@ -155,8 +155,8 @@ pub(super) async fn restart(context: &Context<'_>, name: String) -> Outcome {
         name: context.stack.clone(),
         ..Default::default()
     };
-    let mut target = Target::find(
-        &context.client.dirs,
+    let mut target = Target::find_at(
+        &context.client.site,
         stack,
         &[name],
         OneOffs::Excluded,

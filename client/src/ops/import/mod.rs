@@ -49,9 +49,11 @@ pub async fn from_docker(
     interrupted: impl Future<Output = ()>,
     output: &dyn Report,
 ) -> Outcome {
-    let (request, loaded) = up::load(to_load, &up::Options::default(), |_| Ok(()), output).await?;
+    let site = crate::Site::local(dirs.clone());
+    let (request, loaded) =
+        up::load_at(&site, to_load, &up::Options::default(), |_| Ok(()), output).await?;
     let source = Source::find(Daemon::connect(dirs).await?, &request.put.spec.name.0).await?;
-    let mut client = Client::connect(dirs).await?;
+    let mut client = site.connect().await?;
     client.restart_if_outdated(output).await?;
     let volumes = client.resources().await?.volumes;
     let mut import = Import {
@@ -216,7 +218,9 @@ impl Import<'_> {
                 stop: StopOptions::default(),
                 dry_run: false,
             };
-            if let Err(second) = down::down(&self.client.dirs, found, &options, self.output).await {
+            if let Err(second) =
+                down::down_at(&self.client.site, found, &options, self.output).await
+            {
                 // Two copies of a database must not share a bind mount.
                 return failure
                     .causes([second.in_one_line()])

@@ -1,6 +1,6 @@
-//! Applies a stack. The steps are [`load`], [`Up::prepare`], [`Up::apply`] and [`Up::wait`].
+//! Applies a stack. The steps are [`load`], [`Up::prepare_at`], [`Up::apply`] and [`Up::wait`].
 //!
-//! A front end whose files are not on the disk creates the request itself. In place of `prepare`, it calls [`Up::check`],
+//! A front end whose files are not on the disk creates the request itself. In place of `prepare_at`, it calls [`Up::check`],
 //! builds its images, and calls [`Up::resolve_images`].
 
 mod beside_docker;
@@ -22,15 +22,15 @@ use compose_spec::Loaded;
 use super::images::NeededImages;
 use super::wait::{self, WaitCondition};
 use crate::convergence::Goal;
-use crate::engine::dirs::Dirs;
 use crate::failure::Outcome;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::watch::StackWatch;
-use crate::{Client, Kind, Reply};
+use crate::{Client, Kind, Reply, Site};
 
+pub(crate) use orphans::request_without;
 pub use orphans::remove as remove_orphans;
-pub use request::{Options, load};
+pub use request::{Options, load, load_at};
 pub use several_nodes::warn_of_ports;
 
 /// The treatment of a tag that points to another image than the one that a service runs.
@@ -56,16 +56,18 @@ pub struct Up {
 
 impl Up {
     /// Connects to the engine, checks the request, and gets its images. A failure leaves the stack as it is.
-    pub async fn prepare(
-        dirs: &Dirs,
+    pub async fn prepare_at(
+        site: &Site,
         request: &mut StackRequest,
         loaded: &Loaded,
         options: &Options,
         output: &dyn Report,
     ) -> Outcome<Self> {
-        let mut client = Client::connect(dirs).await?;
+        let mut client = site.connect().await?;
         client.restart_if_outdated(output).await?;
-        beside_docker::check_running_project(dirs, &request.put, output).await?;
+        if let Some(dirs) = site.dirs() {
+            beside_docker::check_running_project(dirs, &request.put, output).await?;
+        }
         let mut up = Self::check(client, request, output).await?;
         up.check_variables(request).await?;
         beside_docker::warn_of_volumes(&mut up.client, &request.put, output).await?;
@@ -100,11 +102,11 @@ impl Up {
         client.check_quorum(&doing).await?;
         request.check_ports(&mut client, output).await?;
         request.warn_of_shared(&mut client, output).await?;
-        if crate::remote::current().is_none() {
-            beside_docker::mention_sockets(&client.dirs, &request.put, output);
+        if let Some(dirs) = client.site.dirs() {
+            beside_docker::mention_sockets(dirs, &request.put, output);
         }
         let before = watch.view().cloned();
-        if client.dirs.is_node() {
+        if client.site.is_node() {
             several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)
                 .await?;
         }
@@ -124,7 +126,7 @@ impl Up {
         output: &dyn Report,
     ) -> Outcome {
         let (client, before) = (&mut self.client, self.before.as_ref());
-        if client.dirs.is_node() {
+        if client.site.is_node() {
             pin::pin(client, before, put, tags, output).await?;
         } else if tags == MovedTags::Apply {
             newer_images::refresh(client, before, put, output).await?;

@@ -183,7 +183,7 @@ pub async fn import(
     mut archive: impl AsyncRead + Unpin,
     output: &dyn Report,
 ) -> Outcome {
-    if client.dirs.is_node() && client.cluster().await?.version < ClusterVersion::DATA {
+    if client.site.is_node() && client.cluster().await?.version < ClusterVersion::DATA {
         return Err(Failure::new(format!(
             "cannot import volume `{name}`: this needs orc {} on all nodes",
             ClusterVersion::DATA

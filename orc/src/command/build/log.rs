@@ -1,6 +1,5 @@
 //! `orc logs --build`: prints the output of the last builds of services.
 
-use client::Client;
 use client::build::image_name;
 use client::failure::{Failure, Outcome};
 
@@ -12,7 +11,7 @@ use crate::project;
 pub(crate) async fn print_log(services: &[String], global: &Global, output: &Output) -> Outcome {
     let loaded = project::load_briefly(&project::request(global, services)?, output)?;
     let project = project::project(&loaded)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let named = |name: &&String| services.is_empty() || services.contains(name);
     for name in project.services.keys().filter(named) {
         let service = &project.services[name];

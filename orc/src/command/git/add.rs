@@ -1,6 +1,5 @@
 //! `orc git add`: follows a source.
 
-use client::Client;
 use client::cluster::{Retry, SourceAction};
 use client::failure::{Failure, Outcome};
 use client::source::Sources;
@@ -33,7 +32,7 @@ pub(super) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let (name, settings) = args
         .options
         .new_source(&args.url, global, &mut client, output)
@@ -67,7 +66,11 @@ pub(super) async fn run(
     if let Ok(view) = find(sources, &name).await {
         ls::warn_of_ports(&view, &mut client, output).await?;
     }
-    if client::remote::current().is_none() && !engine::install::is_installed(&global.dirs()?) {
+    if global
+        .site()?
+        .dirs()
+        .is_some_and(|dirs| !engine::install::is_installed(dirs))
+    {
         output.warning("the engine will not start after a reboot; run `orc engine install`");
     }
     result

@@ -45,7 +45,7 @@ pub(super) async fn run(
         }
         Some(name) => {
             let mut view = find(sources, name).await?;
-            let mut client = Client::connect(&global.dirs()?).await?;
+            let mut client = global.connect().await?;
             mention_moved_tags(&mut view, &client).await;
             warn(view.stacks.iter(), output);
             warn_of_ports(&view, &mut client, output).await?;

@@ -14,7 +14,6 @@ mod webhook;
 use std::convert::Infallible;
 use std::str::FromStr;
 
-use client::Client;
 use client::cluster::StackName;
 use client::failure::{Failure, Outcome};
 use client::source::{SourceView, Sources};
@@ -75,12 +74,8 @@ impl FromStr for Selection {
 /// Runs a command below `orc git`.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let connect = async || {
-        let dirs = global.dirs()?;
-        Client::connect(&dirs)
-            .await?
-            .restart_if_outdated(output)
-            .await?;
-        Sources::connect(&dirs).await
+        global.connect().await?.restart_if_outdated(output).await?;
+        global.site()?.sources().await
     };
     match command {
         Command::Add(args) => add::run(args, &mut connect().await?, global, output).await,
@@ -88,7 +83,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Ls(args) => ls::run(args, &mut connect().await?, global, output).await,
         Command::Sync(args) => sync::run(args, &mut connect().await?, global, output).await,
         Command::Plan(args) => plan::run(args, &mut connect().await?, output).await,
-        Command::Suspend(args) => suspend::run(args, &mut connect().await?, output).await,
+        Command::Suspend(args) => {
+            suspend::run(args, global.site()?, &mut connect().await?, output).await
+        }
         Command::Resume(args) => suspend::resume(args, &mut connect().await?, output).await,
         Command::Webhook(args) => webhook::run(args, &mut connect().await?, output).await,
         Command::Rm(args) => rm::run(args, &mut connect().await?, global, output).await,

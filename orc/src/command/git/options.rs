@@ -131,7 +131,7 @@ impl Options {
         }
         (settings.url, settings.home) = match remote {
             Remote::Http { .. } | Remote::Ssh { .. } => (url, None),
-            _ if client::remote::current().is_some() => {
+            _ if client.site().host().is_some() => {
                 return Err(Failure::new(format!(
                     "the engine cannot follow `{url}`, which is on this machine"
                 ))

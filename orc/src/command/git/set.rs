@@ -1,6 +1,5 @@
 //! `orc git set`: changes the options of a source.
 
-use client::Client;
 use client::cluster::SourceAction;
 use client::failure::Outcome;
 use client::source::Sources;
@@ -37,7 +36,7 @@ pub(super) async fn run(
     output: &Output,
 ) -> Outcome {
     let mut settings = find(sources, &args.source).await?.settings;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     for variables in [&mut settings.env, &mut settings.secret_env] {
         variables.retain(|key, _| !args.unset_env.contains(key));
     }

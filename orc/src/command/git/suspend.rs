@@ -1,9 +1,10 @@
 //! `orc git suspend`, `orc git resume` and `--override`: times in which users change a followed stack themselves.
 
+use client::Site;
 use client::cluster::{SourceAction, StackName, Suspension, Timestamp};
 use client::failure::Outcome;
+use client::now_ms;
 use client::source::Sources;
-use client::{Client, now_ms};
 
 use super::options::parse_interval;
 use super::{Selection, sync};
@@ -40,9 +41,18 @@ pub(crate) struct ResumeArgs {
 }
 
 /// Suspends a source or a stack.
-pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> Outcome {
+pub(super) async fn run(
+    args: &Args,
+    site: &Site,
+    sources: &mut Sources,
+    output: &Output,
+) -> Outcome {
     let Selection { source, stack } = &args.selection;
-    let suspension = suspension(args.message.clone().unwrap_or_default(), args.duration_ms);
+    let suspension = suspension(
+        site,
+        args.message.clone().unwrap_or_default(),
+        args.duration_ms,
+    );
     let end = end(&suspension);
     sources
         .change(source, &SourceAction::Suspend(stack.clone(), suspension))
@@ -97,24 +107,18 @@ pub(crate) fn with_override(
     command: impl FnOnce() -> Outcome,
 ) -> Outcome {
     let stack = project::stack(global, &Output::new(ProgressMode::Quiet, global.ansi))?.name;
-    let (dirs, runtime) = (global.dirs()?, runtime()?);
-    let client = runtime.block_on(Client::connect(&dirs))?;
+    let (site, runtime) = (global.site()?, runtime()?);
+    let client = runtime.block_on(site.connect())?;
     let followed = || runtime.block_on(client.followed(&stack));
     let Some((source, _)) = followed().filter(|(_, view)| view.refusal.is_some()) else {
         return command();
     };
-    let change = |action| {
-        runtime.block_on(async {
-            Sources::connect(&dirs)
-                .await?
-                .change(&source, &action)
-                .await
-        })
-    };
+    let change =
+        |action| runtime.block_on(async { site.sources().await?.change(&source, &action).await });
     let only = Some(StackName(stack.clone()));
     change(SourceAction::Suspend(
         only.clone(),
-        suspension(format!("orc {name} --override"), None),
+        suspension(site, format!("orc {name} --override"), None),
     ))?;
     let result = command();
     if result.is_err() && followed().is_some_and(|(_, view)| !view.is_outdated) {
@@ -125,10 +129,10 @@ pub(crate) fn with_override(
     result
 }
 
-fn suspension(reason: String, duration_ms: Option<u64>) -> Suspension {
+fn suspension(site: &Site, reason: String, duration_ms: Option<u64>) -> Suspension {
     let at = Timestamp(now_ms());
     Suspension {
-        by: client::history::user_name(),
+        by: site.user_name(),
         at,
         until: duration_ms.map(|ms| at.plus_ms(ms)),
         reason,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::Client;
 use client::cluster::{FollowedView, Retry, StackName, SyncState, short_commit};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
@@ -89,7 +88,7 @@ async fn pull(
     global: &Global,
     output: &Output,
 ) -> Outcome<BTreeMap<StackName, BTreeMap<String, String>>> {
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     let images = selected(view, only).flat_map(|(_, stack)| stack.images.values());
     let mut tags = Vec::new();
     for tag in images.map(|(tag, _)| tag).collect::<BTreeSet<_>>() {

@@ -1,0 +1,90 @@
+//! Connects to the engine of a site.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use api::unix::ConnectError;
+
+use super::Site;
+use crate::Client;
+use crate::engine::start;
+use crate::failure::{Context, Failure, Outcome};
+
+impl Site {
+    /// Connects to the engine, and starts it if needed. Refuses an engine of a later release.
+    pub async fn connect(&self) -> Outcome<Client> {
+        if let Some(mut client) = self.running().await? {
+            let Some(dirs) = self.dirs().filter(|dirs| dirs.has_format_1()) else {
+                return client.refuse_newer_engine().await.map(|()| client);
+            };
+            // This program cannot read the answers of that engine.
+            start::restart(dirs)?;
+        }
+        let dirs = self.own_dirs()?;
+        start::start(dirs)?;
+        let client = self.running().await?;
+        client.ok_or_else(|| start::exited_early(dirs))
+    }
+
+    /// Connects to the engine, if it is running.
+    pub async fn running(&self) -> Outcome<Option<Client>> {
+        if let Some(remote) = self.remote() {
+            return Ok(Some(Client::new(remote.channel(), self.clone())));
+        }
+        let socket = self.own_dirs()?.socket();
+        check_socket_owner(&socket)?;
+        match api::unix::connect(&socket).await {
+            Ok(channel) => Ok(Some(Client::new(channel, self.clone()))),
+            Err(ConnectError::Absent { .. }) => Ok(None),
+            Err(error @ ConnectError::WrongOwner { .. }) => Err(Failure::new(error.to_string())
+                .hint("it may not be the engine, so nothing was sent to it")),
+            Err(error) => Err(Failure::new("cannot reach the engine").because(&error)),
+        }
+    }
+}
+
+/// Rejects a socket that belongs to neither this user nor root, because its owner decides which process listens there.
+fn check_socket_owner(socket: &Path) -> Outcome {
+    // A missing socket is not an error here.
+    let Ok(found) = std::fs::symlink_metadata(socket) else {
+        return Ok(());
+    };
+    let user = rustix::process::geteuid().as_raw();
+    if found.uid() == user || found.uid() == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "the socket `{}` belongs to user {}, not to user {user}",
+        socket.display(),
+        found.uid()
+    );
+    Err(Failure::new(message).hint("it may not belong to the engine, so nothing was sent to it"))
+}
+
+/// Returns the process that listens on a socket, if there is one.
+pub(crate) fn listener_pid(socket: &Path) -> Outcome<Option<rustix::process::Pid>> {
+    use std::io::ErrorKind;
+    check_socket_owner(socket)?;
+    let stream = match std::os::unix::net::UnixStream::connect(socket) {
+        Ok(stream) => stream,
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused
+            ) =>
+        {
+            return Ok(None);
+        }
+        Err(error) => {
+            return Err(
+                Failure::new(format!("cannot reach `{}`", socket.display())).because(&error)
+            );
+        }
+    };
+    let credentials = rustix::net::sockopt::socket_peercred(&stream);
+    Ok(Some(
+        credentials
+            .doing(|| "cannot identify the process that listens on the socket".to_owned())?
+            .pid,
+    ))
+}

@@ -1,0 +1,206 @@
+//! Checks a project against a site. `up`, `run`, `config --check`, sources and Docker's API all use [`Site::findings`].
+
+use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Severity};
+
+use super::walk::{self, Kind};
+use super::{Site, SourceRights};
+use crate::failure::{Failure, Outcome};
+use crate::report::Report;
+use crate::{host, project, remote};
+
+/// The reason for the refusals of a restricted source.
+pub(crate) const RESTRICTED: &str = "can give access to the node, and the source is restricted";
+
+impl Site {
+    /// Returns all diagnostics of a project that will run here, also those of the loader. Each error is a refusal.
+    ///
+    /// The project must have been loaded for [`Site::target`]. This blocks, because it may ask another host.
+    #[must_use]
+    pub fn findings(&self, loaded: &Loaded) -> Vec<Diagnostic> {
+        let mut findings = of_every_site(loaded);
+        let Some(project) = &loaded.project else {
+            return findings;
+        };
+        // In a cluster, the scheduler finds a node that has what a service needs.
+        if !self.is_node() {
+            let found = match self.remote() {
+                Some(remote) => remote.check_host(project, &loaded.project_directory),
+                None => host::check_all(project),
+            };
+            findings.extend(found.place(loaded));
+        }
+        if self.has_docker() {
+            host::docker::adjust(loaded, &mut findings);
+        }
+        findings.extend(remote::mounts::check(self, loaded));
+        // A source shows only its first error, and other corrections would be in vain.
+        let of_source = self.source.iter().flat_map(|source| source.check(loaded));
+        of_source.chain(findings).collect()
+    }
+
+    /// Loads a project to run it here, and reports its [findings](Site::findings).
+    ///
+    /// The returned diagnostics may contain errors. The caller first runs its own checks, so that users see all problems
+    /// at once, and then calls [`project::refuse_errors`]. `shown` contains diagnostics of an earlier load, which are not
+    /// repeated.
+    pub fn load_runnable(
+        &self,
+        request: &LoadRequest,
+        files: &dyn Files,
+        shown: &[Diagnostic],
+        output: &dyn Report,
+    ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
+        let request = LoadRequest {
+            target: self.target(),
+            ..request.clone()
+        };
+        let loaded = compose_spec::load(&request, files);
+        let mut findings = self.findings(&loaded);
+        findings.retain(|finding| shown.iter().all(|known| known.message != finding.message));
+        project::show(&loaded, &findings, output);
+        // The caller's checks would report these mounts again.
+        if loaded.project.is_none() || !remote::mounts::check(self, &loaded).is_empty() {
+            return Err(Failure::Exit(1));
+        }
+        project::refuse_empty(&loaded)?;
+        Ok((loaded, findings))
+    }
+}
+
+/// Returns the diagnostics of the loader and of the support table.
+fn of_every_site(loaded: &Loaded) -> Vec<Diagnostic> {
+    let mut findings = loaded.diagnostics.clone();
+    let mut refusals = compose_spec::check_support(loaded);
+    for finding in &mut findings {
+        // For a misspelled value, there is a warning with the likely spelling, and an error. Keep one of them.
+        let is_same = |refusal: &Diagnostic| {
+            finding.code == Code::Suspicious
+                && refusal.code == Code::Unsupported
+                && refusal.span == finding.span
+                && loaded
+                    .requirements
+                    .iter()
+                    .any(|found| Some(found.span) == finding.span && found.has_fixed_values())
+        };
+        if refusals.iter().any(is_same) {
+            refusals.retain(|refusal| !is_same(refusal));
+            finding.severity = Severity::Error;
+        }
+    }
+    findings.extend(refusals);
+    findings
+}
+
+impl SourceRights {
+    /// Returns errors for providers, and in a restricted source for everything that gives access to a node.
+    fn check(&self, loaded: &Loaded) -> Vec<Diagnostic> {
+        let Some(project) = &loaded.project else {
+            return Vec::new();
+        };
+        let error = |path: &[&str], message: String| {
+            Diagnostic::error(Code::Unsupported, loaded.place_of(path), message)
+        };
+        let mut errors = Vec::new();
+        for (name, service) in &project.services {
+            if service.provider.is_some() {
+                let reason = "runs a program on the manager, which a followed stack cannot do";
+                let message = format!("service `{name}`: `provider` {reason}");
+                errors.push(error(&["services", name, "provider"], message));
+            }
+        }
+        if self.is_restricted {
+            for found in walk::limits(project, Kind::Restricted(&self.root)) {
+                let message = format!("{}: `{}` {RESTRICTED}", found.object(), found.attribute());
+                errors.push(error(&found.path(), message));
+            }
+        }
+        errors
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use compose_spec::{MemoryFiles, Target};
+
+    use super::super::Engine;
+    use super::*;
+    use crate::report::Messages;
+
+    /// Checks the first error of a file at a site, which must have a place. An empty `expect` means no error.
+    fn check(site: &Site, service: &str, rest: &str, expect: &str) {
+        let text = format!("services: {{web: {{image: orc/demo, {service}}}}}\n{rest}");
+        let request = LoadRequest {
+            working_dir: "/repo".into(),
+            ..LoadRequest::default()
+        };
+        let files = MemoryFiles::fixture(Path::new("/repo"), &text);
+        let loaded = site.load_runnable(&request, &files, &[], &Messages::default());
+        let (_, findings) = loaded.unwrap_or_else(|_| panic!("cannot load {text}"));
+        let error = findings.into_iter().find(Diagnostic::is_error);
+        assert!(error.iter().all(|error| error.span.is_some()), "{text}");
+        let found = error.map(|error| error.message).unwrap_or_default();
+        assert!(
+            found.contains(expect) && found.is_empty() == expect.is_empty(),
+            "{text}: {found}"
+        );
+    }
+
+    fn with_docker(target: Target) -> Site {
+        let has_docker = true;
+        Site::new(Engine::Assumed { target, has_docker })
+    }
+
+    #[test]
+    fn the_back_end_decides_what_one_machine_refuses() {
+        let (native, docker) = (Site::assumed(Target::Node), with_docker(Target::Node));
+        let tmpfs = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}";
+        for (service, rest, of_native, of_docker) in [
+            ("logging: {driver: gelf}", "", "does not have this log", ""),
+            ("use_api_socket: true", "", "", "support `use_api_socket`"),
+            ("pre_start: [{command: id}]", "", "", "support `pre_start`"),
+            ("pid: 'container:a'", "", "", "the processes of another"),
+            (
+                "volumes: ['data:/a']",
+                tmpfs,
+                "",
+                "volume `data`: the Docker",
+            ),
+            ("tty: true", tmpfs, "", ""),
+            ("devices: [/dev/no-such]", "", "no device", "no device"),
+        ] {
+            check(&native, service, rest, of_native);
+            check(&docker, service, rest, of_docker);
+        }
+    }
+
+    #[test]
+    fn a_cluster_leaves_hosts_and_back_ends_to_its_nodes() {
+        let site = with_docker(Target::Cluster);
+        check(&site, "devices: [/dev/no-such]", "", "");
+        check(&site, "use_api_socket: true", "", "");
+        check(&site, "provider: {type: sh}", "", "run on the client");
+    }
+
+    #[test]
+    fn a_source_has_the_limits_of_its_engine_and_its_own() {
+        let source =
+            |is_restricted| with_docker(Target::Node).for_source("/repo".as_ref(), is_restricted);
+        let syslog = "logging: {driver: syslog, options: {syslog-address: 'udp://a:1'}}";
+        for (service, of_free, of_restricted) in [
+            ("logging: {driver: gelf}", "", ""),
+            ("privileged: true", "", "`privileged` can give access"),
+            (syslog, "", "`logging.options.syslog-address` can"),
+            (
+                "pre_start: [{command: id, privileged: true}]",
+                "the Docker back end",
+                "`pre_start` can give",
+            ),
+            ("provider: {type: sh}", "runs a program", "runs a program"),
+        ] {
+            check(&source(false), service, "", of_free);
+            check(&source(true), service, "", of_restricted);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The place where a command runs: the way to its engine, and what that engine can do.
+//!
+//! [`attributes`] says which kind of site refuses which attribute, and [`Site::findings`] applies all rules to a project.
+
+mod attributes;
+mod connect;
+mod findings;
+#[cfg(test)]
+mod page;
+pub(crate) mod walk;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cluster::{RevisionNote, RevisionOrigin};
+use compose_spec::Target;
+
+pub(crate) use attributes::is_virtual;
+pub(crate) use connect::listener_pid;
+pub(crate) use findings::RESTRICTED;
+
+use crate::engine::backend;
+use crate::engine::dirs::{Dirs, NODE_FILE};
+use crate::failure::{Failure, Outcome};
+use crate::remote::{Address, FindLogins, Remote};
+
+/// The engine that a command is for. A front end creates one site, and passes it down. Clones share the connection.
+///
+/// The role and the back end are looked up for each question, because `orc join` and `orc engine backend` change them.
+#[derive(Clone, Debug)]
+pub struct Site {
+    engine: Engine,
+    /// The source that the files come from; `None` for the files of a user.
+    source: Option<SourceRights>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Engine {
+    Local(Dirs),
+    Remote(Arc<Remote>),
+    /// An engine that this user could run on this host.
+    Assumed {
+        target: Target,
+        has_docker: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+struct SourceRights {
+    /// The root of the repository.
+    root: PathBuf,
+    is_restricted: bool,
+}
+
+impl Site {
+    /// Returns the engine of this host with these directories. It need not run.
+    #[must_use]
+    pub fn local(dirs: Dirs) -> Self {
+        Self::new(Engine::Local(dirs))
+    }
+
+    /// Connects through `ssh` to the first host that can change stacks, or else to the first that answers. Blocks.
+    pub fn over_ssh(address: &Address, find_logins: FindLogins) -> Outcome<Self> {
+        let remote = Remote::open(address, find_logins)?;
+        Ok(Self::new(Engine::Remote(Arc::new(remote))))
+    }
+
+    /// Returns a site without an engine, which can only check projects. One machine means a host like this one.
+    #[must_use]
+    pub fn assumed(target: Target) -> Self {
+        let has_docker = false;
+        Self::new(Engine::Assumed { target, has_docker })
+    }
+
+    pub(crate) fn new(engine: Engine) -> Self {
+        let source = None;
+        Self { engine, source }
+    }
+
+    /// Returns the same engine for the files of a repository, which may do less than those of a user.
+    pub(crate) fn for_source(&self, root: &Path, is_restricted: bool) -> Self {
+        Self {
+            engine: self.engine.clone(),
+            source: Some(SourceRights {
+                root: root.to_owned(),
+                is_restricted,
+            }),
+        }
+    }
+
+    /// Returns the directories of the engine, if it is on this host.
+    #[must_use]
+    pub fn dirs(&self) -> Option<&Dirs> {
+        match &self.engine {
+            Engine::Local(dirs) => Some(dirs),
+            Engine::Remote(_) | Engine::Assumed { .. } => None,
+        }
+    }
+
+    /// Like [`Site::dirs`], for steps that cannot do without them.
+    pub(crate) fn own_dirs(&self) -> Outcome<&Dirs> {
+        self.dirs()
+            .ok_or_else(|| Failure::new("cannot use the engine: it is not on this host"))
+    }
+
+    /// Returns the connection to the engine, if it is on another host.
+    pub(crate) fn remote(&self) -> Option<&Remote> {
+        match &self.engine {
+            Engine::Remote(remote) => Some(remote),
+            Engine::Local(_) | Engine::Assumed { .. } => None,
+        }
+    }
+
+    /// Returns the engine's host with its user, unless it is this host.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        self.remote().map(|remote| remote.host.as_str())
+    }
+
+    /// Returns the data directory on the engine's host. It is empty without an engine.
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        match &self.engine {
+            Engine::Local(dirs) => &dirs.data,
+            Engine::Remote(remote) => &remote.data,
+            Engine::Assumed { .. } => Path::new(""),
+        }
+    }
+
+    /// Returns whether the engine belongs to a cluster.
+    #[must_use]
+    pub fn is_node(&self) -> bool {
+        match &self.engine {
+            Engine::Local(dirs) => dirs.data.join(NODE_FILE).exists(),
+            Engine::Remote(remote) => remote.greeting().is_node,
+            Engine::Assumed { target, .. } => *target == Target::Cluster,
+        }
+    }
+
+    /// Returns the target for the loader.
+    #[must_use]
+    pub fn target(&self) -> Target {
+        match self.is_node() {
+            true => Target::Cluster,
+            false => Target::Node,
+        }
+    }
+
+    /// Returns whether Docker runs all containers. In a cluster, each node has its own back end, and refuses for itself.
+    pub(crate) fn has_docker(&self) -> bool {
+        let is_chosen = match &self.engine {
+            // An engine that cannot read its choice does not start, and says why.
+            Engine::Local(dirs) => matches!(backend::docker_socket(dirs), Ok(Some(_))),
+            Engine::Remote(remote) => remote.greeting().has_docker,
+            Engine::Assumed { has_docker, .. } => *has_docker,
+        };
+        is_chosen && !self.is_node()
+    }
+
+    /// Returns the note of a revision that the user of this process requests.
+    #[must_use]
+    pub fn note(&self, origin: RevisionOrigin, message: Option<&str>) -> RevisionNote {
+        RevisionNote {
+            author: self.user_name(),
+            origin,
+            message: message.unwrap_or_default().to_owned(),
+            failure: None,
+        }
+    }
+
+    /// Returns the name of the user who runs this process, also below `sudo`. For an engine on another host, it includes this one's.
+    #[must_use]
+    pub fn user_name(&self) -> String {
+        let Some(host) = self.host() else {
+            return local_user_name();
+        };
+        let account = host
+            .rsplit_once('@')
+            .map(|(account, _)| format!(" as {account}"));
+        format!(
+            "{}@{}{}",
+            local_user_name(),
+            rustix::system::uname().nodename().to_string_lossy(),
+            account.unwrap_or_default()
+        )
+    }
+}
+
+fn local_user_name() -> String {
+    let id = rustix::process::getuid();
+    if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
+        return user;
+    }
+    // The engine of an ordinary user is root in its namespace.
+    let outside = host_ops::user_namespace::Ids::of_process().filter(|_| id.is_root());
+    let id = outside.map_or(id.as_raw(), |ids| ids.own.0);
+    host_ops::names::field_of(id, 0).unwrap_or_else(|| format!("user {id}"))
+}
