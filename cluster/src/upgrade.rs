@@ -29,8 +29,14 @@ impl ClusterVersion {
     pub const SECRETS: Self = Self(0, 2);
     /// Adds `x-autoscale` and `x-balance`.
     pub const LOAD: Self = Self(0, 2);
+    /// Applies the same rules to a request, whichever manager received it.
+    pub const FORWARDED_REQUESTS: Self = Self(0, 3);
+    /// Keeps a user's number of replicas in rollbacks and commits only if the new spec allows it.
+    pub const KEPT_REPLICAS: Self = Self(0, 3);
+    /// Decides `create`, `--no-recreate`, `restart --no-deps` and `down -v` by the containers that exist.
+    pub const ANY_ORDER: Self = Self(0, 3);
     /// The version of this program.
-    pub const CURRENT: Self = Self(0, 2);
+    pub const CURRENT: Self = Self(0, 3);
 
     /// Parses the version of a release: `0.2` or `0.2.1`.
     #[must_use]

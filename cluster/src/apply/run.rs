@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::{
-    DesiredState, Gate, Place, Refusal, RunAction, RunState, Service, ServiceKey, Stack, StackName,
-    StopOptions, Task, VolumeName,
+    ClusterVersion, DesiredState, Gate, Place, Refusal, RunAction, RunState, Service, ServiceKey,
+    Stack, StackName, StopOptions, Task, VolumeName,
 };
 
 impl Step<'_> {
@@ -22,10 +22,17 @@ impl Step<'_> {
             .volumes
             .iter()
             .filter(|(_, volume)| volumes && !volume.removing);
-        let selected = candidates.filter(|(volume, value)| match only {
-            _ if value.tracking.owner.is_some() => value.stack == *name,
-            Some(only) => only.contains(*volume) && !value.stack.is_standalone(),
-            None => value.stack == *name,
+        // A container may have created an anonymous volume since the caller listed them.
+        let may_be_new = |owner: &crate::SlotOwner| {
+            self.state.cluster_version < ClusterVersion::ANY_ORDER
+                || self.state.tasks_of(&owner.service).next().is_some()
+        };
+        let selected = candidates.filter(|(volume, value)| match (only, &value.tracking.owner) {
+            (Some(only), Some(owner)) => {
+                value.stack == *name && (only.contains(*volume) || may_be_new(owner))
+            }
+            (Some(only), None) => only.contains(*volume) && !value.stack.is_standalone(),
+            (None, _) => value.stack == *name,
         });
         selected.map(|(volume, _)| volume.clone()).collect()
     }
@@ -203,7 +210,8 @@ impl Step<'_> {
                     _ => {}
                 },
                 RunAction::Restart(options) | RunAction::RestartNoDeps(options) => {
-                    self.restart(key, options)
+                    self.restart(key, options);
+                    self.skip_dependencies(key, action, |_| true);
                 }
                 RunAction::Remove(options) => self.remove_stopped(key, options),
             }

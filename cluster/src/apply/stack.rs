@@ -1,5 +1,7 @@
 //! `orc up`: applies a spec to the state.
 
+mod existing;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -40,11 +42,15 @@ impl Step<'_> {
         let mut changed = is_new || stack.removing || files_changed;
         stack.removing = false;
 
+        let interrupted = self.dependents_to_stop(&request);
         for (service, spec) in &request.spec.services {
             if request.selects(service) {
                 let key = ServiceKey::new(&name, service);
                 changed |= self.apply_service(&key, spec, &request);
             }
+        }
+        for key in &interrupted {
+            self.set_service_run(key, RunState::Stopped(request.stop_options.clone()));
         }
         changed |= self.mark_orphans(&request);
         changed |= self.apply_networks(&request);
@@ -69,8 +75,12 @@ impl Step<'_> {
         request: &ApplyStack,
     ) -> bool {
         let old = self.state.service(key);
+        let kept = old.and_then(|old| self.kept(old, spec, request));
         let mut new = match old {
-            Some(old) => updated_service(key, old, spec, request, self.is_stuck(key)),
+            Some(old) => {
+                let kept = kept.as_ref().map(|kept| &kept.spec);
+                updated_service(key, old, (spec, kept), request, self.is_stuck(key))
+            }
             None => new_service(spec.clone(), request),
         };
         let scaled = request.scale.get(&key.service).copied();
@@ -82,8 +92,7 @@ impl Step<'_> {
             (None, Some(old)) if spec.autoscale().is_some() && !old.removing => {
                 spec.within_range(old.replicas)
             }
-            (None, Some(old)) if request.no_recreate && !old.removing => old.replicas,
-            (None, _) => spec.replicas(),
+            (None, _) => kept.map_or_else(|| spec.replicas(), |kept| kept.replicas),
         };
         if !old.is_some_and(|old| old.spec.is_global()) {
             new.skipped.clear();
@@ -96,6 +105,7 @@ impl Step<'_> {
                 && !restored
                 && !self.has_no_tasks(key)
         });
+        self.stop_new_slots(old, &mut new, restored, request);
         if request.renew_volumes && replaced {
             new.volume_renewals = self
                 .state
@@ -263,16 +273,19 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
     }
 }
 
-/// Returns the new state of an existing service. `is_stuck` means that its current version cannot be prepared.
+/// Returns the new state of an existing service. With `--no-recreate`, `kept` takes the place of `spec`. `is_stuck` means
+/// that its current version cannot be prepared.
 fn updated_service(
     key: &ServiceKey,
     old: &Service,
-    spec: &Arc<ServiceSpec>,
+    (spec, kept): (&Arc<ServiceSpec>, Option<&Arc<ServiceSpec>>),
     request: &ApplyStack,
     is_stuck: bool,
 ) -> Service {
     let mut new = old.clone();
-    if !request.no_recreate || old.removing {
+    if let Some(kept) = kept {
+        new.spec = kept.clone();
+    } else {
         let forced = request.force_recreate.contains(&key.service);
         let is_former = |former: &mut Former| {
             former.spec.hash == spec.hash && (old.spec.hash != spec.hash || is_stuck && !forced)
