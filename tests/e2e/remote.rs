@@ -6,14 +6,14 @@ use crate::pushing::with_input;
 use crate::support::{Cluster, GitDaemon, Machine, Uploads, eventually};
 
 /// Servers, and a laptop whose user can log in on each as `git@nNUMBER`.
-struct Site {
+pub(crate) struct Site {
     daemons: Vec<GitDaemon>,
-    laptop: Machine,
-    cluster: Cluster,
+    pub(crate) laptop: Machine,
+    pub(crate) cluster: Cluster,
 }
 
 impl Site {
-    fn new(name: &str, servers: usize) -> Self {
+    pub(crate) fn new(name: &str, servers: usize) -> Self {
         skip::unless_installed(&["ssh"]);
         let mut cluster = Cluster::machines(name, servers + 1);
         let laptop = cluster.take_last();
@@ -56,7 +56,7 @@ impl Site {
         }
     }
 
-    fn laptop_has_no_engine(&self) {
+    pub(crate) fn laptop_has_no_engine(&self) {
         assert!(!self.laptop.data().exists());
         eventually("no `ssh` is left", || {
             self.laptop.pids_of("engine connect").is_empty()

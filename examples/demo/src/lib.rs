@@ -39,7 +39,7 @@ const TOOLS: &[Tool] = &[
     tool(
         "serve",
         "[PORT]",
-        "serve the name of this replica, /healthz, and /kv/KEY from $STORE",
+        "serve the name of this replica, /healthz, the files in /pages, and /kv/KEY from $STORE",
         serve::run,
     ),
     tool(

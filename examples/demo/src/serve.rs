@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::http::{Request, Response};
 use super::server::{self, Handler};
-use super::{Outcome, block_on, client, hostname, number};
+use super::{Outcome, block_on, client, hostname, number, store};
 
 /// Serves until SIGTERM. `STORE` is the URL of the key-value store behind `/kv/`.
 pub(super) fn run(args: &[String]) -> Outcome {
@@ -40,8 +40,17 @@ impl Handler for Web {
                     }
                 }
             }
-            ("GET" | "HEAD", _) => Response::text(404, "not found\n"),
+            ("GET" | "HEAD", path) => page(path).map_or_else(
+                || Response::text(404, "not found\n"),
+                |text| Response::text(200, text),
+            ),
             _ => Response::text(405, "method not allowed\n"),
         }
     }
+}
+
+/// Returns the text of the file in `/pages` that a request names.
+fn page(path: &str) -> Option<String> {
+    let name = path.strip_prefix('/').filter(|name| store::is_key(name))?;
+    std::fs::read_to_string(format!("/pages/{name}")).ok()
 }

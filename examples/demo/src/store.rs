@@ -69,7 +69,7 @@ impl Store {
 
 /// Returns whether the text is a valid key. Names with a leading dot are reserved for temporary
 /// files.
-fn is_key(text: &str) -> bool {
+pub(super) fn is_key(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     !text.is_empty()
         && text.len() <= limits::KEY_CHARS

@@ -180,32 +180,3 @@ fn a_stack_has_one_owner_and_adopting_it_restarts_nothing() {
     assert_eq!(containers(&machine, "shop"), before);
     remove_all(&machine, &["shop"]);
 }
-
-#[test]
-fn the_example_of_the_readme_can_be_planned_and_followed() {
-    let machine = Machine::new("git-example");
-    let server = GitServer::new(&machine, "127.0.0.1:3000");
-    machine
-        .shell(concat!(
-            "cp -r '",
-            env!("CARGO_MANIFEST_DIR"),
-            "/../examples/gitops/.' source"
-        ))
-        .ok();
-    server.commit("Start");
-    machine
-        .orc(&["git", "add", "--dry-run", &server.url])
-        .exits(0)
-        .says("3 of 3 stacks would change");
-    machine
-        .orc(&["git", "add", &server.url])
-        .exits(0)
-        .says("healthy 2/2");
-    machine.answers("127.0.0.1:8081");
-    orc(
-        &machine,
-        "-p shop exec -T web demo get http://store/healthz",
-    )
-    .ok();
-    remove_all(&machine, &["blog", "db", "shop"]);
-}

@@ -1,54 +1,6 @@
-//! `orc image load` with the images of Apptainer and enroot.
+//! `orc image load` with the images of enroot. `readme` has the scenario for those of Apptainer.
 
-use crate::support::{Machine, conda};
-
-#[test]
-fn a_sif_of_redis_answers_as_a_service() {
-    let machine = Machine::with_images("sif");
-    machine.run("image pull redis:7").ok();
-    machine.run("image save -o redis.tar redis:7").ok();
-    machine.run("image rm redis:7").ok();
-    let build = "apptainer --quiet build --mksquashfs-args '-comp gzip -Xcompression-level 1' redis.sif docker-archive:redis.tar";
-    machine
-        .shell(&format!(
-            "PATH='{}':$PATH HOME=$PWD APPTAINER_CACHEDIR=$PWD APPTAINER_TMPDIR=$PWD {build}",
-            conda(&["apptainer"]).display()
-        ))
-        .ok();
-    machine
-        .run("image load -i redis.sif")
-        .exits(0)
-        .says("loaded redis:sif");
-    machine.compose("services: {cache: {image: 'redis:sif', healthcheck: {test: redis-cli ping, interval: 200ms}}}");
-    machine.run("up -d --wait").ok();
-    machine
-        .run("exec -T cache redis-cli incr visits")
-        .exits(0)
-        .says("1");
-    machine
-        .run("exec -T cache redis-cli save")
-        .exits(0)
-        .says("OK");
-
-    machine.shell("head -c 1000000 redis.sif >short.sif").ok();
-    machine
-        .run("image load -i short.sif")
-        .exits(1)
-        .says("truncated");
-    // Real encryption needs devices of the kernel, so this only changes the type of the root's file system.
-    let mut sif = std::fs::read(machine.work().join("redis.sif")).expect("it exists");
-    let root = (4096..)
-        .step_by(585)
-        .find(|at| sif[*at..].starts_with(&[4, 0x40]))
-        .expect("it has a root");
-    sif[root + 201] = 5;
-    std::fs::write(machine.work().join("secret.sif"), sif).expect("write it");
-    machine
-        .run("image load -i secret.sif")
-        .exits(1)
-        .says("encrypted");
-    machine.leaves_nothing();
-}
+use crate::support::Machine;
 
 #[test]
 fn a_squashfs_keeps_its_files_its_command_and_its_variables() {

@@ -1,0 +1,240 @@
+//! Reads the blocks of README.md, and runs their lines as a user's shell would.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::path::Path;
+
+use crate::support::{Machine, Outcome};
+
+pub(super) const README: &str = include_str!("../../../README.md");
+
+/// A line of an indented or fenced block.
+#[derive(Debug, PartialEq)]
+pub(super) struct Line {
+    pub(super) heading: &'static str,
+    /// The name before `$`, or an empty one.
+    prompt: &'static str,
+    /// The rest, with its comment.
+    text: &'static str,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    /// The first command of a block. It gets a new shell in the top directory of the clone.
+    First,
+    /// A later command. It has the directory and the variables that those before it left.
+    Next,
+    /// YAML that is quoted from the Compose file of the block before it.
+    Quote,
+}
+
+/// Returns the lines of all blocks of a page.
+pub(super) fn lines(page: &'static str) -> Vec<Line> {
+    let (mut heading, mut fence, mut next) = ("", None, Kind::First);
+    let mut lines = Vec::new();
+    for line in page.lines().filter(|line| !line.trim().is_empty()) {
+        if let Some(language) = line.trim_start().strip_prefix("```") {
+            (fence, next) = (fence.xor(Some(language)), Kind::First);
+        } else if fence.is_some() || line.starts_with("    ") || line.starts_with('\t') {
+            let (prompt, text) = (line.trim().split_once("$ "))
+                .filter(|(prompt, _)| prompt.chars().all(char::is_alphanumeric))
+                .unwrap_or(("", line.trim()));
+            let kind = if fence == Some("yaml") {
+                Kind::Quote
+            } else {
+                next
+            };
+            lines.push(Line {
+                heading,
+                prompt,
+                text,
+                kind,
+            });
+            next = Kind::Next;
+        } else {
+            next = Kind::First;
+            if line.starts_with('#') {
+                heading = line.trim_start_matches(['#', ' ']);
+            }
+        }
+    }
+    lines
+}
+
+/// The lines below one heading that have not run yet.
+pub(super) struct Section(VecDeque<Line>);
+
+impl Section {
+    pub(super) fn new(heading: &str) -> Self {
+        Self(
+            lines(README)
+                .into_iter()
+                .filter(|line| line.heading == heading)
+                .collect(),
+        )
+    }
+
+    /// Runs the lines on one machine.
+    pub(super) fn on<'a>(&'a mut self, machine: &'a Machine) -> Shell<'a> {
+        self.on_all(vec![("", machine)])
+    }
+
+    /// Runs each line on the machine of its prompt. The work directory of each becomes a clone, and the home.
+    pub(super) fn on_all<'a>(&'a mut self, machines: Vec<(&'a str, &'a Machine)>) -> Shell<'a> {
+        for (_, machine) in &machines {
+            let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
+            let orc = machine.orc_path();
+            // If `orc` runs as a user, root's `git` meets that user's repositories.
+            let script = format!(
+                "set -e; cp -r '{examples}' .; mkdir -p .bin; ln -sf '{orc}' .bin/orc
+                 printf '[safe]\\ndirectory = *\\n' >.gitconfig"
+            );
+            machine.shell(&script).ok();
+        }
+        Shell {
+            lines: &mut self.0,
+            machines,
+            placeholders: Vec::new(),
+            profile: String::new(),
+        }
+    }
+
+    pub(super) fn assert_all_lines_ran(&self) {
+        assert!(self.0.is_empty(), "these lines did not run: {:#?}", self.0);
+    }
+}
+
+/// Runs the lines of a section in their order.
+pub(super) struct Shell<'a> {
+    lines: &'a mut VecDeque<Line>,
+    machines: Vec<(&'a str, &'a Machine)>,
+    placeholders: Vec<(&'static str, String)>,
+    /// Commands that run before each line.
+    pub(super) profile: String,
+}
+
+impl<'a> Shell<'a> {
+    /// Replaces a text that readers must replace, too.
+    pub(super) fn fill_in(&mut self, placeholder: &'static str, value: &str) {
+        assert!(placeholder.ends_with("...") || placeholder.ends_with('…'));
+        self.placeholders.push((placeholder, value.to_owned()));
+    }
+
+    /// Runs the lines up to the next one that contains the text, and returns the result of that one. The others must succeed.
+    pub(super) fn through(&mut self, text: &str) -> Outcome {
+        let line = self.advance_to(text);
+        self.run(&line)
+    }
+
+    /// Does the same for a command that runs until Ctrl-C. Meanwhile, `check` gets a function that returns its output so far.
+    pub(super) fn interrupt(&mut self, text: &str, check: impl FnOnce(&dyn Fn() -> String)) {
+        let line = self.advance_to(text);
+        assert!(
+            line.text.contains("Ctrl-C"),
+            "{line:?} must say how it ends"
+        );
+        let machine = self.machine(line.prompt);
+        let path = machine.work().join(".output");
+        let file = File::create(&path).expect("create a file");
+        let script = self.script(&format!("echo $$ >~/.pid; exec {}", line.text));
+        let mut command = machine.command(Path::new("sh"));
+        command
+            .args(["-c", &script])
+            .stdout(file.try_clone().expect("a second handle"));
+        let process = command.stderr(file).spawn().expect("nsenter is installed");
+        let output = || fs::read_to_string(&path).expect("read the output");
+        check(&output);
+        machine.shell("kill -INT $(cat .pid)").ok();
+        let ended = process.wait_with_output().expect("it was started");
+        let code = Outcome::new(String::new(), &ended).code;
+        assert!(matches!(code, 0 | 130), "{line:?}: {code}: {}", output());
+    }
+
+    /// Runs the remaining lines, which must succeed.
+    pub(super) fn finish(&mut self) {
+        while let Some(line) = self.next_line() {
+            self.run(&line).ok();
+        }
+    }
+
+    /// Runs a command of the scenario itself in the shell of the first machine.
+    pub(super) fn ask(&self, command: &str) -> Outcome {
+        self.machines[0].1.shell(&self.script(command))
+    }
+
+    fn next_line(&mut self) -> Option<Line> {
+        let line = self.lines.pop_front()?;
+        if line.kind == Kind::First {
+            for (_, machine) in &self.machines {
+                let _ = fs::remove_file(machine.work().join(".state"));
+            }
+        }
+        Some(line)
+    }
+
+    fn advance_to(&mut self, text: &str) -> Line {
+        loop {
+            let Some(line) = self.next_line() else {
+                panic!("the section has no further line with `{text}`");
+            };
+            if line
+                .text
+                .split('#')
+                .next()
+                .is_some_and(|command| command.contains(text))
+            {
+                return line;
+            }
+            self.run(&line).ok();
+        }
+    }
+
+    fn run(&self, line: &Line) -> Outcome {
+        let mut command = match line.kind {
+            Kind::Quote => format!("grep -F -- '{}' compose.yaml", line.text),
+            Kind::First | Kind::Next => line.text.to_owned(),
+        };
+        for (placeholder, value) in &self.placeholders {
+            command = command.replace(placeholder, value);
+        }
+        let save = "code=$?; { echo \"cd '$PWD'\"; export -p; } >~/.state; exit $code";
+        let outcome = self
+            .machine(line.prompt)
+            .shell(&self.script(&format!("{command}\n{save}")));
+        Outcome { command, ..outcome }
+    }
+
+    /// Returns a script that runs a command in the saved state of the shell. Scenarios with `sudo` are root already.
+    fn script(&self, command: &str) -> String {
+        let profile = &self.profile;
+        format!(
+            "sudo() {{ \"$@\"; }}; HOME=$PWD; PATH=~/.bin:$PATH; {profile}\n[ ! -e .state ] || . ./.state\n{command}"
+        )
+    }
+
+    fn machine(&self, prompt: &str) -> &'a Machine {
+        let found = self.machines.iter().find(|(name, _)| *name == prompt);
+        found
+            .unwrap_or_else(|| panic!("the scenario has no machine `{prompt}`"))
+            .1
+    }
+}
+
+#[test]
+fn indented_and_fenced_blocks_are_found() {
+    let page = "# A\n\n    one\n\n    n1$ two $ x\ntext\n\n    three\n## B\n```sh\n# four\n```\n```yaml\n  a: 1\n```\n";
+    let found = lines(page)
+        .into_iter()
+        .map(|line| (line.heading, line.prompt, line.text, line.kind));
+    assert_eq!(
+        Vec::from_iter(found),
+        [
+            ("A", "", "one", Kind::First),
+            ("A", "n1", "two $ x", Kind::Next),
+            ("A", "", "three", Kind::First),
+            ("B", "", "# four", Kind::First),
+            ("B", "", "a: 1", Kind::Quote),
+        ]
+    );
+}
