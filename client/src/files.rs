@@ -1,14 +1,16 @@
 //! Access to files for `compose-spec`.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use compose_spec::LoadRequest;
 pub use host_ops::file::read_at_most;
 use host_ops::file::read_regular;
 
-/// Files on this host; `-` is standard input, which can be read once.
+/// Files on this host; `-` is standard input.
 ///
 /// Only regular files are read: a pipe or device that a Compose file names could block forever. The caller may name
 /// pipes on the command line, as in `-f <(...)` or `-f /dev/stdin`.
@@ -49,13 +51,28 @@ pub fn relative(path: &Path, base: &Path) -> String {
     }
 }
 
+/// Remembers the content of a stream. It gives that to the process only once, and some commands load a project twice.
+fn read_once(path: &Path, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<Vec<u8>> {
+    static STREAMS: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
+    let mut streams = STREAMS.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(match streams.entry(path.to_owned()) {
+        Entry::Occupied(known) => known.get().clone(),
+        Entry::Vacant(new) => new.insert(read()?).clone(),
+    })
+}
+
 impl compose_spec::Files for DiskFiles {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         if path == Path::new("-") {
-            return read_at_most(io::stdin().lock(), limit);
+            return read_once(path, || read_at_most(io::stdin().lock(), limit));
         }
+        let is_stream = || path.metadata().is_ok_and(|found| !found.is_file());
         if self.named.iter().any(|named| named == path) {
-            return read_at_most(File::open(path)?, limit);
+            let read = || read_at_most(File::open(path)?, limit);
+            return match is_stream() {
+                true => read_once(path, read),
+                false => read(),
+            };
         }
         read_regular(path, limit)
     }

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::files::DiskFiles;
-use crate::project;
 use crate::provider::ProviderVariables;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
+use crate::{Site, project};
 
 /// The file name for diagnostics about flags.
 const NAME: &str = "command line";
@@ -48,7 +48,19 @@ pub struct RunOverrides {
     pub provider_variables: ProviderVariables,
 }
 
-/// Returns the spec of the container, and a request with the secrets and configs to upload.
+/// The attributes of `deploy` that describe the replicas of a service as a group. A one-off gets all others.
+const OF_REPLICAS: [&str; 8] = [
+    "endpoint_mode",
+    "mode",
+    "replicas",
+    "restart_policy",
+    "rollback_config",
+    "update_config",
+    "x-autoscale",
+    "x-balance",
+];
+
+/// For programs written against 0.2; see [`build_request_at`].
 pub fn build_request(
     request: &LoadRequest,
     loaded: &Loaded,
@@ -57,20 +69,32 @@ pub fn build_request(
     files: &FilesWithOverrides,
     output: &dyn Report,
 ) -> Outcome<(ServiceSpec, StackRequest)> {
-    // `files` remembers standard input, which can be read only once.
+    let site = Site::of_request(request);
+    build_request_at(&site, (request, loaded), service, overrides, files, output)
+}
+
+/// Returns the spec of the container, and a request with its networks and volumes, and the secrets and configs to upload.
+pub fn build_request_at(
+    site: &Site,
+    (request, loaded): (&LoadRequest, &Loaded),
+    service: &str,
+    overrides: &RunOverrides,
+    files: &FilesWithOverrides,
+    output: &dyn Report,
+) -> Outcome<(ServiceSpec, StackRequest)> {
     files
         .line
         .set(overlay(service, overrides))
         .map_err(|_| Failure::new("the flags were already applied"))?;
     let project = project::project(loaded)?;
-    let shown = project::findings(loaded, request);
+    let shown = site.findings(loaded);
     let request = LoadRequest {
         files: loaded.files.iter().cloned().chain([NAME.into()]).collect(),
         project_name: Some(project.name.clone()),
         project_directory: Some(loaded.project_directory.clone()),
         ..request.clone()
     };
-    let (loaded, findings) = project::load_runnable(&request, files, &shown, output)?;
+    let (loaded, findings) = site.load_runnable(&request, files, &shown, output)?;
     project::refuse_errors(&findings)?;
     let mut project = project::project(&loaded)?.clone();
     overrides.provider_variables.add_to_project(&mut project);
@@ -83,7 +107,7 @@ pub fn build_request(
             .environment
             .extend(own.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
     }
-    let stack_request = StackRequest::new(&loaded, &project, files)?;
+    let stack_request = StackRequest::new_at(site, &loaded, &project, files)?;
     let spec = stack_request.put.spec.services.get(service);
     let mut spec = (**spec
         .ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?)
@@ -92,8 +116,21 @@ pub fn build_request(
     Ok((spec, stack_request))
 }
 
-/// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.
+/// For programs written against 0.2; see [`of_running_at`].
 pub fn of_running(
+    running: &ServiceSpec,
+    request: &LoadRequest,
+    service: &str,
+    overrides: &RunOverrides,
+    output: &dyn Report,
+) -> Outcome<ServiceSpec> {
+    let site = Site::of_request(request);
+    of_running_at(&site, running, request, service, overrides, output)
+}
+
+/// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.
+pub fn of_running_at(
+    site: &Site,
     running: &ServiceSpec,
     request: &LoadRequest,
     service: &str,
@@ -121,7 +158,7 @@ pub fn of_running(
         line: OnceCell::from(text),
         ..FilesWithOverrides::new(&request)
     };
-    let (loaded, findings) = project::load_runnable(&request, &files, &[], output)?;
+    let (loaded, findings) = site.load_runnable(&request, &files, &[], output)?;
     project::refuse_errors(&findings)?;
     let flags = *project::project(&loaded)?
         .services
@@ -154,7 +191,15 @@ pub fn of_running(
     }
     (own.container_name, own.restart) = (flags.container_name, flags.restart);
     (own.tty, own.stdin_open) = (flags.tty, flags.stdin_open);
-    (own.scale, own.deploy, own.depends_on) = (None, None, flags.depends_on);
+    (own.scale, own.depends_on) = (None, flags.depends_on);
+    own.deploy = own.deploy.take().map(|deploy| {
+        Box::new(compose_spec::Deploy {
+            labels: deploy.labels,
+            placement: deploy.placement,
+            resources: deploy.resources,
+            ..Default::default()
+        })
+    });
     make_one_off(&mut spec, service, overrides);
     Ok(spec)
 }
@@ -275,7 +320,6 @@ fn overlay(service: &str, overrides: &RunOverrides) -> String {
     // Run one container once. `orc run` starts the dependencies before.
     set("restart", "", json!("no"));
     set("scale", "!reset ", Value::Null);
-    set("deploy", "!reset ", Value::Null);
     set("depends_on", "!reset ", Value::Null);
     set("tty", "", json!(overrides.tty));
     set("stdin_open", "", json!(overrides.stdin));
@@ -286,14 +330,19 @@ fn overlay(service: &str, overrides: &RunOverrides) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(file, "    {name}: {tag}{}", text(&value));
     }
-    file
+    file + &match overrides.image {
+        Some(_) => "    deploy: !reset null\n".to_owned(),
+        None => format!(
+            "    deploy: {{{}: !reset null}}\n",
+            OF_REPLICAS.join(": !reset null, ")
+        ),
+    }
 }
 
 /// The files on disk, and the file made from the flags.
 pub struct FilesWithOverrides {
     disk: DiskFiles,
     line: OnceCell<String>,
-    stdin: OnceCell<Vec<u8>>,
 }
 
 impl FilesWithOverrides {
@@ -302,7 +351,6 @@ impl FilesWithOverrides {
         Self {
             disk: DiskFiles::new(request),
             line: OnceCell::new(),
-            stdin: OnceCell::new(),
         }
     }
 }
@@ -311,14 +359,7 @@ impl Files for FilesWithOverrides {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         match self.line.get().filter(|_| is_line(path)) {
             Some(line) => Ok(line.clone().into_bytes()),
-            None if path != Path::new("-") => self.disk.read(path, limit),
-            None => match self.stdin.get() {
-                Some(text) => Ok(text.clone()),
-                None => self
-                    .disk
-                    .read(path, limit)
-                    .map(|text| self.stdin.get_or_init(|| text).clone()),
-            },
+            None => self.disk.read(path, limit),
         }
     }
 
@@ -340,21 +381,5 @@ fn is_line(path: &Path) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flags_are_converted_to_a_compose_file() {
-        let overrides = RunOverrides {
-            command: vec!["echo".to_owned(), "$HOME".to_owned()],
-            env: vec!["A=b".to_owned()],
-            publish: vec!["8080:80".to_owned()],
-            ..RunOverrides::default()
-        };
-        let expect = "services:\n  \"web\":\n    command: [\"echo\",\"$$HOME\"]\n    container_name: !reset null\n    \
-                      environment: [\"A=b\"]\n    ports: !override [\"8080:80\"]\n    restart: \"no\"\n    \
-                      scale: !reset null\n    deploy: !reset null\n    depends_on: !reset null\n    tty: false\n    \
-                      stdin_open: false\n";
-        assert_eq!(overlay("web", &overrides), expect);
-    }
-}
+#[path = "one_off_tests.rs"]
+mod tests;

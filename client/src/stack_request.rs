@@ -8,6 +8,7 @@ use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
 use cluster::{ApplyStack, FileDigests, FileKind, Refusal, StackName, StackSpec};
 use compose_spec::{Files, Loaded, Project, Unset};
 
+use crate::Site;
 use crate::client::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::references;
@@ -24,11 +25,21 @@ pub struct StackRequest {
 }
 
 impl StackRequest {
-    /// Creates a request that applies the whole project.
+    /// For programs written against 0.2; see [`StackRequest::new_at`].
     pub fn new(loaded: &Loaded, project: &Project, files: &dyn Files) -> Outcome<Self> {
+        Self::new_at(&Site::of_process(), loaded, project, files)
+    }
+
+    /// Creates a request that applies the whole project.
+    pub fn new_at(
+        site: &Site,
+        loaded: &Loaded,
+        project: &Project,
+        files: &dyn Files,
+    ) -> Outcome<Self> {
         let mut project = project.clone();
         crate::build::name_images(&mut project);
-        let mounts = Packed::take_from(&mut project, loaded)?;
+        let mounts = Packed::take_at(site, &mut project, loaded)?;
         let project = &project;
         let mut contents = Contents {
             loaded,

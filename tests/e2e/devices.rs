@@ -137,6 +137,7 @@ services:
     assert!(has("second", "/dev/gpu1") && !has("second", "/dev/gpu0"));
     assert!(has("first", "/dev/gpu0") && !has("first", "/dev/gpu1"));
     assert!(has("named", "/dev/gpu1") && !has("named", "/dev/gpu0"));
+    machine.run("run --rm -T second demo stat /dev/gpu1").ok();
     let none = machine.orc(&["--profile", "none", "up", "-d", "none"]);
     none.exits(1)
         .says("describes device `amd.com/gpu=all`")

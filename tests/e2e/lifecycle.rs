@@ -44,9 +44,12 @@ services:
     );
     machine.orc(&["stop", "-t", "1"]).ok();
     machine
-        .orc(&["scale", "--no-deps", "web=1"])
+        .run("-p work scale --no-deps web=1 --project-directory /")
         .exits(1)
         .says("waiting for `base`, which is stopped");
+    machine.orc(&["scale", "--no-deps", "web=1"]).ok();
+    assert_eq!(states(&machine, "web"), ["running"]);
+    assert_eq!(states(&machine, "base"), ["exited"]);
     machine.orc(&["up", "-d"]).ok();
     machine.orc(&["down", "-t", "1", "web"]).ok();
     assert_eq!(

@@ -1,12 +1,14 @@
 //! Removes a stack.
 
+mod part;
+
 use std::collections::BTreeSet;
 
 use cluster::view::{StackView, VolumeView};
 use cluster::{ServiceKey, StopOptions, VolumeName};
 
 use super::lifecycle::{OneOffs, Target};
-use crate::Client;
+use super::scope::Scope;
 use crate::build::image_name;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
@@ -16,6 +18,9 @@ use crate::progress::{Renderer, Status, Step, Widths, step};
 use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
+use crate::{Client, Site};
+
+pub use part::remove_orphans;
 
 /// The parts of a stack to remove.
 #[derive(Clone, Debug, Default)]
@@ -39,34 +44,55 @@ pub enum Images {
     Local,
 }
 
-/// Removes the stack, or the containers of some of its services. Then calls the providers.
+/// For programs written against 0.2; see [`down_at`].
 pub async fn down(dirs: &Dirs, found: Stack, options: &Options, output: &dyn Report) -> Outcome {
-    let (names, dry_run) = (&options.services, options.dry_run);
-    if !names.is_empty() {
+    down_at(&Site::of_dirs(dirs), found, options, output).await
+}
+
+/// Removes the stack, or the containers of some of its services. Then calls the providers. The containers and volumes of
+/// disabled profiles stay.
+pub async fn down_at(
+    site: &Site,
+    scope: impl Into<Scope>,
+    options: &Options,
+    output: &dyn Report,
+) -> Outcome {
+    let (scope, names, dry_run) = (scope.into(), &options.services, options.dry_run);
+    if names.is_empty() {
+        let mut client = site.connect().await?;
+        let watch = StackWatch::open(&mut client, &scope.stack.name).await?;
+        let kept = part::kept(&scope, watch.view());
+        match watch.view() {
+            view if dry_run => plan(options, &scope, view, &mut client, output).await?,
+            _ if kept.is_empty() => remove(options, &scope, client, watch, output).await?,
+            _ => part::remove(options, &scope, client, watch, output).await?,
+        }
+    } else {
         let mut target =
-            Target::find(dirs, found.clone(), names, OneOffs::Included, dry_run).await?;
+            Target::find_at(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
         let slots = target.slots();
         target.remove(options.stop.clone(), output).await?;
         if options.volumes {
             target.remove_anonymous(slots).await?;
         }
-    } else if dry_run {
-        plan(options, &found, &mut Client::connect(dirs).await?, output).await?;
-    } else {
-        remove(options, &found, dirs, output).await?;
     }
     if dry_run {
         return Ok(());
     }
-    found.providers.only(&options.services).down(output).await
+    scope.stack.providers.only(names).down(output).await
 }
 
-async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Report) -> Outcome {
-    let mut client = Client::connect(dirs).await?;
-    let Stack { name: stack, .. } = found;
-    let mut watch = StackWatch::open(&mut client, stack).await?;
+async fn remove(
+    options: &Options,
+    scope: &Scope,
+    mut client: Client,
+    mut watch: StackWatch,
+    output: &dyn Report,
+) -> Outcome {
+    let stack = &scope.stack.name;
     let before = watch.view().cloned();
-    let volumes_to_remove = volumes_to_remove(options, found, &mut client, output).await?;
+    let kept = BTreeSet::new();
+    let volumes_to_remove = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
     let stop = options.stop.clone();
     let Some(version) = client
         .remove_stack(stack, &volumes_to_remove, options.volumes, stop)
@@ -112,7 +138,18 @@ async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Repo
         left.inspect_err(|_| renderer.finish())?;
     }
     renderer.finish();
-    let tasks = before
+    finish(before.as_ref(), options, &mut client, output).await;
+    Ok(())
+}
+
+/// Reports the removed containers that may still run, and removes the images.
+async fn finish(
+    removed: Option<&StackView>,
+    options: &Options,
+    client: &mut Client,
+    output: &dyn Report,
+) {
+    let tasks = removed
         .iter()
         .flat_map(|view| view.services.values())
         .flat_map(|service| service.tasks.values());
@@ -125,8 +162,7 @@ async fn remove(options: &Options, found: &Stack, dirs: &Dirs, output: &dyn Repo
             "node {node} is down, and its containers may still run; it removes them when it returns"
         ));
     }
-    remove_images(&mut client, images(before.as_ref(), options.images), output).await;
-    Ok(())
+    remove_images(client, images(removed, options.images), output).await;
 }
 
 /// How long a removal may be silent before [`check_nodes`] is due. The states of nodes are not part of a view.
@@ -158,31 +194,42 @@ pub async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outco
     Ok(())
 }
 
-/// Returns the volumes to remove with the stack: those that the file declares as its own; without a file, those that the
-/// stack created. As in Docker Compose, a volume that another stack uses is kept with a warning.
+/// Returns the volumes to remove with the stack: those that the enabled services of the file use; without a file, those
+/// that the stack created. As in Docker Compose, a volume that another stack or a `kept` service uses stays.
 async fn volumes_to_remove(
     options: &Options,
-    stack: &Stack,
+    scope: &Scope,
+    kept: &BTreeSet<String>,
     client: &mut Client,
     output: &dyn Report,
 ) -> Outcome<Vec<VolumeName>> {
     if !options.volumes {
         return Ok(Vec::new());
     }
-    let mut to_remove = Vec::new();
+    let (stack, mut to_remove) = (&scope.stack, Vec::new());
     for VolumeView { volume, users } in client.resources().await?.volumes {
-        let name = volume.spec.name;
-        let own = match &stack.volumes {
-            Some(declared) if volume.tracking.owner.is_none() => {
+        let (name, is_of_stack) = (volume.spec.name, volume.stack.0 == stack.name);
+        let own = match (&volume.tracking.owner, &stack.volumes) {
+            (Some(owner), _) => {
+                let service = &owner.service.service;
+                is_of_stack && !scope.is_disabled(service) && !kept.contains(service)
+            }
+            (None, Some(declared)) => {
                 let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
                 let is_of_template =
                     template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
-                (declared.contains(&name) || is_of_template && volume.stack.0 == stack.name)
+                (declared.contains(&name) || is_of_template && is_of_stack)
                     && !volume.stack.is_standalone()
             }
-            _ => volume.stack.0 == stack.name,
+            (None, None) => is_of_stack,
         };
-        match users.iter().find(|user| user.stack.0 != stack.name) {
+        let stays = |user: &&ServiceKey| user.stack.0 != stack.name || kept.contains(&user.service);
+        match users.iter().find(stays) {
+            _ if !own && is_of_stack && volume.tracking.owner.is_none() && !volume.removing => {
+                output.note(&format!(
+                    "volume `{name}` is kept: no enabled service of the file uses it"
+                ));
+            }
             _ if !own => {}
             Some(ServiceKey { stack, service }) => {
                 output.warning(&format!(
@@ -198,11 +245,13 @@ async fn volumes_to_remove(
 /// Reports what would be removed with the whole stack.
 async fn plan(
     options: &Options,
-    stack: &Stack,
+    scope: &Scope,
+    view: Option<&StackView>,
     client: &mut Client,
     output: &dyn Report,
 ) -> Outcome {
-    let view = client.stack(&stack.name).await?;
+    let kept = part::kept(scope, view);
+    let view = view.map(|view| part::without(view, &kept));
     let mut to_remove = Vec::new();
     for (name, service) in view.iter().flat_map(|view| &view.services) {
         to_remove.extend(
@@ -214,7 +263,7 @@ async fn plan(
     }
     let networks = view.iter().flat_map(|view| view.networks.keys());
     to_remove.extend(networks.map(|name| format!("network {}", name.0)));
-    let volumes = volumes_to_remove(options, stack, client, output).await?;
+    let volumes = volumes_to_remove(options, scope, &kept, client, output).await?;
     to_remove.extend(volumes.iter().map(|name| format!("volume {}", name.0)));
     let images = images(view.as_ref(), options.images).into_iter();
     to_remove.extend(images.map(|name| format!("image {name}, unless it is in use")));

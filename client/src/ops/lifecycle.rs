@@ -1,11 +1,13 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
+mod start;
+
 use std::collections::BTreeSet;
 
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{DataAction, RunAction, RunState, ServiceKey, StackName, StopOptions};
 
-use crate::Client;
+use super::scope::{self, Scope};
 use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
@@ -14,6 +16,7 @@ use crate::pick;
 use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
+use crate::{Client, Site};
 
 /// The services of a stack that a command changes.
 pub struct Target {
@@ -21,8 +24,9 @@ pub struct Target {
     pub watch: StackWatch,
     pub stack: Stack,
     pub services: Vec<String>,
-    /// The first name that the caller gave.
-    first_name: Option<String>,
+    scope: Scope,
+    /// The names that the caller gave, also those without containers.
+    names: Vec<String>,
     dry_run: bool,
 }
 
@@ -34,7 +38,7 @@ pub enum OneOffs {
 }
 
 impl Target {
-    /// Finds services or replicas; no name means all. With `dry_run`, operations only report what they would change.
+    /// For programs written against 0.2; see [`Target::find_at`].
     pub async fn find(
         dirs: &Dirs,
         stack: Stack,
@@ -42,21 +46,39 @@ impl Target {
         one_offs: OneOffs,
         dry_run: bool,
     ) -> Outcome<Self> {
-        let first_name = names.first().cloned();
-        let mut client = Client::connect(dirs).await?;
+        Self::find_at(&Site::of_dirs(dirs), stack, names, one_offs, dry_run).await
+    }
+
+    /// Finds services or replicas; no name means all in the scope. With `dry_run`, operations only report what they would
+    /// change.
+    pub async fn find_at(
+        site: &Site,
+        scope: impl Into<Scope>,
+        names: &[String],
+        one_offs: OneOffs,
+        dry_run: bool,
+    ) -> Outcome<Self> {
+        let mut scope = scope.into();
+        let stack = scope.stack.clone();
+        let mut client = site.connect().await?;
         let mut watch = StackWatch::open(&mut client, &stack.name).await?;
         let names = watch.show_replicas(names);
-        let services = match one_offs {
+        scope.enable(names.iter().map(|name| service_of(&watch, name)));
+        let mut services = match one_offs {
             OneOffs::Included => pick::with_one_offs(&stack, watch.view(), &names)?,
             OneOffs::Excluded => pick::services(&stack, watch.view(), &names)?,
         };
+        if names.is_empty() {
+            services.retain(|(name, service)| scope.includes(scope::declared_name(name, service)));
+        }
         let services = services.into_iter().map(|(name, _)| name.clone()).collect();
         Ok(Self {
             client,
             watch,
             stack,
             services,
-            first_name,
+            scope,
+            names,
             dry_run,
         })
     }
@@ -79,9 +101,25 @@ impl Target {
     /// Returns whether there is nothing to change, and reports it. As in docker compose, that is not an error.
     fn report_if_empty(&self, output: &dyn Report) -> bool {
         if self.services.is_empty() {
-            output.note(&format!("stack `{}` has no containers", self.stack.name));
+            output.note(&self.lack_of_containers());
         }
         self.services.is_empty()
+    }
+
+    fn lack_of_containers(&self) -> String {
+        let mut stored = self
+            .watch
+            .view()
+            .into_iter()
+            .flat_map(|view| view.services.values());
+        match self.names.first() {
+            Some(name) => format!("service `{name}` has no containers"),
+            None if stored.any(scope::has_containers) => format!(
+                "stack `{}` has no containers, except those of disabled profiles, of orphans or of `orc run`",
+                self.stack.name
+            ),
+            None => format!("stack `{}` has no containers", self.stack.name),
+        }
     }
 
     /// Sends the action to the engine, and waits until the manager has applied it.
@@ -89,9 +127,22 @@ impl Target {
         let mut services = Vec::new();
         let mut replicas = BTreeSet::new();
         for name in &self.services {
-            match self.watch.replica(name) {
-                Some(replica) => _ = replicas.insert(replica.clone()),
-                None => services.push(name.clone()),
+            // An action for the whole service would bring back the replicas that `rm` has removed.
+            let has_gaps = |service: &&ServiceView| {
+                let mut runs = service.stopped_slots.values();
+                !service.removing && runs.any(|run| *run == RunState::Absent)
+            };
+            let service = self.watch.view().and_then(|view| view.services.get(name));
+            match (self.watch.replica(name), service.filter(has_gaps)) {
+                (Some(replica), _) => _ = replicas.insert(replica.clone()),
+                (None, Some(service)) => {
+                    replicas.extend(
+                        scope::slots(service)
+                            .into_iter()
+                            .map(|slot| (name.clone(), slot)),
+                    );
+                }
+                (None, None) => services.push(name.clone()),
             }
         }
         let (client, stack) = (&mut self.client, &self.stack.name);
@@ -141,29 +192,6 @@ impl Target {
         wait::until_converged(&mut self.watch, &condition, output, doing).await
     }
 
-    /// Starts the services and their dependencies, without which they could not start. `timeout` is in seconds.
-    pub async fn start(
-        &mut self,
-        goal: Goal,
-        timeout: Option<u64>,
-        output: &dyn Report,
-    ) -> Outcome {
-        let Some(view) = self.watch.view().filter(|_| !self.services.is_empty()) else {
-            let message = match &self.first_name {
-                Some(name) => format!("service `{name}` has no containers"),
-                None => format!("stack `{}` has no containers", self.stack.name),
-            };
-            return Err(Failure::new(message).hint("run `orc up -d` to create them"));
-        };
-        self.services = Vec::from_iter(pick::with_dependencies(view, &self.services));
-        if self.dry_run {
-            return self.plan("start", |task| !task.task.is_alive(), output);
-        }
-        self.apply_action(&RunAction::Start).await?;
-        self.wait_for(goal, timeout, output, "cannot start all services")
-            .await
-    }
-
     /// Stops the services.
     pub async fn stop(&mut self, how: StopOptions, output: &dyn Report) -> Outcome {
         if self.report_if_empty(output) {
@@ -174,31 +202,6 @@ impl Target {
         }
         self.apply_action(&RunAction::Stop(how)).await?;
         self.wait_for(Goal::Stopped, None, output, "cannot stop all services")
-            .await
-    }
-
-    /// Restarts the services. Without `no_deps`, this includes their dependents with `restart: true`.
-    pub async fn restart(
-        &mut self,
-        how: StopOptions,
-        no_deps: bool,
-        output: &dyn Report,
-    ) -> Outcome {
-        if self.report_if_empty(output) {
-            return Ok(());
-        }
-        if self.dry_run {
-            return self.plan("restart", |_| true, output);
-        }
-        let action = match no_deps {
-            true => RunAction::RestartNoDeps(how),
-            false => RunAction::Restart(how),
-        };
-        self.apply_action(&action).await?;
-        if let Some(view) = self.watch.view().filter(|_| !no_deps) {
-            self.services = pick::with_restarting_dependents(view, &self.services);
-        }
-        self.wait_for(Goal::Running, None, output, "cannot restart all services")
             .await
     }
 
@@ -216,6 +219,7 @@ impl Target {
         if stops && !self.services.is_empty() {
             self.stop(StopOptions::default(), output).await?;
         }
+        self.split_partly_stopped();
         self.retain(|service| {
             !service.tasks.is_empty() && service.tasks.values().all(|t| !t.task.is_alive())
         });
@@ -225,6 +229,29 @@ impl Target {
             return Err(Failure::Exit(1));
         }
         self.remove_containers(output).await
+    }
+
+    /// Replaces the services of which only some containers run by their replicas.
+    fn split_partly_stopped(&mut self) {
+        let mut names = Vec::new();
+        for (name, service) in self.views() {
+            let alive = service.tasks.values().filter(|view| view.task.is_alive());
+            let alive = BTreeSet::from_iter(alive.map(|view| view.task.slot));
+            if alive.is_empty() || self.watch.replica(name).is_some() {
+                names.push(name.clone());
+                continue;
+            }
+            let slots = scope::slots(service);
+            // A replica that still waits for its first start is not stopped.
+            let has_ended = |slot: &u32| {
+                let mut tasks = service.tasks.values().map(|view| &view.task);
+                *service.run_of(*slot) != RunState::Started
+                    || tasks.any(|task| task.slot == *slot && task.final_exit().is_some())
+            };
+            let stopped = slots.difference(&alive).filter(|slot| has_ended(slot));
+            names.extend(stopped.map(|slot| pick::replica_name(name, *slot)));
+        }
+        self.services = self.watch.show_replicas(&names);
     }
 
     /// Stops the services and removes their containers.
@@ -308,8 +335,14 @@ impl Target {
     }
 }
 
-/// Sets the numbers of replicas, and waits until they run. As in docker compose, this also starts stopped services and
-/// their dependencies. Returns false and changes nothing if a service was never created.
+/// Returns the service of a replica that a watch shows as a service of its own. Other names stay as they are.
+fn service_of<'a>(watch: &'a StackWatch, name: &'a str) -> &'a str {
+    watch.replica(name).map_or(name, |(service, _)| service)
+}
+
+/// Sets the numbers of replicas of stored services, for callers without a file, and waits until they run. As in docker
+/// compose, this also starts stopped services and their dependencies. Returns false and changes nothing if a service was
+/// never created.
 pub async fn scale(
     client: &mut Client,
     stack: &Stack,

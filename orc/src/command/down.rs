@@ -2,9 +2,8 @@
 
 use crate::global::Global;
 use crate::output::Output;
-use crate::project::{self};
 use client::failure::Outcome;
-use client::ops::down::{Images, Options, down};
+use client::ops::down::{Images, Options, down_at, remove_orphans};
 use client::ops::grace;
 
 /// Flags of `orc down`.
@@ -16,13 +15,13 @@ pub(crate) struct Args {
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Accepted for compatibility; orphans are always removed
+    /// Remove services that are not in the file; without names, `down` always does
     #[arg(long)]
     remove_orphans: bool,
     /// Also remove the services' images
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Rmi>,
-    /// Services to remove; networks, volumes and other services stay [default: the whole stack]
+    /// Services to remove; networks, volumes and other services stay [default: all but disabled profiles]
     services: Vec<String>,
 }
 
@@ -37,7 +36,7 @@ enum Rmi {
 
 /// Removes the stack, or the containers of some of its services. Then calls the providers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let found = project::stack(global, output)?;
+    let scope = super::lifecycle::scope(global, output)?;
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,
@@ -48,5 +47,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         stop: grace(args.timeout),
         dry_run: global.dry_run,
     };
-    down(&global.dirs()?, found, &options, output).await
+    let site = global.site()?;
+    down_at(site, scope.clone(), &options, output).await?;
+    if args.remove_orphans && !args.services.is_empty() && !global.dry_run {
+        remove_orphans(site, &scope, &options.stop, output).await?;
+    }
+    Ok(())
 }

@@ -1,16 +1,18 @@
 //! `orc kill`: sends a signal to the main processes of services. A signal that stops a service also changes its desired
 //! state, so that the engine does not restart it.
 
+use clap::builder::FalseyValueParser;
 use client::cluster::view::{ServiceView, TaskView};
 use client::cluster::{RunAction, StopOptions};
 
 use super::lifecycle;
 use crate::global::Global;
 use crate::output::Output;
+use crate::project;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
-use client::ops::lifecycle::OneOffs;
+use client::ops::lifecycle::{OneOffs, Target};
 
 /// Flags of `orc kill`.
 #[derive(Debug, clap::Args)]
@@ -18,8 +20,8 @@ pub(crate) struct Args {
     /// Signal, as a name or number
     #[arg(short, long, value_name = "SIGNAL", default_value = "SIGKILL")]
     signal: String,
-    /// Accepted for compatibility; orphans are always included
-    #[arg(long)]
+    /// Include services that are not in the file, or whose profile is disabled
+    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true, value_parser = FalseyValueParser::new())]
     remove_orphans: bool,
     /// Services, or replicas such as `web-2` [default: all]
     services: Vec<String>,
@@ -35,7 +37,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         Failure::new(format!("`{}` is not a signal", args.signal))
             .hint("signals have names like SIGHUP or HUP, or numbers from 1 to 64")
     })?;
-    let mut target = lifecycle::find(&args.services, OneOffs::Included, global, output).await?;
+    let scope = match args.remove_orphans {
+        true => project::stack(global, output)?.into(),
+        false => lifecycle::scope(global, output)?,
+    };
+    let (site, names) = (global.site()?, &args.services);
+    let mut target = Target::find_at(site, scope, names, OneOffs::Included, global.dry_run).await?;
     if global.dry_run {
         return target.plan("kill", |task| task.task.is_alive(), output);
     }

@@ -10,6 +10,7 @@ use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::ops::grace;
 use client::ops::lifecycle::{OneOffs, Target};
+use client::ops::scope::Scope;
 
 /// Flags of `orc start`.
 #[derive(Debug, clap::Args)]
@@ -63,6 +64,12 @@ pub(crate) struct RmArgs {
     services: Vec<String>,
 }
 
+/// Returns the stack that a command refers to, with the services that its file enables.
+pub(super) fn scope(global: &Global, output: &Output) -> Outcome<Scope> {
+    let stack = project::stack(global, output)?;
+    Ok(Scope::new(stack, &project::request(global, &[])?))
+}
+
 /// Returns the services that a command names.
 pub(super) async fn find(
     names: &[String],
@@ -70,8 +77,8 @@ pub(super) async fn find(
     global: &Global,
     output: &Output,
 ) -> Outcome<Target> {
-    let stack = project::stack(global, output)?;
-    Target::find(&global.dirs()?, stack, names, one_offs, global.dry_run).await
+    let scope = scope(global, output)?;
+    Target::find_at(global.site()?, scope, names, one_offs, global.dry_run).await
 }
 
 /// Starts services and their dependencies.

@@ -4,9 +4,9 @@ use super::up::{self, parse_scale};
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::failure::Outcome;
 use client::ops::lifecycle::scale;
+use client::ops::scope::Scope;
 
 /// Flags of `orc scale`.
 #[derive(Debug, clap::Args)]
@@ -19,14 +19,34 @@ pub(crate) struct Args {
     services: Vec<(String, u32)>,
 }
 
-/// Sets the numbers and waits until the replicas run.
+/// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
-    if !global.dry_run && scale(&mut client, &stack, &args.services, args.no_deps, output).await? {
+    let scope = Scope::with_file(stack.clone(), &project::request(global, &[])?);
+    let mut client = global.connect().await?;
+    let view = client.stack(&stack.name).await?;
+    let names = Vec::from_iter(args.services.iter().map(|(name, _)| name.clone()));
+    // If only its name selects the stack, the file in this directory may be that of another one.
+    let is_own_file =
+        stack.volumes.is_some() || view.as_ref().is_some_and(|view| scope.is_source_of(view));
+    let follows_file = is_own_file
+        && names
+            .iter()
+            .all(|name| scope.stack().declared.contains(name))
+        && client.followed(&stack.name).await.is_none();
+    // Only the file knows services that were never started, and only `up` can print a plan.
+    if !follows_file
+        && !global.dry_run
+        && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
+    {
         return Ok(());
     }
-    // Only the file knows services that were never started, and only `up` can print a plan.
-    let args = up::Args::of_scale(args.services.clone(), args.no_deps);
-    up::run(&args, global, output).await
+    let others = view.map(|view| scope.sizes_of_dependencies(&view, &names));
+    let sizes = [args.services.clone(), others.unwrap_or_default()].concat();
+    up::run(
+        &up::Args::of_scale(names, sizes, args.no_deps),
+        global,
+        output,
+    )
+    .await
 }

@@ -112,7 +112,10 @@ pub(super) async fn warn_of_volumes(
         .values()
         .filter(|spec| !spec.compose.external && spec.compose.driver_opts.is_empty())
         .peekable();
-    let Some(daemon) = own.peek().and_then(|_| Daemon::find(&client.dirs)) else {
+    let Some(daemon) = own
+        .peek()
+        .and_then(|_| client.site().dirs().and_then(Daemon::find))
+    else {
         return Ok(());
     };
     let (api, known) = (

@@ -59,19 +59,7 @@ pub async fn remove(
     {
         return Ok(());
     }
-    let spec = StackSpec {
-        name: view.name.clone(),
-        services: Default::default(),
-        networks: Default::default(),
-        volumes: Default::default(),
-    };
-    let named = loaded.named.clone();
-    let put = ApplyStack {
-        partial: true,
-        declared_services: named,
-        remove_orphans: true,
-        ..ApplyStack::new(spec)
-    };
+    let put = request_without(view, |name| !loaded.named.contains(name));
     let version = client.apply(&put, false).await?.version;
     watch.wait_for_version(version).await?;
     let condition = WaitCondition {
@@ -79,6 +67,22 @@ pub async fn remove(
         ..WaitCondition::new([], Goal::Started)
     };
     wait::until_converged(watch, &condition, output, "cannot remove the orphans").await
+}
+
+/// Returns a request that removes some services of a stack, and changes nothing else.
+pub(crate) fn request_without(view: &StackView, goes: impl Fn(&str) -> bool) -> ApplyStack {
+    let spec = StackSpec {
+        name: view.name.clone(),
+        services: Default::default(),
+        networks: Default::default(),
+        volumes: Default::default(),
+    };
+    let staying = view.services.keys().filter(|name| !goes(name)).cloned();
+    ApplyStack {
+        declared_services: staying.collect(),
+        remove_orphans: true,
+        ..ApplyStack::new(spec)
+    }
 }
 
 fn warning(view: &StackView, now: Timestamp) -> Option<String> {

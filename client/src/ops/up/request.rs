@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::view::TaskView;
 use cluster::{ApplyStack, RevisionOrigin, StopOptions};
-use compose_spec::{LoadRequest, Loaded, Target};
+use compose_spec::{LoadRequest, Loaded};
 
 use super::{guarded, selected_services};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::files::DiskFiles;
+use crate::nodes::Nodes;
 use crate::ops::images::ImageOptions;
-use crate::project;
+use crate::ops::transfer;
 use crate::provider::{ProviderVariables, Providers};
 use crate::report::Report;
 use crate::stack_request::StackRequest;
+use crate::{Site, pick, project};
 
 /// The options of `up`. Each has the meaning of the flag of `orc up` with its name.
 #[derive(Clone, Debug, Default)]
@@ -52,21 +55,111 @@ impl Options {
     }
 }
 
-/// Loads the files and builds the request. Providers run first, because services that depend on them receive their
-/// variables. A dry run does not call them.
-/// `check` can refuse the names of the loaded services before that.
+impl super::Up {
+    /// Fails if a request would leave a paused container in a service that it starts.
+    pub fn refuse_paused(&self, put: &ApplyStack) -> Outcome {
+        let Some(view) = self.watch.view().filter(|_| !put.no_start) else {
+            return Ok(());
+        };
+        for (name, spec) in put
+            .spec
+            .services
+            .iter()
+            .filter(|(name, _)| put.selects(name))
+        {
+            let size = put.scale.get(name).copied();
+            let stays = |view: &TaskView| {
+                let is_same =
+                    view.task.spec.hash == spec.hash && !put.force_recreate.contains(name);
+                let has_slot =
+                    spec.is_global() || view.task.slot <= size.unwrap_or(spec.replicas());
+                put.no_recreate || is_same && has_slot
+            };
+            let tasks = view.services.get(name).into_iter();
+            let mut tasks = tasks.flat_map(|service| service.tasks.values());
+            if tasks.any(|view| pick::is_paused(view) && stays(view)) {
+                pick::refuse_paused(view, name)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Pulls the missing images of the running services that `create` replaces. Their containers end before the new ones
+    /// are prepared, so a wrong name must fail first.
+    pub async fn pull_for_create(&mut self, put: &ApplyStack, output: &dyn Report) -> Outcome {
+        let Some(view) = self
+            .watch
+            .view()
+            .filter(|_| put.no_start && !put.no_recreate)
+        else {
+            return Ok(());
+        };
+        let mut missing = BTreeSet::new();
+        for (name, spec) in put
+            .spec
+            .services
+            .iter()
+            .filter(|(name, _)| put.selects(name))
+        {
+            let (old, new) = (view.services.get(name), &spec.compose);
+            let is_replaced = old.is_some_and(|old| {
+                old.spec.compose.image != new.image
+                    && old.tasks.values().any(|view| view.task.is_alive())
+            });
+            if let Some(image) = new
+                .image
+                .clone()
+                .filter(|_| is_replaced && spec.image_id.is_none())
+                && self.client.images(Some(image.clone())).await?.is_empty()
+            {
+                if new.pull_policy.as_deref() == Some("never") {
+                    return Err(Failure::new(format!(
+                        "cannot create `{name}`: image `{image}` is missing"
+                    ))
+                    .hint(format!("run `orc pull {name}`; nothing was changed")));
+                }
+                missing.insert(image);
+            }
+        }
+        match missing.is_empty() {
+            true => Ok(()),
+            false => {
+                transfer::pull(
+                    &Nodes::local(&self.client),
+                    &Vec::from_iter(missing),
+                    false,
+                    output,
+                )
+                .await
+            }
+        }
+    }
+}
+
+/// For programs written against 0.2; see [`load_at`].
 pub async fn load(
     to_load: &LoadRequest,
     options: &Options,
     check: impl FnOnce(&BTreeSet<String>) -> Outcome,
     output: &dyn Report,
 ) -> Outcome<(StackRequest, Loaded)> {
-    let on_cluster = to_load.target == Target::Cluster;
-    let (loaded, findings) =
-        project::load_runnable(to_load, &DiskFiles::new(to_load), &[], output)?;
+    load_at(&Site::of_request(to_load), to_load, options, check, output).await
+}
+
+/// Loads the files and builds the request. Providers run first, because services that depend on them receive their
+/// variables. A dry run does not call them.
+/// `check` can refuse the names of the loaded services before that.
+pub async fn load_at(
+    site: &Site,
+    to_load: &LoadRequest,
+    options: &Options,
+    check: impl FnOnce(&BTreeSet<String>) -> Outcome,
+    output: &dyn Report,
+) -> Outcome<(StackRequest, Loaded)> {
+    let (loaded, findings) = site.load_runnable(to_load, &DiskFiles::new(to_load), &[], output)?;
     let services = project::project(&loaded)?.services.keys();
     check(&services.cloned().collect())?;
-    let request = build_request(options, &loaded, &ProviderVariables::default(), on_cluster)?;
+    let request = build_request(site, options, &loaded, &ProviderVariables::default())?;
     project::refuse_errors(&findings)?;
     let providers = Providers::of(&loaded);
     if providers.is_empty() {
@@ -77,15 +170,15 @@ pub async fn load(
         return Ok((request, loaded));
     }
     // This is needed with `--no-deps`, too: without the variables, the services would seem changed.
-    let request = build_request(options, &loaded, &providers.up(output).await?, on_cluster)?;
+    let request = build_request(site, options, &loaded, &providers.up(output).await?)?;
     Ok((request, loaded))
 }
 
 fn build_request(
+    site: &Site,
     options: &Options,
     loaded: &Loaded,
     provided: &ProviderVariables,
-    on_cluster: bool,
 ) -> Outcome<StackRequest> {
     let mut project = project::project(loaded)?.clone();
     provided.add_to_project(&mut project);
@@ -109,7 +202,7 @@ fn build_request(
                 .for_each(|service| service.depends_on.clear());
         }
     }
-    let mut request = StackRequest::new(loaded, &project, &DiskFiles::default())?;
+    let mut request = StackRequest::new_at(site, loaded, &project, &DiskFiles::default())?;
     let services = match (options.services.is_empty(), options.no_deps) {
         (true, _) => Vec::new(),
         (false, true) => options
@@ -132,7 +225,7 @@ fn build_request(
             false => BTreeSet::new(),
         },
         renew_volumes: options.renew_anon_volumes,
-        note: crate::history::note(RevisionOrigin::Up, options.message.as_deref()),
+        note: site.note(RevisionOrigin::Up, options.message.as_deref()),
         rollout: options
             .rollback
             .then(|| guarded::policy(options.wait_timeout)),
@@ -141,6 +234,6 @@ fn build_request(
         ..request.put
     };
     request.put.force_recreate = options.forced(&selected_services(&request.put));
-    request.check(on_cluster)?;
+    request.check(site.is_node())?;
     Ok(request)
 }

@@ -80,7 +80,7 @@ pub async fn warn_of_ports<'a>(
 ) -> Outcome {
     let services = views.into_iter().flat_map(|view| view.services.values());
     let ports: Vec<PublishedPort> = services.flat_map(|service| service.ports.clone()).collect();
-    if !ports.is_empty() && client.dirs.is_node() {
+    if !ports.is_empty() && client.site().is_node() {
         let problems = port_problems(&client.cluster().await?, &ports);
         problems.iter().for_each(|problem| output.warning(problem));
     }

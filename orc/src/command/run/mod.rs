@@ -4,13 +4,14 @@
 //! no matter how soon the command exits.
 
 mod one_off;
+mod prepare;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::ArgAction::Set;
 use clap::builder::FalseyValueParser;
-use compose_spec::{Condition, Dependency, Loaded};
+use compose_spec::Loaded;
 
 use self::one_off::OneOff;
 use super::build::BuildFlags;
@@ -21,15 +22,14 @@ use crate::project;
 use crate::terminal;
 use client::Client;
 use client::cluster::ServiceSpec;
-use client::convergence::Goal;
 use client::exec_session;
 use client::failure::{Context, Failure, Outcome};
-use client::one_off::{FilesWithOverrides, RunOverrides, build_request, of_running, variables};
+use client::one_off::{
+    FilesWithOverrides, RunOverrides, build_request_at, of_running_at, variables,
+};
 use client::ops::images::NeededImages;
 use client::ops::up;
-use client::ops::wait::{self, WaitCondition};
 use client::provider::{ProviderVariables, Providers};
-use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 
 /// Flags of `orc run`.
@@ -144,16 +144,17 @@ pub(crate) async fn shell(
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let quiet = Output::new(crate::output::ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
-    let to_load = project::runnable_request(global, std::slice::from_ref(&args.service))?;
+    let site = global.site()?;
+    let to_load = project::request(global, std::slice::from_ref(&args.service))?;
     let mut overrides = overrides(args);
     let from_files = variables(&args.env_from_file, &to_load, output)?;
     overrides.env.splice(..0, from_files);
     if let Some((one_off, running)) = followed(args, global).await? {
-        let spec = of_running(&running, &to_load, &args.service, &overrides, output)?;
+        let spec = of_running_at(site, &running, &to_load, &args.service, &overrides, output)?;
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
-    let (mut loaded, findings) = project::load_runnable(&to_load, &files, &[], output)?;
+    let (mut loaded, findings) = site.load_runnable(&to_load, &files, &[], output)?;
     project::refuse_errors(&findings)?;
     let provided = Providers::of(&loaded).up(output).await?;
     loaded
@@ -161,9 +162,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .iter_mut()
         .for_each(|project| provided.add_to_project(project));
     overrides.provider_variables = provided;
-    let (spec, request) =
-        build_request(&to_load, &loaded, &args.service, &overrides, &files, output)?;
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let (spec, request) = build_request_at(
+        site,
+        (&to_load, &loaded),
+        &args.service,
+        &overrides,
+        &files,
+        output,
+    )?;
+    let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
     build_images(args, &loaded, &mut client, output).await?;
     let stack = project::project(&loaded)?.name.clone();
@@ -171,9 +178,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if args.remove_orphans {
         up::remove_orphans(&loaded, &mut client, &mut watch, output).await?;
     }
-    prepare(args, &loaded, &files, &mut client, &mut watch, output).await?;
-
     request.upload_blobs(&mut client).await?;
+    prepare::stack(args, &loaded, &files, request, &client, output).await?;
     let one_off = OneOff::new(client, watch, stack, &args.service)?;
     start(one_off, &spec, &overrides, args, global, output).await
 }
@@ -184,7 +190,7 @@ async fn followed(args: &Args, global: &Global) -> Outcome<Option<(OneOff, Arc<S
     else {
         return Ok(None);
     };
-    let mut client = Client::connect(&global.dirs()?).await?;
+    let mut client = global.connect().await?;
     if client.followed(name).await.is_none() {
         return Ok(None);
     }
@@ -294,84 +300,5 @@ fn overrides(args: &Args) -> RunOverrides {
         use_aliases: args.use_aliases,
         auto_remove: args.rm,
         provider_variables: ProviderVariables::default(),
-    }
-}
-
-/// Creates the stack if needed, and starts the dependencies of the service. The service itself does not change.
-async fn prepare(
-    args: &Args,
-    loaded: &Loaded,
-    files: &FilesWithOverrides,
-    client: &mut Client,
-    watch: &mut StackWatch,
-    output: &Output,
-) -> Outcome {
-    let project = project::project(loaded)?;
-    let exists = |name: &str| {
-        watch
-            .view()
-            .is_some_and(|view| view.services.contains_key(name))
-    };
-    let mut request = StackRequest::new(loaded, project, files)?;
-    request.put.partial = true;
-    let needed = |name: &String| *name != args.service && !args.no_deps;
-    request.put.services = request
-        .put
-        .spec
-        .services
-        .keys()
-        .filter(|name| needed(name))
-        .cloned()
-        .collect();
-    if !exists(&args.service) {
-        request.put.services.push(args.service.clone());
-        request.put.scale.insert(args.service.clone(), 0);
-    }
-    request.upload_blobs(client).await?;
-    request.warn_of_shared(client, output).await?;
-    // The dependencies in a followed stack run as its commit says.
-    if request.put.services.is_empty() || client.refuse_followed(&project.name).await.is_err() {
-        return Ok(());
-    }
-    request.check_ports(client, output).await?;
-    let version = client.apply(&request.put, false).await?.version;
-    watch.wait_for_version(version).await?;
-    let own = project
-        .services
-        .get(&args.service)
-        .map(|service| &service.depends_on);
-    let goal = |name: &String| required_goal(own.and_then(|own| own.get(name)));
-    let doing = format!("cannot start the dependencies of `{}`", args.service);
-    for each in [Goal::Started, Goal::Healthy, Goal::Completed] {
-        let names = request
-            .put
-            .services
-            .iter()
-            .filter(|name| **name != args.service);
-        let names: Vec<String> = names
-            .filter(|name| goal(name) == Some(each))
-            .cloned()
-            .collect();
-        if !names.is_empty() {
-            wait::until_converged(watch, &WaitCondition::new(names, each), output, &doing).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the state that a dependency must reach before the command runs; `None` for optional dependencies. Indirect
-/// dependencies have no entry of their own, and must be started.
-fn required_goal(dependency: Option<&Dependency>) -> Option<Goal> {
-    match dependency {
-        Some(dependency) if !dependency.required => None,
-        Some(Dependency {
-            condition: Condition::Healthy,
-            ..
-        }) => Some(Goal::Healthy),
-        Some(Dependency {
-            condition: Condition::CompletedSuccessfully,
-            ..
-        }) => Some(Goal::Completed),
-        _ => Some(Goal::Started),
     }
 }

@@ -161,9 +161,7 @@ impl OneOff {
 
     /// Tells the engine that this program no longer holds the container. After a crash, only the new engine can remove it.
     pub(super) async fn release(&mut self, global: &Global) {
-        if let Ok(dirs) = global.dirs()
-            && let Ok(mut client) = Client::connect(&dirs).await
-        {
+        if let Ok(mut client) = global.connect().await {
             // If this fails, `orc down` removes the container.
             let _ = client.hold_one_off(&self.stack, &self.name).await;
         }

@@ -163,8 +163,11 @@ impl From<CreateArgs> for Args {
 
 impl Args {
     /// Returns the flags of an `orc up` that sets the number of replicas of some services.
-    pub(crate) fn of_scale(scale: Vec<(String, u32)>, no_deps: bool) -> Self {
-        let services = scale.iter().map(|(name, _)| name.clone()).collect();
+    pub(crate) fn of_scale(
+        services: Vec<String>,
+        scale: Vec<(String, u32)>,
+        no_deps: bool,
+    ) -> Self {
         Self {
             detach: true,
             scale,

@@ -45,11 +45,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if watched.as_ref().is_some_and(Watched::builds) {
         options.images.build = BuildPolicy::Always;
     }
-    let mut up = Up::prepare(&global.dirs()?, &mut request, &loaded, &options, output).await?;
+    let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
     if global.dry_run {
         output.data(plan::text(&up.client.apply(&request.put, true).await?));
         return Ok(());
     }
+    up.refuse_paused(&request.put)?;
+    up.pull_for_create(&request.put, output).await?;
     let since_ms = client::now_ms();
     up.apply(&request, output).await?;
     let condition = up.condition(&request.put, &options);
@@ -65,7 +67,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return attached.await;
     };
     let (to_load, options) = (
-        project::runnable_request(global, &args.services)?,
+        project::request(global, &args.services)?,
         develop::Options {
             up: options,
             prune: true,
@@ -119,8 +121,15 @@ async fn load(
     global: &Global,
     output: &Output,
 ) -> Outcome<(StackRequest, Loaded)> {
-    let to_load = project::runnable_request(global, &args.services)?;
-    up::load(&to_load, options, |services| args.check(services), output).await
+    let to_load = project::request(global, &args.services)?;
+    up::load_at(
+        global.site()?,
+        &to_load,
+        options,
+        |services| args.check(services),
+        output,
+    )
+    .await
 }
 
 /// Returns whose logs to show, and when to stop.

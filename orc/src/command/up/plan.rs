@@ -59,7 +59,7 @@ pub(crate) async fn plan(args: PlanArgs, global: &Global, output: &Output) -> Ou
     let mut options = args.options(true);
     options.images.build = BuildPolicy::Never;
     let (mut request, loaded) = load(&args, &options, global, output).await?;
-    let mut up = Up::prepare(&global.dirs()?, &mut request, &loaded, &options, output).await?;
+    let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
     let reply = up.client.apply(&request.put, true).await?;
     match format {
         Format::Table => output.data(text(&reply)),

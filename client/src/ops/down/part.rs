@@ -1,0 +1,169 @@
+//! Removes a part of a stack: all but its disabled profiles, or only its orphans.
+
+use std::collections::BTreeSet;
+
+use cluster::view::{ServiceView, StackView};
+use cluster::{
+    ApplyStack, ResourceAction, RevisionOrigin, RunAction, StackName, StopOptions, VolumeName,
+};
+
+use super::{Options, STALL, check_nodes, finish, show, volumes_to_remove};
+use crate::failure::{Failure, Outcome};
+use crate::ops::scope::{Scope, declared_name, has_containers};
+use crate::ops::{up, wait};
+use crate::report::Report;
+use crate::watch::StackWatch;
+use crate::{Client, Site};
+
+/// Returns the stored services that `down` keeps: those of disabled profiles with containers, and their one-offs that run.
+pub(super) fn kept(scope: &Scope, view: Option<&StackView>) -> BTreeSet<String> {
+    let stays = |service: &ServiceView| {
+        let runs = service.tasks.values().any(|view| view.task.is_alive());
+        has_containers(service) && (runs || service.spec.one_off.is_none())
+    };
+    let services = view.into_iter().flat_map(|view| &view.services);
+    services
+        .filter(|(name, service)| scope.is_disabled(declared_name(name, service)) && stays(service))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+/// Returns a stack without some services and their networks.
+pub(super) fn without(view: &StackView, kept: &BTreeSet<String>) -> StackView {
+    let mut rest = view.clone();
+    for service in kept.iter().filter_map(|name| rest.services.remove(name)) {
+        rest.networks
+            .retain(|name, _| !service.spec.networks.contains_key(name));
+    }
+    rest
+}
+
+/// Removes everything of a stack except what [`kept`] returns.
+pub(super) async fn remove(
+    options: &Options,
+    scope: &Scope,
+    mut client: Client,
+    mut watch: StackWatch,
+    output: &dyn Report,
+) -> Outcome {
+    let kept = kept(scope, watch.view());
+    let removed = remove_services(&kept, &options.stop, &mut client, &mut watch, output).await?;
+    let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
+    remove_volumes(&volumes, &mut client, output).await?;
+    finish(removed.as_ref(), options, &mut client, output).await;
+    output.note(&format!(
+        "kept `{}` of disabled profiles; `orc --profile '*' down` removes everything",
+        Vec::from_iter(kept).join("`, `")
+    ));
+    Ok(())
+}
+
+/// Removes the services that the file no longer has.
+pub async fn remove_orphans(
+    site: &Site,
+    scope: &Scope,
+    how: &StopOptions,
+    output: &dyn Report,
+) -> Outcome {
+    let mut client = site.connect().await?;
+    let mut watch = StackWatch::open(&mut client, &scope.stack.name).await?;
+    let services = watch.view().into_iter().flat_map(|view| &view.services);
+    let (kept, orphans): (Vec<_>, Vec<_>) = services.partition(|(name, service)| {
+        service.spec.one_off.is_some() || scope.includes(name) || scope.is_disabled(name)
+    });
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    let kept = kept.into_iter().map(|(name, _)| name.clone()).collect();
+    remove_services(&kept, how, &mut client, &mut watch, output)
+        .await
+        .map(drop)
+}
+
+/// Removes all but the kept services, and the networks that these do not use. Returns the removed part.
+async fn remove_services(
+    kept: &BTreeSet<String>,
+    how: &StopOptions,
+    client: &mut Client,
+    watch: &mut StackWatch,
+    output: &dyn Report,
+) -> Outcome<Option<StackView>> {
+    let Some(view) = watch.view() else {
+        return Ok(None);
+    };
+    let (removed, stack) = (without(view, kept), view.name.0.clone());
+    let put = ApplyStack {
+        stop_options: how.clone(),
+        note: client.site().note(RevisionOrigin::Up, Some("down")),
+        ..up::request_without(view, |name| !kept.contains(name))
+    };
+    let mut version = client.apply(&put, false).await?.version;
+    let one_offs = removed
+        .services
+        .iter()
+        .filter(|(_, service)| service.spec.one_off.is_some());
+    for (name, _) in one_offs {
+        // A container of `run --rm` can end by itself at any time.
+        let (names, action) = (std::slice::from_ref(name), RunAction::Remove(how.clone()));
+        version = client
+            .set_run(&stack, names, &action)
+            .await
+            .unwrap_or(version);
+    }
+    watch.wait_for_version(version).await?;
+    let mut renderer = output.progress();
+    let result = loop {
+        show(Some(&removed), &[], watch.view(), renderer.as_mut());
+        let Some(view) = watch.view() else {
+            break Ok(());
+        };
+        let left = view
+            .services
+            .iter()
+            .filter(|(name, _)| removed.services.contains_key(*name));
+        if let Some((name, _)) = left.clone().find(|(_, service)| !service.removing) {
+            break Err(Failure::new(format!(
+                "service `{name}` was started again by another command"
+            )));
+        }
+        if left.count() == 0 && !has_leaving_network(view, client).await? {
+            break Ok(());
+        }
+        wait::changed(watch, renderer.as_mut()).await?;
+    };
+    renderer.finish();
+    result.map(|()| Some(removed))
+}
+
+/// Returns whether a network of a stack is about to disappear. It stays as long as another stack uses it.
+async fn has_leaving_network(view: &StackView, client: &mut Client) -> Outcome<bool> {
+    let networks = client.resources().await?.networks;
+    let mut unused = networks.iter().filter(|found| found.users.is_empty());
+    Ok(unused.any(|found| found.network.stack == view.name && found.network.removing))
+}
+
+async fn remove_volumes(names: &[VolumeName], client: &mut Client, output: &dyn Report) -> Outcome {
+    // A volume that is removed by itself moves to this stack first.
+    let mut watch = StackWatch::open(client, &StackName::standalone().0).await?;
+    for name in names {
+        let (action, doing) = (
+            ResourceAction::RemoveVolume(name.clone()),
+            format!("cannot remove volume `{name}`"),
+        );
+        let version = client.set_resource(&action, &doing).await?;
+        watch.wait_for_version(version).await?;
+    }
+    while watch
+        .view()
+        .is_some_and(|view| names.iter().any(|name| view.volumes.contains_key(name)))
+    {
+        match tokio::time::timeout(STALL, watch.changed()).await {
+            Ok(changed) => changed?,
+            Err(_) => check_nodes(client, watch.view()).await?,
+        }
+    }
+    let mut renderer = output.progress();
+    show(None, names, None, renderer.as_mut());
+    renderer.finish();
+    Ok(())
+}
