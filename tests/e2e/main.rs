@@ -5,9 +5,11 @@
 extern crate skip;
 
 mod addresses;
+mod any_order;
 mod attributes;
 mod audit;
 mod building;
+mod checking;
 mod cluster;
 mod commands;
 mod confinement;
@@ -44,6 +46,7 @@ mod programs;
 mod providers;
 mod pulling;
 mod pushing;
+mod readme;
 mod remote;
 mod replacement;
 mod resources;
@@ -60,4 +63,5 @@ mod up;
 mod updates;
 mod upgrade;
 mod waiting;
+mod walk;
 mod watching;

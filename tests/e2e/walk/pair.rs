@@ -1,0 +1,364 @@
+//! Runs a step on both sides and compares them.
+//!
+//! Where orc differs on purpose, further commands bring one side to the result that the manual promises. So both stay
+//! comparable, and the promise is checked, too.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::side::{Container, Side, State};
+use super::steps::{Command, File, IMAGE, Link, SERVICES, Step};
+use crate::support::{Machine, Outcome, eventually_some, tools};
+
+/// Both programs can exit a moment before their API shows the result.
+const DELAY: Duration = Duration::from_secs(4);
+
+/// Checks that the table of differences in the manual has a row with this phrase, and a reason in it.
+pub(super) fn tolerate(phrase: &str) {
+    let manual = include_str!("../../../docs/from-compose.md");
+    let is_explained = |row: &str| match Vec::from_iter(row.split('|')).as_slice() {
+        ["", orc, _compose, reason, ""] => orc.contains(phrase) && !reason.trim().is_empty(),
+        _ => false,
+    };
+    assert!(
+        manual.lines().any(is_explained),
+        "docs/from-compose.md does not explain: {phrase}"
+    );
+}
+
+pub(super) struct Pair<'a> {
+    orc: Side<'a>,
+    docker: Side<'a>,
+    file: File,
+    /// The states of orc and of Docker after the last step.
+    before: [State; 2],
+    /// The services that had `restart: true` when they were last applied.
+    restarts: [bool; 3],
+    /// The replicas that were removed without their anonymous volume, and have not run since.
+    vacated: BTreeSet<String>,
+}
+
+impl<'a> Pair<'a> {
+    /// Gives both machines an image with this host's `sh` and `sleep`.
+    pub(super) fn new(orc: &'a Machine, docker: &'a Machine) -> Self {
+        let archive = docker.work().join("image.tar").display().to_string();
+        docker
+            .with_tools(&format!(
+                "mkdir -p root/data; cp -L --parents /bin/sh /bin/sleep $(ldd /bin/sh /bin/sleep | grep -o '/[^ ]* ') root
+                 tar -c -C root . | docker import - {IMAGE}; docker save -o {archive} {IMAGE}"
+            ))
+            .ok();
+        orc.orc(&["image", "load", "-i", &archive]).ok();
+        let host = orc.docker("echo $DOCKER_HOST");
+        let socket = host.ok().trim_start_matches("unix://");
+        Self {
+            orc: Side::new(orc, orc.orc_path().into(), socket),
+            docker: Side::new(docker, tools().join("docker-compose"), "/run/docker.sock"),
+            file: File::new(),
+            before: Default::default(),
+            restarts: Default::default(),
+            vacated: BTreeSet::new(),
+        }
+    }
+
+    /// Removes all containers and volumes, and restores the first file.
+    pub(super) fn reset(&mut self) {
+        self.orc.run("-p work down -v").ok();
+        let state = self.docker.state();
+        self.docker.each("remove", &state.names(|_| true));
+        for name in state.volumes.keys() {
+            self.docker.ask(&format!("DELETE /volumes/{name}"));
+        }
+        (self.file, self.before, self.restarts) = (File::new(), Default::default(), [false; 3]);
+        self.vacated.clear();
+        self.write_file();
+    }
+
+    fn write_file(&self) {
+        self.orc.machine.compose(&self.file.text(""));
+        // Docker takes longer to connect a container than for all the rest.
+        self.docker
+            .machine
+            .compose(&self.file.text("    network_mode: none\n"));
+    }
+
+    /// Takes steps from the beginning. Returns the index of the first one with a difference, and that difference.
+    pub(super) fn walk(&mut self, steps: &[Step]) -> Result<(), (usize, String)> {
+        self.reset();
+        for (number, step) in steps.iter().enumerate() {
+            match step {
+                Step::Edit(index, edit) => {
+                    self.file.edit(*index, *edit);
+                    self.write_file();
+                }
+                // Shrinking can drop the edit that has brought a service back.
+                Step::Run(command)
+                    if command.names.iter().any(|at| !self.file.0[*at].is_present) => {}
+                Step::Run(command) => self.step(command.clone()).map_err(|text| (number, text))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, mut command: Command) -> Result<(), String> {
+        self.adapt_flags(&mut command);
+        let mut outcomes = self.run(&command);
+        let mut report = format!("{}\n{}", outcomes[0], outcomes[1]);
+        if outcomes[1]
+            .stderr
+            .contains("cannot start a paused container")
+        {
+            tolerate("refuse a paused container before they change anything");
+            let is_refused = outcomes[0].code == 1 && outcomes[0].stderr.contains("orc unpause");
+            if is_refused == command.only_creates() {
+                return Err(format!(
+                    "a paused container was treated differently\n{report}"
+                ));
+            }
+            self.orc.run("-p work unpause");
+            self.docker
+                .each("unpause", &self.docker.state().names(is_paused));
+            outcomes = self.run(&command);
+            report += &format!("\nafter `unpause`:\n{}\n{}", outcomes[0], outcomes[1]);
+        }
+        let succeeds = outcomes[1].code == 0 && !self.starts_nothing(&command);
+        if (outcomes[0].code == 0) != succeeds || outcomes[0].code == 124 {
+            return Err(format!("only one side succeeds\n{report}"));
+        }
+        // A mistake in the file would make all steps fail on both sides, and prove nothing.
+        if !succeeds && command.verb != "start" && !outcomes[1].stderr.contains("already in use") {
+            return Err(format!("both sides fail\n{report}"));
+        }
+        self.remove_exited_one_offs(&command);
+        self.restart_dependents(&command);
+        self.compare(&command)
+            .map_err(|text| format!("{text}\n{report}"))
+    }
+
+    /// Avoids the uses of two flags with which only Docker Compose would remove containers.
+    fn adapt_flags(&self, command: &mut Command) {
+        if command.has("-V") {
+            tolerate("`up -V` renews only");
+            command.flags.push("--force-recreate".to_owned());
+        }
+        let size = |index: usize| {
+            let prefix = format!("--scale={}=", SERVICES[index]);
+            let given = command
+                .flags
+                .iter()
+                .find_map(|flag| flag.strip_prefix(&prefix)?.parse().ok());
+            (given.unwrap_or(self.file.0[index].scale), given.is_some())
+        };
+        let differs = |index: usize| {
+            let (existing, (size, is_given)) = (self.before[1].replicas(index), size(index));
+            let is_outdated = existing
+                .iter()
+                .any(|it| it.config != self.file.0[index].config());
+            existing.len() > size && !is_given || existing.len() < size && is_outdated
+        };
+        if command.has("--no-recreate") && self.file.needed(command).into_iter().any(differs) {
+            tolerate("`--no-recreate` removes no replica");
+            command.flags.retain(|flag| flag != "--no-recreate");
+        }
+        // Without names, there is no dependency to leave out.
+        let has_names = !command.names.is_empty();
+        command
+            .flags
+            .retain(|flag| has_names || flag != "--no-deps");
+    }
+
+    fn starts_nothing(&self, command: &Command) -> bool {
+        let mut meant = self.file.meant(command).into_iter();
+        command.verb == "start" && meant.all(|index| self.before[1].replicas(index).is_empty())
+    }
+
+    fn run(&self, command: &Command) -> [Outcome; 2] {
+        let line = command.to_string();
+        let orc = &self.orc;
+        std::thread::scope(|threads| {
+            let own = threads.spawn(|| orc.run(&line));
+            let other = self.run_compose(command.clone());
+            [own.join().expect("orc runs"), other]
+        })
+    }
+
+    /// Runs the commands that do in Docker what this one should do in orc.
+    fn run_compose(&self, mut command: Command) -> Outcome {
+        let (docker, before) = (&self.docker, &self.before[1]);
+        let meant = self.file.meant(&command);
+        let one_offs = before.names(|it| it.is_one_off && meant.contains(&it.service));
+        match command.verb {
+            "start" if self.starts_nothing(&command) => {
+                tolerate("`start` fails if none");
+                command.verb = "ps";
+            }
+            "stop" => {
+                tolerate("`stop` and `down SERVICE` also end");
+                docker.each("stop", &one_offs);
+            }
+            "down" if command.names.is_empty() => {
+                tolerate("`down` always removes orphans");
+                command.flags.push("--remove-orphans".to_owned());
+                let is_of_orphan =
+                    |it: &Container| it.is_one_off && !self.file.0[it.service].is_present;
+                docker.each("remove", &before.names(is_of_orphan));
+            }
+            "down" => {
+                docker.each("remove", &one_offs);
+                if command.has("-v") {
+                    tolerate("`down -v SERVICE` deletes only anonymous volumes");
+                    docker.run(&format!("rm -sfv {}", SERVICES[command.names[0]]));
+                    command.flags.retain(|flag| flag != "-v");
+                }
+            }
+            "scale" => {
+                tolerate("`scale` keeps the number of replicas of dependencies");
+                for index in self.file.needed(&command) {
+                    let size = before.replicas(index).len();
+                    if size > 0 && !meant.contains(&index) {
+                        command.tail += &format!(" {}={size}", SERVICES[index]);
+                    }
+                }
+            }
+            "pause" | "unpause" => {
+                tolerate("`pause` and `unpause` skip");
+                let pauses = command.verb == "pause";
+                let done = before.names(|it| it.pid.is_some() && is_paused(it) == pauses);
+                docker.each(if pauses { "unpause" } else { "pause" }, &done);
+                let outcome = docker.run(&command.to_string());
+                docker.each(command.verb, &done);
+                return outcome;
+            }
+            _ => {}
+        }
+        docker.run(&command.to_string())
+    }
+
+    fn remove_exited_one_offs(&self, command: &Command) {
+        let is_whole_down = command.verb == "down" && command.names.is_empty();
+        if command.has("--remove-orphans") && command.verb != "kill" && !is_whole_down {
+            tolerate("`--remove-orphans` keeps");
+            let exited = self.before[0].names(|it| it.is_one_off && it.state == "exited");
+            let (own, other) = (self.orc.state().containers, self.docker.state().containers);
+            for name in exited.iter().filter(|name| own.contains_key(*name)) {
+                // Compose may have given the name to a new container, which orc has refused.
+                if !other.contains_key(name) {
+                    self.orc.run(&format!("down {name}")).ok();
+                }
+            }
+        }
+    }
+
+    /// Restarts in Docker the dependents of replaced services that the command was not about.
+    fn restart_dependents(&mut self, command: &Command) {
+        if !["up", "create", "scale", "run"].contains(&command.verb) {
+            return;
+        }
+        for index in self.file.needed(command) {
+            if command.verb != "run" || !command.names.contains(&index) {
+                self.restarts[index] =
+                    self.file.link(index) == Link::Restart && !command.has("--no-deps");
+            }
+        }
+        if command.only_creates() || !self.restarts.contains(&true) {
+            return;
+        }
+        let (before, now) = (&self.before[1].containers, self.docker.state());
+        let mut has_restarted = false;
+        for index in 1..SERVICES.len() {
+            let is_replaced = |name: &String| {
+                before
+                    .get(name)
+                    .is_some_and(|old| old.id != now.containers[name].id)
+            };
+            let needed = now.names(|it| it.service == index - 1 && !it.is_one_off);
+            let own = now.names(|it| it.service == index && !it.is_one_off && it.pid.is_some());
+            has_restarted = self.restarts[index]
+                && !own.is_empty()
+                && (has_restarted || needed.iter().any(is_replaced));
+            let is_untouched = |name: &String| {
+                before
+                    .get(name)
+                    .is_some_and(|old| old.pid == now.containers[name].pid)
+            };
+            if has_restarted {
+                tolerate("restarts whenever its dependency is replaced");
+                self.docker.each(
+                    "restart",
+                    &Vec::from_iter(own.into_iter().filter(is_untouched)),
+                );
+            }
+        }
+    }
+
+    fn compare(&mut self, command: &Command) -> Result<(), String> {
+        let start = Instant::now();
+        let (states, texts) = eventually_some("both sides are compared", || {
+            let mut states = [self.orc.state(), self.docker.state()];
+            self.drop_inherited_files(&mut states);
+            let texts = [0, 1].map(|side| describe(&states[side], &self.before[side]));
+            (texts[0] == texts[1] || start.elapsed() > DELAY).then_some((states, texts))
+        });
+        if texts[0] != texts[1] {
+            return Err(format!("orc has:\n{}Docker has:\n{}", texts[0], texts[1]));
+        }
+        for name in self.before[0].containers.keys() {
+            match states[0].containers.contains_key(name) {
+                false if command.has("-v") => _ = self.vacated.remove(name),
+                false => _ = self.vacated.insert(name.clone()),
+                true => {}
+            }
+        }
+        let runs = |name: &String| {
+            states[0]
+                .containers
+                .get(name)
+                .is_some_and(|it| it.pid.is_some())
+        };
+        self.vacated.retain(|name| !runs(name));
+        self.before = states;
+        Ok(())
+    }
+
+    /// Deletes the files that new containers of orc have inherited from removed ones.
+    fn drop_inherited_files(&self, [own, other]: &mut [State; 2]) {
+        for name in &self.vacated {
+            let both = own.containers.get_mut(name).zip(other.containers.get(name));
+            let Some((own, other)) =
+                both.filter(|(own, other)| !own.is_one_off && other.pid.is_some())
+            else {
+                continue;
+            };
+            tolerate("Anonymous volumes survive");
+            for (pid, file) in own.pid.into_iter().cycle().zip(&own.own - &other.own) {
+                let _ = std::fs::remove_file(self.orc.own_volume(pid).join(&file));
+                own.own.remove(&file);
+            }
+        }
+    }
+}
+
+fn is_paused(container: &Container) -> bool {
+    container.state == "paused"
+}
+
+/// Returns what must be equal on both sides, with what has happened to each container since the last step.
+fn describe(state: &State, before: &State) -> String {
+    let mut text = String::new();
+    for (name, it) in &state.containers {
+        let change = match before.containers.get(name) {
+            None => "new",
+            Some(old) if old.id != it.id => "replaced",
+            Some(old) if it.pid.is_some() && old.pid != it.pid => "started",
+            Some(_) => "kept",
+        };
+        text += &format!(
+            "  {name}: {} {} {change} {:?}\n",
+            it.config, it.state, it.own
+        );
+    }
+    for (name, files) in &state.volumes {
+        text += &format!("  {name}: {files:?}\n");
+    }
+    text
+}
