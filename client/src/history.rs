@@ -14,6 +14,7 @@ use cluster::{
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::logs::{Lines, Query};
+pub use crate::released::{note, user_name};
 
 /// Characters of a container's output that explain a rollback.
 const REASON_CHARS: usize = 200;
@@ -33,44 +34,6 @@ impl Client {
             .map(Some)
             .map_err(|status| incompatible_reply(&status))
     }
-}
-
-/// Returns the note of a revision that the user of this process requests.
-pub fn note(origin: RevisionOrigin, message: Option<&str>) -> RevisionNote {
-    RevisionNote {
-        author: user_name(),
-        origin,
-        message: message.unwrap_or_default().to_owned(),
-        failure: None,
-    }
-}
-
-/// Returns the name of the user who runs this process, also below `sudo`. For an engine on another host, it includes this one's.
-pub fn user_name() -> String {
-    match crate::remote::current() {
-        Some(remote) => format!(
-            "{}@{}{}",
-            local_user_name(),
-            rustix::system::uname().nodename().to_string_lossy(),
-            remote
-                .host
-                .rsplit_once('@')
-                .map(|(account, _)| format!(" as {account}"))
-                .unwrap_or_default()
-        ),
-        None => local_user_name(),
-    }
-}
-
-fn local_user_name() -> String {
-    let id = rustix::process::getuid();
-    if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
-        return user;
-    }
-    // The engine of an ordinary user is root in its namespace.
-    let outside = host_ops::user_namespace::Ids::of_process().filter(|_| id.is_root());
-    let id = outside.map_or(id.as_raw(), |ids| ids.own.0);
-    host_ops::names::field_of(id, 0).unwrap_or_else(|| format!("user {id}"))
 }
 
 /// The services of a stack with their specs, and with the ids of their images if they are known.
@@ -152,7 +115,8 @@ pub fn find<'a>(history: &'a History, stack: &str, name: &str) -> Outcome<&'a Re
     })
 }
 
-/// Returns the request that restores a revision. Services that the user has scaled keep their number of replicas.
+/// Returns the request that restores a revision. Services that the user has scaled keep their number of replicas,
+/// and unchanged jobs do not run again.
 pub fn restore(
     history: &History,
     revision: &Revision,
@@ -162,11 +126,8 @@ pub fn restore(
 ) -> ApplyStack {
     let stack = cluster::StackName(stack.to_owned());
     let mut put = history.restore(&stack, revision, note);
-    for (name, service) in view.iter().flat_map(|view| &view.services) {
-        let is_scaled = !service.removing && service.replicas != service.spec.replicas();
-        if is_scaled && put.spec.services.contains_key(name) {
-            put.scale.insert(name.clone(), service.replicas);
-        }
+    if let Some(view) = view {
+        view.keep_manual_changes(&mut put);
     }
     put
 }

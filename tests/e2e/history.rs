@@ -184,3 +184,36 @@ fn another_image_after_down_is_a_new_revision() {
     }
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_rollback_restores_services_of_any_mode_and_repeats_no_job() {
+    let machine = Machine::new("history-modes");
+    let up = |color: &str, web: &str| {
+        let common =
+            format!("image: orc/demo, stop_grace_period: 0s, environment: [COLOR={color}]");
+        machine.compose(&format!(
+            "
+services:
+  web: {{{common}, command: demo sleep, {web}}}
+  log: {{{common}, command: demo sleep, deploy: {{mode: global}}}}
+  idle: {{{common}, command: demo sleep, scale: 0}}
+  sweep: {{{common}, command: demo env COLOR, deploy: {{mode: global-job}}}}
+  seed: {{image: orc/demo, command: demo env COLOR, environment: [COLOR=once], profiles: [tools]}}
+"
+        ));
+        machine.run("--profile tools up -d --wait").ok();
+    };
+    up("red", "container_name: only");
+    up("blue", "");
+    machine.run("scale web=3").ok();
+    let output = |service: &str| machine.run(&format!("logs --no-log-prefix {service}"));
+    let before = output("seed").ok().to_owned();
+    machine.run("rollback").ok();
+    assert_eq!(inside(&machine, &["env", "COLOR"]), "red");
+    assert_eq!(output("sweep").ok(), "red");
+    eventually("`web` and `log` have one replica", || {
+        machine.run("ps -q").ok().lines().count() == 2
+    });
+    assert_eq!(output("seed").ok(), before);
+    machine.leaves_nothing();
+}

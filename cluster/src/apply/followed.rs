@@ -7,7 +7,7 @@ use compose_spec::manifest::ManualCommand;
 use crate::apply::{Step, conflict};
 use crate::{
     AppliedCommit, ApplyStack, ChangeKind, ClusterVersion, Event, Followed, Refusal,
-    RevisionOrigin, RunAction, RunState, ServiceKey, StackName, State, SyncState, Task,
+    RevisionOrigin, RunAction, ServiceKey, StackName, State, SyncState,
 };
 
 impl State {
@@ -140,31 +140,6 @@ impl Step<'_> {
         self.keep_manual_changes(request, |command| {
             stack.definition.allow_manual.contains(&command)
         });
-    }
-
-    /// Makes an automatic request keep the results of some commands. Unchanged jobs do not run again either.
-    pub(super) fn keep_manual_changes(
-        &self,
-        request: &mut ApplyStack,
-        keeps: impl Fn(ManualCommand) -> bool,
-    ) {
-        for (name, spec) in &request.spec.services {
-            let key = ServiceKey::new(&request.spec.name, name);
-            let Some(old) = self.state.service(&key).filter(|old| !old.removing) else {
-                continue;
-            };
-            let is_global = old.spec.is_global() || spec.is_global();
-            if keeps(ManualCommand::Scale) && !is_global && old.replicas != old.spec.replicas() {
-                request.scale.insert(name.clone(), old.replicas);
-            }
-            let is_left_alone = match old.run == RunState::Started && old.stopped_slots.is_empty() {
-                true => self.state.tasks_of(&key).all(Task::has_completed),
-                false => keeps(ManualCommand::Stop) && old.run != RunState::Absent,
-            };
-            request
-                .not_started
-                .extend(is_left_alone.then(|| name.clone()));
-        }
     }
 
     pub(super) fn change_followed(

@@ -15,6 +15,7 @@ mod forget;
 mod history;
 mod homes;
 mod import;
+mod kept;
 mod managers;
 mod membership;
 mod new_task;

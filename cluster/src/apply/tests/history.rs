@@ -1,7 +1,10 @@
 //! Revisions: which changes create one, what they share, and how long they are kept.
 
 use super::*;
-use crate::{Revision, RevisionNote, RevisionOrigin, Rollout, limits};
+use crate::{
+    ClusterVersion, Revision, RevisionNote, RevisionOrigin, Rollout, RolloutPolicy, RolloutStep,
+    limits,
+};
 
 fn web(image: &str) -> ApplyStack {
     one_service("shop", json!({"image": image, "network_mode": "host"}))
@@ -213,4 +216,99 @@ fn a_replaced_revision_keeps_the_reason_of_its_failure() {
             &Rollout::Running(String::new())
         ]
     );
+}
+
+/// Runs `old`, then `new` with this number of replicas, then fails or rolls back. Returns the number afterwards.
+fn replicas_after_rollback(old: &Value, new: &Value, replicas: u32, is_automatic: bool) -> u32 {
+    let (mut state, stack) = (State::new(), key("web").stack);
+    state.cluster_version = ClusterVersion::KEPT_REPLICAS;
+    let with_image = |service: &Value, image: &str| {
+        let mut service = service.clone();
+        service["image"] = image.into();
+        one_service("shop", service)
+    };
+    up(&mut state, with_image(old, "old")).unwrap();
+    finish(&mut state);
+    let mut second = with_image(new, "new");
+    second.rollout = Some(RolloutPolicy {
+        timeout_ms: 1_000,
+        rolls_back: true,
+    });
+    up(&mut state, second).unwrap();
+    // Users, the load and the scheduler each have their own change for this.
+    let services = &mut state.stacks.get_mut(&stack).unwrap().services;
+    services.get_mut("web").unwrap().replicas = replicas;
+    if is_automatic {
+        for step in [
+            RolloutStep::Fail("slow".to_owned()),
+            RolloutStep::End { output: None },
+        ] {
+            let (stack, revision) = (stack.clone(), 2);
+            let fail = ChangeKind::FailRollout {
+                stack,
+                revision,
+                step,
+            };
+            apply(&mut state, fail).unwrap();
+        }
+    } else {
+        roll_back(&mut state);
+    }
+    assert_eq!(newest(&state).change, "same as r1");
+    state.service(&key("web")).unwrap().replicas
+}
+
+/// Restores the first revision, as `orc rollback` does.
+fn roll_back(state: &mut State) {
+    let mut put = restore(state, 1);
+    let view = state.stack_view(&key("web").stack, &Default::default());
+    view.unwrap().keep_manual_changes(&mut put);
+    up(state, put).unwrap();
+}
+
+#[test]
+fn a_rollback_keeps_only_a_number_of_replicas_that_a_user_chose_and_the_spec_allows() {
+    let mode = |mode| json!({"deploy": {"mode": mode}});
+    let (two, none, named) = (
+        json!({"scale": 2}),
+        json!({"scale": 0}),
+        json!({"container_name": "only"}),
+    );
+    let rule = json!({"min": 2, "max": 6, "metric": {"port": 80, "name": "jobs"}, "target": 10});
+    let by_load = json!({"deploy": {"x-autoscale": rule}});
+    for (old, new, replicas, expect) in [
+        (&two, &two, 5, 5),
+        (&two, &two, 0, 0),
+        (&two, &none, 0, 2),
+        (&none, &two, 2, 0),
+        (&mode("global"), &mode("global"), 3, 3),
+        (&mode("global-job"), &mode("global-job"), 3, 3),
+        (&mode("replicated-job"), &mode("replicated-job"), 3, 3),
+        (&two, &mode("global"), 3, 2),
+        (&mode("global"), &two, 5, 1),
+        (&mode("global"), &two, 0, 1),
+        (&named, &two, 5, 1),
+        (&named, &two, 0, 0),
+        (&by_load, &by_load, 5, 5),
+        (&by_load, &by_load, 0, 0),
+        (&by_load, &two, 9, 6),
+        (&two, &by_load, 5, 2),
+    ] {
+        for is_automatic in [false, true] {
+            assert_eq!(
+                replicas_after_rollback(old, new, replicas, is_automatic),
+                expect,
+                "from {replicas} of {new} back to {old}, automatic: {is_automatic}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_rollback_does_not_repeat_an_unchanged_job() {
+    let mut state = running();
+    let completed = status(Phase::Started, Some((ContainerState::Exited, 1)));
+    report(&mut state, 1, completed).unwrap();
+    roll_back(&mut state);
+    assert!(state.tasks.values().all(|task| task.has_completed()));
 }

@@ -1,0 +1,71 @@
+//! The results of commands that a rollback or a commit keeps: numbers of replicas, stopped services and finished jobs.
+
+use compose_spec::manifest::ManualCommand;
+
+use crate::apply::Step;
+use crate::apply::conflict::check_replicas;
+use crate::view::StackView;
+use crate::{ApplyStack, ClusterVersion, RunState, ServiceKey, ServiceSpec, Task};
+
+impl StackView {
+    /// Makes a user's rollback keep the numbers of `orc scale`. Unchanged jobs do not run again.
+    pub fn keep_manual_changes(&self, request: &mut ApplyStack) {
+        for (name, spec) in &request.spec.services {
+            let Some(old) = self.services.get(name).filter(|old| !old.removing) else {
+                continue;
+            };
+            let key = ServiceKey::new(&self.name, name);
+            if keeps_replicas(&key, &old.spec, old.replicas, spec) {
+                request.scale.insert(name.clone(), old.replicas);
+            }
+            let is_started = old.run == RunState::Started && old.stopped_slots.is_empty();
+            if is_started && old.tasks.values().all(|view| view.task.has_completed()) {
+                request.not_started.insert(name.clone());
+            }
+        }
+    }
+}
+
+impl Step<'_> {
+    /// Makes an automatic request keep the results of some commands. Unchanged jobs do not run again either.
+    pub(super) fn keep_manual_changes(
+        &self,
+        request: &mut ApplyStack,
+        keeps: impl Fn(ManualCommand) -> bool,
+    ) {
+        for (name, spec) in &request.spec.services {
+            let key = ServiceKey::new(&request.spec.name, name);
+            let Some(old) = self.state.service(&key).filter(|old| !old.removing) else {
+                continue;
+            };
+            let is_scaled = match self.state.cluster_version >= ClusterVersion::KEPT_REPLICAS {
+                true => keeps_replicas(&key, &old.spec, old.replicas, spec),
+                false => {
+                    !old.spec.is_global()
+                        && !spec.is_global()
+                        && old.replicas != old.spec.replicas()
+                }
+            };
+            if keeps(ManualCommand::Scale) && is_scaled {
+                request.scale.insert(name.clone(), old.replicas);
+            }
+            let is_left_alone = match old.run == RunState::Started && old.stopped_slots.is_empty() {
+                true => self.state.tasks_of(&key).all(Task::has_completed),
+                false => keeps(ManualCommand::Stop) && old.run != RunState::Absent,
+            };
+            request
+                .not_started
+                .extend(is_left_alone.then(|| name.clone()));
+        }
+    }
+}
+
+/// Returns whether a user has chosen the number of replicas of a service, and its new spec allows that number.
+fn keeps_replicas(key: &ServiceKey, old: &ServiceSpec, replicas: u32, new: &ServiceSpec) -> bool {
+    // The nodes decide the number of a global service, and the load decides all numbers of `x-autoscale` except 0.
+    let is_chosen = match old.autoscale() {
+        Some(_) => replicas == 0,
+        None => !old.is_global() && replicas != old.replicas(),
+    };
+    is_chosen && !new.is_global() && check_replicas(key, new, replicas).is_ok()
+}
