@@ -137,7 +137,7 @@ fn f12_write_fails(world: &mut World) {
 }
 
 /// The disk of a manager is wiped: it joins as a new member.
-fn f14_disk_is_wiped(world: &mut World) {
+pub(crate) fn f14_disk_is_wiped(world: &mut World) {
     if let Some(host) = world.kill_redundant_manager() {
         world.managers[host].disk = None;
     }
@@ -181,7 +181,7 @@ fn f20_all_machines_reboot(world: &mut World) {
 }
 
 /// A node is promoted or demoted, whatever else has failed.
-fn f21_role_changes(world: &mut World) {
+pub(crate) fn f21_role_changes(world: &mut World) {
     let (host, role) = (
         world.rng.index(world.managers.len()),
         world.rng.choose(&[Role::Manager, Role::Worker]),

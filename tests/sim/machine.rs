@@ -145,7 +145,7 @@ impl Machine {
                     ..ImageConfig::default()
                 };
                 Outcome::Image {
-                    id: format!("sha256:{reference}"),
+                    id: format!("sha256:{}", reference.trim_start_matches("sha256:")),
                     config: Arc::new(config),
                 }
             }

@@ -10,9 +10,11 @@ mod agents;
 mod check;
 mod data;
 mod faults;
+mod followers;
 mod git;
 mod machine;
 mod managers;
+mod mix;
 mod phases;
 mod rng;
 mod sabotage;
@@ -146,7 +148,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn no_address_is_in_use_after_10000_starts_and_stops() {
-    const REPLICAS: usize = 10;
+    const REPLICAS: usize = 25;
     let mut world = World::new(
         1,
         Setup {
@@ -154,6 +156,7 @@ fn no_address_is_in_use_after_10000_starts_and_stops() {
             ..Setup::SMALL
         },
     );
+    world.checks.group.applies_entries_once = true;
     world.run_for(2_000).unwrap();
     for replicas in [REPLICAS, 0].repeat(10_000 / REPLICAS) {
         let web = json!({"image": "web", "scale": replicas, "stop_grace_period": "0s"});

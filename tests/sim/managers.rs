@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use cluster::rows::RowsError;
 use cluster::{Change, ChangeKind, ManagersAction, Role, State, Timestamp, Version};
 use manager::core::{
-    Input, ManagerCore, Output, PeerMessage, Persist, RequestId, StartError, Stored,
+    Input, LogEntry, ManagerCore, Output, PeerMessage, Persist, RequestId, StartError, Stored,
 };
 use serde_json::json;
 
+use crate::mix::SPARE_HOST;
 use crate::sabotage::{self, Sabotage};
 use crate::sessions::description;
 use crate::user::DISK_HOSTS;
@@ -45,6 +46,13 @@ impl ManagerHost {
     pub(crate) fn as_leader(&self) -> Option<&ManagerCore> {
         self.core.as_ref().filter(|core| core.is_leading())
     }
+
+    /// Returns an entry of the log, which may not be durable yet.
+    pub(crate) fn entry(&self, index: u64) -> Option<&LogEntry> {
+        let pending = self.writing.iter().flat_map(|persist| &persist.entries);
+        let entries = self.disk.as_ref()?.entries.iter().chain(pending);
+        entries.rev().find(|entry| entry.index == index)
+    }
 }
 
 /// Creates the hosts of a new cluster. The first one has its state, and the others join its group.
@@ -73,7 +81,10 @@ fn first_state(setup: Setup) -> State {
     let mut cluster: cluster::Cluster = serde_json::from_value(cluster).expect("a cluster");
     let mut state = State::new();
     for (host, overlay) in (0..setup.nodes).zip(cluster.node_subnet.hosts()) {
-        let (node, description) = (node_of(host), description(host));
+        let (node, mut description) = (node_of(host), description(host));
+        if host == SPARE_HOST && setup.sabotage == Some(Sabotage::OldRules) {
+            description.program = "0.2.0".to_owned();
+        }
         state
             .apply(Change {
                 at: World::START,
@@ -118,9 +129,12 @@ impl World {
         }
     }
 
-    /// Sends a request, and ignores its answer.
+    /// Sends a request, and ignores its answer. In a run that compares with a single manager, it passes a follower.
     pub(crate) fn submit(&mut self, kind: &ChangeKind) {
-        self.request(RequestId(0), kind);
+        match self.checks.single {
+            Some(_) => self.forward(kind.clone()),
+            None => self.request(RequestId(0), kind),
+        }
     }
 
     /// Runs the manager of an engine, if it has one.
@@ -233,7 +247,12 @@ impl World {
         }
     }
 
-    fn later_in_manager(&mut self, host: usize, ms: u64, event: impl FnOnce(&mut Self) + 'static) {
+    pub(crate) fn later_in_manager(
+        &mut self,
+        host: usize,
+        ms: u64,
+        event: impl FnOnce(&mut Self) + 'static,
+    ) {
         let stops = self.managers[host].stops;
         self.later(ms, move |world| {
             if world.managers[host].stops == stops {

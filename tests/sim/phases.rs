@@ -95,7 +95,7 @@ impl World {
         Vec::from_iter(workers.filter(|host| !self.is_broken(*host))).into_iter()
     }
 
-    fn break_forever(&mut self, host: usize) {
+    pub(crate) fn break_forever(&mut self, host: usize) {
         self.occurred.insert(if host < self.managers.len() {
             "a voter is lost forever"
         } else {
@@ -187,7 +187,7 @@ impl World {
         Ok(())
     }
 
-    fn check_stacks(&mut self) -> Result<(), String> {
+    pub(crate) fn check_stacks(&mut self) -> Result<(), String> {
         self.check_nodes()?;
         let working = self
             .agents

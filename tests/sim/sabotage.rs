@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use agent::core::{Action, Outcome};
 use cluster::feed::Received;
-use cluster::{Gate, Phase, State};
+use cluster::{ChangeKind, Gate, Phase, RevisionOrigin, ServiceKey, State};
 use manager::core::PeerMessage;
 
 use crate::world::{Setup, World};
@@ -45,6 +45,19 @@ pub(crate) enum Sabotage {
     MovesWithoutCopy,
     /// Each task gets new anonymous volumes.
     RenewedVolumes,
+    /// An old node keeps the cluster at the rules of orc 0.2, which do not see a forwarded change of a followed stack.
+    OldRules,
+    /// A rollback keeps the number of replicas of global services, too.
+    RollbacksScaleAll,
+}
+
+pub(crate) fn corrupt_request(kind: &mut ChangeKind, state: &State, sabotage: Option<Sabotage>) {
+    if let (ChangeKind::ApplyStack(request), Some(Sabotage::RollbacksScaleAll)) = (kind, sabotage)
+        && request.note.origin == RevisionOrigin::Rollback
+        && let Some(log) = state.service(&ServiceKey::new(&request.spec.name, "log"))
+    {
+        request.scale.insert("log".to_owned(), log.replicas);
+    }
 }
 
 pub(crate) fn corrupt_message(message: &mut PeerMessage, sabotage: Option<Sabotage>) {

@@ -10,6 +10,7 @@ use cluster::{
 use manager::core::{Applied, Failure, Input, RequestId};
 use serde_json::json;
 
+use crate::followers::FIRST_FORWARDED;
 use crate::rng::Rng;
 use crate::sabotage::Sabotage;
 use crate::world::World;
@@ -204,6 +205,10 @@ impl World {
     ) {
         if matches!(result, Err(Failure::Refused(Refusal::Stale { .. }))) {
             self.occurred.insert("a request is refused as stale");
+        }
+        if id.0 >= FIRST_FORWARDED {
+            let checked = self.answer_follower(host, id.0, result);
+            return self.require(checked);
         }
         let (manager, before) = (&self.managers[host], self.checks.group.acknowledged);
         let (core, disk) = manager

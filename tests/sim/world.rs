@@ -8,6 +8,7 @@ use cluster::{NodeId, Timestamp, stable_hash};
 
 use crate::agents::AgentHost;
 use crate::check::{Checks, Violation};
+use crate::followers::Followers;
 use crate::managers::{self, ManagerHost};
 use crate::rng::Rng;
 use crate::sabotage::Sabotage;
@@ -68,6 +69,7 @@ pub(crate) struct World {
     /// The directions in which messages are lost, as pairs of hosts.
     pub(crate) cuts: BTreeSet<(usize, usize)>,
     pub(crate) user: User,
+    pub(crate) followers: Followers,
     pub(crate) checks: Checks,
     /// Whether anything may fail at random.
     pub(crate) faults: bool,
@@ -101,6 +103,7 @@ impl World {
             agents: (0..setup.nodes).map(|_| AgentHost::default()).collect(),
             cuts: BTreeSet::new(),
             user: User::default(),
+            followers: Followers::default(),
             checks: Checks::default(),
             faults: false,
             violation: None,

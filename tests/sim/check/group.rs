@@ -17,6 +17,8 @@ const MAX_ENTRIES: usize = 1_000;
 pub(crate) struct GroupChecks {
     /// The number of secrets that leaders have acknowledged.
     pub(crate) acknowledged: u64,
+    /// Whether the only manager never restarts. No entry is applied twice then, so there are no states to compare.
+    pub(crate) applies_entries_once: bool,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// The first state and members that were seen after each entry.
@@ -51,7 +53,7 @@ impl GroupChecks {
         if self
             .checked
             .insert(disk.member, index)
-            .is_none_or(|before| before == index)
+            .is_none_or(|before| before == index || self.applies_entries_once)
         {
             return Ok(());
         }

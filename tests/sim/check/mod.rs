@@ -3,6 +3,7 @@
 mod group;
 mod physical;
 mod reasons;
+mod single;
 mod state;
 mod update;
 
@@ -17,6 +18,7 @@ use crate::sabotage;
 use crate::world::World;
 
 pub(crate) use physical::check_stacks;
+pub(crate) use single::SingleManager;
 
 /// A description of a broken rule.
 pub(crate) type Violation = String;
@@ -34,6 +36,8 @@ pub(crate) struct Checks {
     pub(crate) group: group::GroupChecks,
     pub(crate) markers: crate::data::Markers,
     pub(crate) reasons: reasons::Reasons,
+    /// Set in runs whose requests pass followers.
+    pub(crate) single: Option<SingleManager>,
     /// Whether no container may start or exit, because only managers fail (I5).
     pub(crate) must_stay: bool,
     known: BTreeMap<TaskId, Known>,
@@ -60,6 +64,9 @@ impl World {
             return;
         };
         let mut result = self.checks.group.manager(core, disk);
+        if let Some(single) = &mut self.checks.single {
+            result = result.and_then(|()| single.follow(manager, core));
+        }
         if result.is_ok() && core.state().index > self.checks.version {
             let machines = self.agents.iter().map(|agent| &agent.machine);
             self.checks.markers.observe(core.state(), self.now);

@@ -12,7 +12,8 @@ use crate::user::{EXCLUSIVE, STACKS, UserRequest};
 /// All running containers on all machines.
 #[derive(Default)]
 pub(super) struct Running {
-    slots: BTreeMap<(ServiceKey, u32), Vec<TaskId>>,
+    /// The tasks of each slot, and how many the most generous of their specs allows.
+    slots: BTreeMap<(ServiceKey, u32), (Vec<TaskId>, usize)>,
     addresses: BTreeMap<IpAddr, TaskId>,
     exclusive: BTreeSet<ServiceKey>,
 }
@@ -37,9 +38,10 @@ impl Running {
             if is_exempt(task) {
                 continue;
             }
-            let there = self.slots.entry((service.clone(), slot)).or_default();
+            let (there, limit) = self.slots.entry((service.clone(), slot)).or_default();
             there.push(task);
-            if there.len() > most {
+            *limit = most.max(*limit);
+            if there.len() > *limit {
                 return Err(format!(
                     "{service}.{slot} has too many containers: {there:?}"
                 ));

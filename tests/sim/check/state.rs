@@ -34,6 +34,8 @@ fn check_slots(state: &State, moved: &BTreeSet<TaskId>) -> Result<(), Violation>
             let is_cancelled_move = moved.contains(&other.id) && !one.is_wanted();
             is_cancelled_move
                 || (starts_first(&one.spec) || other.outdated) && !current(other)
+                // The service has returned to a spec with another order.
+                || starts_first(&other.spec) && !current(other)
                 || one.replaces == Some(other.id) && one.is_successor()
         };
         match tasks.as_slice() {

@@ -9,10 +9,10 @@ use cluster::{
 
 use super::Violation;
 
-/// The tasks that were ready at the last check, each with the hash and the replicas of its service.
+/// The tasks that were ready at the last check, each with the hash and the slots of its service.
 #[derive(Default)]
 pub(crate) struct Availability {
-    ready: BTreeMap<TaskId, Option<(String, u32)>>,
+    ready: BTreeMap<TaskId, Option<(String, Vec<u32>)>>,
     /// The slots that had a task on a node that was down. They must not block an update.
     lost: BTreeSet<(ServiceKey, u32)>,
 }
@@ -30,7 +30,7 @@ impl Availability {
         let goal = |task: &Task| {
             state
                 .service(&task.service)
-                .map(|service| (service.spec.hash.clone(), service.replicas))
+                .map(|service| (service.spec.hash.clone(), slots(service).collect()))
         };
         // A request may follow a decision in the same entry. The decision cannot be judged by its result then.
         for task in state
@@ -64,7 +64,7 @@ impl Availability {
                         task.service, task.slot
                     ));
                 }
-            } else if let Some(other) = (1..=service.replicas)
+            } else if let Some(other) = slots(service)
                 .filter(|slot| {
                     *slot != task.slot && !self.lost.contains(&(task.service.clone(), *slot))
                 })
@@ -82,6 +82,12 @@ impl Availability {
         self.lost = lost.map(|task| (task.service.clone(), task.slot)).collect();
         Ok(())
     }
+}
+
+/// Returns the slots of a service, except those of unsuitable nodes and those that a user has stopped singly.
+fn slots(service: &Service) -> impl Iterator<Item = u32> {
+    let wanted = service.wanted_slots();
+    wanted.filter(|slot| !service.stopped_slots.contains_key(slot))
 }
 
 /// Returns whether a working task is removed for a version that cannot start yet.
