@@ -194,6 +194,48 @@ services:
 }
 
 #[test]
+fn a_process_namespace_can_be_joined_after_many_processes() {
+    const LAST_PID: &str = "/proc/sys/kernel/ns_last_pid";
+    if !std::path::Path::new(LAST_PID).exists() {
+        skip::kernel_lacks("CONFIG_CHECKPOINT_RESTORE");
+    }
+    let machine = Machine::new("pid-shared-late");
+    machine.compose(
+        "
+services:
+  owner: {image: orc/demo, command: [demo, sleep, '1000'], privileged: true}
+  side: {image: orc/demo, command: [demo, sleep, '2000'], pid: 'service:owner'}
+  wide: {image: orc/demo, command: [demo, sleep, '3000'], pid: 'service:owner', cgroup: host, profiles: [v1]}
+",
+    );
+    machine.orc(&["up", "-d", "owner"]).ok();
+    // The next numbers in the namespace belong to no process of the machine.
+    inside(&machine, "owner", &["write", LAST_PID, "20000"]).ok();
+    machine.orc(&["up", "-d", "--wait", "side"]).ok();
+    assert!(shares_namespace(
+        &machine,
+        "pid",
+        "sleep 1000",
+        "sleep 2000"
+    ));
+    let listing = |service| inside(&machine, service, &["ls", "/sys/fs/cgroup"]);
+    let hierarchies = listing("side");
+    assert_eq!(hierarchies.ok(), listing("owner").ok());
+    // With cgroup v1, each container sees its own cgroup, and cannot change it.
+    if hierarchies.ok().lines().any(|name| name == "memory") {
+        machine.orc(&["up", "-d", "--wait", "wide"]).ok();
+        for service in ["side", "wide"] {
+            let members = "/sys/fs/cgroup/memory/cgroup.procs";
+            let pids = inside(&machine, service, &["cat", members]);
+            let lowest = pids.ok().lines().map(|pid| pid.parse().unwrap()).min();
+            assert!(lowest > Some(20000_u32), "{pids}");
+            inside(&machine, service, &["write", members, "0"]).says("Read-only");
+        }
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_private_ipc_namespace_cannot_be_joined() {
     let machine = Machine::new("ipc-private");
     machine.compose(

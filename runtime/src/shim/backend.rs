@@ -17,8 +17,8 @@ use libcontainer::workload::{
 };
 
 use super::late_mounts::LateMounts;
-use super::{Stdio, read_report};
-use crate::bundle::{Bundle, Failure};
+use super::{Stdio, cgroup_mounts, read_report};
+use crate::bundle::{Bundle, Failure, Kind};
 use crate::confine::{Process, become_program};
 use crate::device::Devices;
 use crate::error::{Error, chain};
@@ -58,6 +58,9 @@ pub(super) fn create(
     // The specification is written to a file. Only another runtime takes the variables from there.
     let specified = if external { &complete } else { process };
     let mut config = spec::oci(bundle, specified, devices, external);
+    if !external && bundle.joined(Kind::Pid).is_some() {
+        cgroup_mounts::bind_each(&mut config).map_err(Error::system("cannot list the cgroups"))?;
+    }
     let late_mounts = match external {
         true => LateMounts::default(),
         false => LateMounts::take(&bundle.config, &mut config)?,

@@ -15,9 +15,8 @@ use serde_json::Value;
 
 use crate::bundle::Failure;
 use crate::config::ContainerConfig;
-use crate::spec::mounts::{DEVICES, covers, has_writable_cgroups};
+use crate::spec::mounts::{CGROUPS, DEVICES, covers, has_writable_cgroups};
 
-const CGROUPS: &str = "/sys/fs/cgroup";
 /// The container's own mounts that stay visible if the service mounts the host's `/dev`.
 const OWN_DEVICES: [&str; 4] = ["/dev/console", "/dev/mqueue", "/dev/pts", "/dev/shm"];
 

@@ -7,6 +7,7 @@
 mod api_socket;
 mod attach;
 mod backend;
+mod cgroup_mounts;
 mod connection;
 mod errors;
 mod exec;

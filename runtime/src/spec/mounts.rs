@@ -13,6 +13,8 @@ use crate::limits;
 
 /// The directory of device nodes.
 pub(crate) const DEVICES: &str = "/dev";
+/// The directory of cgroup hierarchies.
+pub(crate) const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Returns whether `path` is `top` or below it.
 pub(crate) fn covers(top: &str, path: &str) -> bool {
@@ -97,7 +99,7 @@ fn default_mounts(config: &ContainerConfig) -> Vec<Value> {
             &["nosuid", "noexec", "nodev", kernel],
         ),
         mount(
-            "/sys/fs/cgroup",
+            CGROUPS,
             "cgroup",
             "cgroup",
             &["nosuid", "noexec", "nodev", "relatime", cgroups],
@@ -254,7 +256,7 @@ fn propagation_name(propagation: Propagation) -> &'static str {
     }
 }
 
-fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Value {
+pub(crate) fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Value {
     json!({ "destination": destination, "type": kind, "source": source, "options": options })
 }
 
