@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use client::Client;
+use client::{Client, Site};
 use cluster::{Access, NodeId, ResourceAction, TaskId, Timestamp};
 use futures_util::{Stream, StreamExt};
 use http::StatusCode;
@@ -132,6 +132,10 @@ impl Call {
 
     pub(crate) fn client(&self) -> Client {
         self.api.config.client.clone()
+    }
+
+    pub(crate) fn site(&self) -> &Site {
+        self.api.config.client.site()
     }
 
     /// Returns all values of a parameter that are not empty.

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use client::Site;
 use cluster::{FileDigests, StackSpec};
-use compose_spec::{Diagnostic, Files, LoadRequest};
+use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded};
 use serde_json::Value;
 
 use crate::error::{Error, Result};
@@ -53,7 +54,7 @@ impl ComposeFile {
     }
 
     /// Checks the file. Returns its spec, and the first error otherwise.
-    pub(crate) fn load(&self) -> Result<StackSpec> {
+    pub(crate) fn load(&self, site: &Site) -> Result<StackSpec> {
         let request = LoadRequest {
             files: vec!["request".into()],
             project_name: Some("docker".to_owned()),
@@ -62,13 +63,8 @@ impl ComposeFile {
             ..LoadRequest::default()
         };
         let loaded = compose_spec::load(&request, self);
-        let unsupported = compose_spec::check_support(&loaded);
-        if let Some(error) = loaded
-            .diagnostics
-            .iter()
-            .chain(&unsupported)
-            .find(|found| found.is_error())
-        {
+        let is_refusal = |found: &&Diagnostic| found.is_error() && !is_about_source(&loaded, found);
+        if let Some(error) = site.findings(&loaded).iter().find(is_refusal) {
             return Err(self.error(error));
         }
         let project = client::project::project(&loaded)?;
@@ -94,6 +90,17 @@ impl ComposeFile {
             hint.unwrap_or_default()
         ))
     }
+}
+
+/// Returns whether the host lacks the source of a mount. Only the start needs it: a client may create all its containers
+/// first, and one of them creates the socket that another mounts.
+fn is_about_source(loaded: &Loaded, found: &Diagnostic) -> bool {
+    let services = loaded.project.iter().flat_map(|all| all.services.values());
+    let mut indexes = services.flat_map(|service| 0..service.volumes.len());
+    let place = |index: &str| loaded.place_of(&["services", SERVICE, "volumes", index, "source"]);
+    found.code == Code::Value
+        && !loaded.diagnostics.contains(found)
+        && indexes.any(|index| place(&index.to_string()) == found.span)
 }
 
 /// JSON is valid YAML. A `$` in a request must not be interpolated.

@@ -167,7 +167,7 @@ pub(crate) async fn create(call: Call) -> Answer {
     fields.skip(&["CheckDuplicate", "Scope", "EnableIPv4"]);
     fields.finish()?;
     let mut spec = file
-        .load()?
+        .load(call.site())?
         .networks
         .remove(&name)
         .ok_or_else(|| Error::invalid(format!("a network cannot be named {name}")))?;
@@ -265,7 +265,8 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
     let network = NetworkName(find(&call.view(), &call.name)?);
     call.name = fields.text("Container")?;
     let (view, mut settings) = (call.task()?, fields.object("EndpointConfig")?);
-    let (links, settings) = (settings.list("Links")?, attachment(settings)?);
+    let links = settings.list("Links")?;
+    let settings = attachment(settings, call.site())?;
     fields.finish()?;
     if view.task.spec.networks.contains_key(&network) {
         return Err(Error::forbidden(format!(

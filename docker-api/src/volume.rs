@@ -173,7 +173,7 @@ pub(crate) async fn create(call: Call) -> Answer {
     fields.only("Driver", &["local"])?;
     fields.finish()?;
     for mut spec in file
-        .load()?
+        .load(call.site())?
         .volumes
         .into_values()
         .filter(|_| call.volume(&name).is_err())

@@ -29,6 +29,10 @@ use crate::model::{View, ids};
 use crate::state::locked;
 
 impl Existing for Call {
+    fn site(&self) -> &client::Site {
+        Call::site(self)
+    }
+
     fn container(&self, text: &str) -> Result<(TaskId, Vec<Value>)> {
         let view = self.view();
         let found = self.find(&view, text)?;
@@ -163,7 +167,7 @@ fn translate(
     let joined = networks::Joined::read(&mut host, networking, &config, existing, &mut file)?;
     let anonymous = mounts::add(&mut host, &config, existing, &mut file)?;
     let host_config = host.finish()?;
-    let mut stack = file.load()?;
+    let mut stack = file.load(existing.site())?;
     let mut spec = Arc::unwrap_or_clone(stack.services.remove(SERVICE).unwrap_or_default());
     let compose = &mut spec.compose;
     // These texts are not Compose's: they can hold anything, also braces that look like a template.

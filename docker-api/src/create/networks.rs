@@ -66,9 +66,10 @@ impl Joined {
                 settings,
             )?;
             joined.links.extend(settings.list("Links")?);
-            joined
-                .networks
-                .insert(NetworkName(resolve(&name)?), attachment(settings)?);
+            joined.networks.insert(
+                NetworkName(resolve(&name)?),
+                attachment(settings, existing.site())?,
+            );
         }
         // The network of the mode gets the first interface.
         joined
@@ -132,7 +133,7 @@ fn ports(host: &mut Fields, config: &Object) -> Result<Vec<Value>> {
 }
 
 /// Reads the settings of a container in one network.
-pub(crate) fn attachment(mut settings: Fields) -> Result<Attachment> {
+pub(crate) fn attachment(mut settings: Fields, site: &client::Site) -> Result<Attachment> {
     let addresses = [
         ("IPv4Address", "ipv4_address"),
         ("IPv6Address", "ipv6_address"),
@@ -171,7 +172,11 @@ pub(crate) fn attachment(mut settings: Fields) -> Result<Attachment> {
     settings.finish()?;
     file.begin("networks", "joined");
     file.set(String::new(), "external", true);
-    let service = file.load()?.services.remove(SERVICE).unwrap_or_default();
+    let service = file
+        .load(site)?
+        .services
+        .remove(SERVICE)
+        .unwrap_or_default();
     Ok(service
         .networks
         .values()

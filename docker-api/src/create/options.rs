@@ -13,6 +13,7 @@ use crate::model::config::with_protocol;
 
 /// The objects that a request can refer to.
 pub(crate) trait Existing {
+    fn site(&self) -> &client::Site;
     /// Returns the task of a container, and its mounts as `inspect` shows them.
     fn container(&self, text: &str) -> Result<(cluster::TaskId, Vec<Value>)>;
     /// Returns the name of a network.

@@ -3,9 +3,13 @@
 use super::*;
 
 /// A host with the container `db`, the network `back` and the volume `old`.
-struct Host;
+struct Host(client::Site);
 
 impl Existing for Host {
+    fn site(&self) -> &client::Site {
+        &self.0
+    }
+
     fn container(&self, text: &str) -> Result<(TaskId, Vec<Value>)> {
         let mounts =
             vec![json!({"Type": "volume", "Name": "old", "Destination": "/data", "RW": true})];
@@ -38,7 +42,7 @@ fn translated(request: &Value) -> Result<Request> {
         Fields::new(String::new(), request.clone())?,
         &image,
         NodeId(7),
-        &Host,
+        &Host(client::Site::assumed(compose_spec::Target::Node)),
     )
 }
 
@@ -147,6 +151,16 @@ fn a_volume_of_the_image_gets_a_name_unless_something_is_mounted_there() {
 }
 
 #[test]
+fn a_mounted_socket_need_not_exist_before_the_start() {
+    let request = r#"{"HostConfig": {"Binds": ["/missing/app.sock:/app.sock"]}}"#;
+    check(
+        request,
+        "/compose/volumes/0/source",
+        r#""/missing/app.sock""#,
+    );
+}
+
+#[test]
 fn a_refusal_names_the_field() {
     for (request, expect) in [
         (
@@ -184,6 +198,10 @@ fn a_refusal_names_the_field() {
         (
             json!({"Entrypoint": [""], "Cmd": [], "Env": ["=a"]}),
             "invalid environment variable",
+        ),
+        (
+            json!({"HostConfig": {"Devices": [{"PathOnHost": "/dev/missing", "PathInContainer": "/dev/a"}]}}),
+            "HostConfig.Devices: ",
         ),
         (json!({"HostConfig": []}), "HostConfig must be an object"),
     ] {
