@@ -81,6 +81,7 @@ impl Step<'_> {
                     }
                     is_selected
                 });
+                self.skip_dependencies(key, action, |slot| slots.contains(&slot));
             }
             RunAction::Stop(_) | RunAction::Remove(_) => {}
         }

@@ -142,7 +142,7 @@ impl State {
             .histories
             .get(name)
             .and_then(|history| Some(history.newest()?.note.origin.clone()));
-        request.no_start = true;
+        request.not_started = request.spec.services.keys().cloned().collect();
         request.note = RevisionNote {
             origin: origin
                 .filter(|origin| *origin != RevisionOrigin::Rollback)

@@ -1,5 +1,6 @@
 //! Requests of users, and the messages of refusals.
 
+mod any_order;
 mod history;
 mod membership;
 mod replica;
