@@ -415,6 +415,26 @@ fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
     );
 }
 
+#[test]
+fn only_the_first_higher_version_records_homes() {
+    let mount = json!([{"type": "bind", "source": "/srv", "target": "/data"}]);
+    let mut state = running_as(json!({"image": "x", "network_mode": "host", "volumes": mount}));
+    state.nodes.get_mut(&NodeId(1)).unwrap().description.program = "9.0.0".into();
+    apply(&mut state, ChangeKind::RaiseVersion(ClusterVersion::DATA)).unwrap();
+    let forget = crate::DataAction::Forget(crate::Place::Host("/srv".into()));
+    apply(
+        &mut state,
+        ChangeKind::SetResource(ResourceAction::Data(forget)),
+    )
+    .unwrap();
+    apply(
+        &mut state,
+        ChangeKind::RaiseVersion(ClusterVersion::CURRENT),
+    )
+    .unwrap();
+    assert_eq!(state.homes.values().flatten().next(), None);
+}
+
 fn certificates(action: CertificatesAction) -> ChangeKind {
     ChangeKind::Managers(crate::ManagersAction::Certificates(action))
 }

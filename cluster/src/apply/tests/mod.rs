@@ -63,6 +63,10 @@ fn key(service: &str) -> ServiceKey {
 
 /// A state with node 1 and a running `shop/web`.
 fn running() -> State {
+    running_as(json!({"image": "x", "network_mode": "host"}))
+}
+
+fn running_as(web: Value) -> State {
     let mut state = State::new();
     let node = NodeId(1);
     apply(
@@ -73,11 +77,7 @@ fn running() -> State {
         },
     )
     .unwrap();
-    up(
-        &mut state,
-        one_service("shop", json!({"image": "x", "network_mode": "host"})),
-    )
-    .unwrap();
+    up(&mut state, one_service("shop", web)).unwrap();
     let version = state.service(&key("web")).unwrap().version;
     let create = ChangeKind::CreateTask {
         service: key("web"),
