@@ -22,9 +22,9 @@ kinds! {
     SetRole Renumber SetElection Certificates
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 impl Kind {
     /// Returns the kind of a change; `None` if it never passes a follower.
-    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn of(change: &ChangeKind) -> Option<Self> {
         Some(match change {
             ChangeKind::ApplyStack(request) => match request.note.origin {

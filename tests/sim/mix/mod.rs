@@ -165,7 +165,7 @@ impl World {
             match next(world, world.leader_state()?) {
                 Ok(()) => world.check_stacks(),
                 Err((why, request)) => {
-                    request.into_iter().for_each(|kind| world.forward(kind));
+                    request.into_iter().for_each(|kind| world.forward(*kind));
                     world.run_for(SYNC_MS).and(Err(why))
                 }
             }
@@ -174,12 +174,12 @@ impl World {
 }
 
 /// The reason why a goal is not reached, and the request that leads to it.
-type Next = Result<(), (String, Option<ChangeKind>)>;
+type Next = Result<(), (String, Option<Box<ChangeKind>>)>;
 
 fn require(is_true: bool, why: &str, request: impl FnOnce() -> Option<ChangeKind>) -> Next {
     match is_true {
         true => Ok(()),
-        false => Err((why.to_owned(), request())),
+        false => Err((why.to_owned(), request().map(Box::new))),
     }
 }
 
@@ -209,7 +209,7 @@ fn deploy(world: &World, state: &State) -> Next {
         )))
     })?;
     let Some((name, source)) = state.sources.iter().next() else {
-        return Err(("there is no source".to_owned(), Some(requests::follow())));
+        return require(false, "there is no source", || Some(requests::follow()));
     };
     let is_suspended = source.suspension.is_some()
         || (source.stacks.values()).any(|stack| stack.suspension.is_some());
@@ -219,11 +219,14 @@ fn deploy(world: &World, state: &State) -> Next {
     let inputs = GOOD.to_string();
     let is_read = source.commit.iter().any(|commit| commit.id == inputs);
     require(is_read, "the commit was not read", || {
-        let mut definition = Definition::default();
-        definition.inputs = inputs;
-        definition.policy = RolloutPolicy {
+        let policy = RolloutPolicy {
             timeout_ms: REQUEST_MS,
             rolls_back: true,
+        };
+        let definition = Definition {
+            inputs,
+            policy,
+            ..Definition::default()
         };
         requests::read(state, Some(definition))
     })?;
@@ -238,7 +241,7 @@ fn deploy(world: &World, state: &State) -> Next {
             remove_orphans: true,
             ..ApplyStack::new(spec(&manual, GOOD))
         };
-        (why, Some(ChangeKind::ApplyStack(Box::new(up))))
+        (why, Some(ChangeKind::ApplyStack(Box::new(up)).into()))
     })
 }
 
