@@ -336,7 +336,19 @@ fn all_resources_includes_unused_networks_and_volumes() {
     ])
     .ok();
     orc(&["-f", "second.yaml", "down", "-t", "1"]).ok();
-    orc(&["-f", "first.yaml", "down", "-v", "-t", "1"]).ok();
+    orc(&["-f", "first.yaml", "down", "-v", "-t", "1"])
+        .says("volume `kept` is kept")
+        .ok();
+    orc(&[
+        "-f",
+        "first.yaml",
+        "--all-resources",
+        "down",
+        "-v",
+        "-t",
+        "1",
+    ])
+    .ok();
     machine.compose("services: {box: {image: orc/demo}}");
     machine.leaves_nothing();
 }

@@ -34,7 +34,7 @@ pub(super) struct Pair<'a> {
     before: [State; 2],
     /// The services that had `restart: true` when they were last applied.
     restarts: [bool; 3],
-    /// The replicas that were removed without their anonymous volume, and have not run since.
+    /// The replicas whose anonymous volume only orc has kept, and that have not run since.
     vacated: BTreeSet<String>,
 }
 
@@ -131,6 +131,12 @@ impl<'a> Pair<'a> {
         }
         self.remove_exited_one_offs(&command);
         self.restart_dependents(&command);
+        if ["scale", "run"].contains(&command.verb) {
+            tolerate("`scale` and `run` keep the anonymous volumes");
+            let now = self.docker.state().containers;
+            let is_replaced = |old: &Container| now.values().all(|it| it.id != old.id);
+            self.vacated.extend(self.before[1].names(is_replaced));
+        }
         self.compare(&command)
             .map_err(|text| format!("{text}\n{report}"))
     }
