@@ -199,6 +199,7 @@ fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line
     on_docker("backend-docker", |machine| {
         machine.compose("services:\n  app: {image: orc/demo, command: [demo, count], runtime: other, logging: {driver: gelf, options: {gelf-address: 'udp://127.0.0.1:12201', gelf-compression-type: none}}}");
         let collector = machine.datagrams("127.0.0.1:12201");
+        machine.run("config --check").never_says("not yet").ok();
         machine.run("up -d").ok();
         let mut message = [0; 2048];
         collector
@@ -217,11 +218,13 @@ fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line
             "more.yaml",
             "services:\n  side:\n    image: orc/demo\n    network_mode: service:app\n",
         );
-        machine
-            .run("-f compose.yaml -f more.yaml up -d")
-            .exits(1)
-            .says("more.yaml:4")
-            .says("Docker back end");
+        for command in ["up -d", "config --check"] {
+            machine
+                .run(&format!("-f compose.yaml -f more.yaml {command}"))
+                .exits(1)
+                .says("more.yaml:4")
+                .says("Docker back end");
+        }
     });
 }
 
