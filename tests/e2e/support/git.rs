@@ -128,6 +128,10 @@ fn script(machine: &Machine, name: &str) -> Command {
     );
     command
         .env("HOME", machine.work().join(".."))
+        .env(
+            "SSHD_PACKAGE",
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join("sshd"),
+        )
         .arg(machine.work().join("served"))
         .current_dir(machine.work());
     command
