@@ -141,7 +141,7 @@ impl<'a> Pair<'a> {
             .map_err(|text| format!("{text}\n{report}"))
     }
 
-    /// Avoids the uses of two flags with which only Docker Compose would remove containers.
+    /// Avoids the uses of flags with which only Docker Compose would remove containers.
     fn adapt_flags(&self, command: &mut Command) {
         if command.has("-V") {
             tolerate("`up -V` renews only");
@@ -165,6 +165,11 @@ impl<'a> Pair<'a> {
         if command.has("--no-recreate") && self.file.needed(command).into_iter().any(differs) {
             tolerate("`--no-recreate` removes no replica");
             command.flags.retain(|flag| flag != "--no-recreate");
+        }
+        let mut names = self.before[1].containers.keys();
+        if names.any(|name| command.has(&format!("--name={name}"))) {
+            tolerate("`--remove-orphans` keeps");
+            command.flags.retain(|flag| flag != "--remove-orphans");
         }
         // Without names, there is no dependency to leave out.
         let has_names = !command.names.is_empty();
@@ -245,12 +250,9 @@ impl<'a> Pair<'a> {
         if command.has("--remove-orphans") && command.verb != "kill" && !is_whole_down {
             tolerate("`--remove-orphans` keeps");
             let exited = self.before[0].names(|it| it.is_one_off && it.state == "exited");
-            let (own, other) = (self.orc.state().containers, self.docker.state().containers);
+            let own = self.orc.state().containers;
             for name in exited.iter().filter(|name| own.contains_key(*name)) {
-                // Compose may have given the name to a new container, which orc has refused.
-                if !other.contains_key(name) {
-                    self.orc.run(&format!("down {name}")).ok();
-                }
+                self.orc.run(&format!("down {name}")).ok();
             }
         }
     }
