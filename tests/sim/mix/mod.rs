@@ -298,10 +298,18 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<BTreeSet<Kind>, Violatio
 #[test]
 fn each_kind_of_request_has_the_same_result_through_a_follower() {
     let runs = crate::run_seeds(8, |seed| run(seed, None));
-    let is_missing = |kind: &&Kind| !runs.iter().any(|run| run.contains(kind));
-    let missing = Vec::from_iter(KINDS.iter().filter(is_missing));
+    let mut missing = BTreeSet::from_iter(KINDS);
+    missing.retain(|kind| !runs.iter().any(|run| run.contains(kind)));
+    // Some kinds need a rare state, so a change of the product may take them out of the first runs.
+    for seed in (40..200).step_by(8) {
+        if missing.is_empty() || runs.len() < 5 {
+            return;
+        }
+        let run = run(seed, None).unwrap_or_else(|why| panic!("ORC_SIM_SEED={seed} fails {why}"));
+        missing.retain(|kind| !run.contains(kind));
+    }
     assert!(
-        missing.is_empty() || runs.len() < 5,
+        missing.is_empty(),
         "no follower has forwarded {missing:?} with an effect"
     );
 }
