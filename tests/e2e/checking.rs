@@ -37,6 +37,7 @@ fn the_check_and_up_agree_for_an_ordinary_user() {
     let found: serde_json::Value =
         serde_json::from_str(&check.exits(1).stdout).expect("it is JSON");
     assert_eq!(found["errors"][0]["line"], 1, "{found}");
-    // The nodes of a cluster may have root.
+    // Other machines may have root.
+    machine.run("config --check --target node").ok();
     machine.run("config --check --target cluster").ok();
 }

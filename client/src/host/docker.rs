@@ -1,12 +1,12 @@
 //! Adjusts the findings about a project for an engine whose containers Docker runs.
 
-use compose_spec::{Code, Diagnostic, Loaded};
+use compose_spec::{Code, Diagnostic, Loaded, Project};
 
 use super::Findings;
 use crate::site::walk::{self, Kind};
 
-/// Drops the findings about log drivers and runtimes, which are Docker's now, and adds what this back end cannot do.
-pub(crate) fn adjust(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
+/// Drops the findings about log drivers and runtimes, which are Docker's now.
+pub(crate) fn accept_its_drivers(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
     let Some(project) = &loaded.project else {
         return;
     };
@@ -34,11 +34,15 @@ pub(crate) fn adjust(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
             Code::Unsupported | Code::Suspicious | Code::Value
         ) || finding.span.is_none_or(|span| !places.contains(&span))
     });
+}
+
+/// Returns errors for what this back end cannot do.
+pub(crate) fn refusals(project: &Project) -> Findings {
     let mut findings = Findings::default();
     for limited in walk::limits(project, Kind::Docker) {
         let problem = format!("the Docker back end does not support {}", limited.what());
         let hint = "remove it, or switch back with `orc engine backend native`";
         findings.refuse(&limited, &problem, hint.to_owned());
     }
-    found.extend(findings.place(loaded));
+    findings
 }

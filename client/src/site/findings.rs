@@ -22,7 +22,7 @@ impl Site {
             return findings;
         };
         // In a cluster, the scheduler finds a node that has what a service needs.
-        if !self.is_node() {
+        if !self.is_node() && self.is_known() {
             let found = match self.remote() {
                 Some(remote) => remote.check_host(project, &loaded.project_directory),
                 None => host::check_all(project),
@@ -30,7 +30,11 @@ impl Site {
             findings.extend(found.place(loaded));
         }
         if self.has_docker() {
-            host::docker::adjust(loaded, &mut findings);
+            // Docker's log drivers connect from the host, and can use its credentials.
+            if !self.source.iter().any(|source| source.is_restricted) {
+                host::docker::accept_its_drivers(loaded, &mut findings);
+            }
+            findings.extend(host::docker::refusals(project).place(loaded));
         }
         findings.extend(remote::mounts::check(self, loaded));
         // A source shows only its first error, and other corrections would be in vain.
@@ -189,7 +193,7 @@ mod tests {
             |is_restricted| with_docker(Target::Node).for_source("/repo".as_ref(), is_restricted);
         let syslog = "logging: {driver: syslog, options: {syslog-address: 'udp://a:1'}}";
         for (service, of_free, of_restricted) in [
-            ("logging: {driver: gelf}", "", ""),
+            ("logging: {driver: gelf}", "", "does not have this log"),
             ("privileged: true", "", "`privileged` can give access"),
             (syslog, "", "`logging.options.syslog-address` can"),
             (

@@ -43,6 +43,8 @@ pub(crate) enum Engine {
         target: Target,
         has_docker: bool,
     },
+    /// Any engine of this kind, on an unknown host.
+    Any(Target),
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +74,18 @@ impl Site {
         Self::new(Engine::Assumed { target, has_docker })
     }
 
+    /// Returns a site that checks only what every engine of a kind refuses.
+    #[must_use]
+    pub fn any(target: Target) -> Self {
+        Self::new(Engine::Any(target))
+    }
+
+    /// Returns whether the site means a certain host.
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        !matches!(self.engine, Engine::Any(_))
+    }
+
     pub(crate) fn new(engine: Engine) -> Self {
         let source = None;
         Self { engine, source }
@@ -93,7 +107,7 @@ impl Site {
     pub fn dirs(&self) -> Option<&Dirs> {
         match &self.engine {
             Engine::Local(dirs) => Some(dirs),
-            Engine::Remote(_) | Engine::Assumed { .. } => None,
+            Engine::Remote(_) | Engine::Assumed { .. } | Engine::Any(_) => None,
         }
     }
 
@@ -107,7 +121,7 @@ impl Site {
     pub(crate) fn remote(&self) -> Option<&Remote> {
         match &self.engine {
             Engine::Remote(remote) => Some(remote),
-            Engine::Local(_) | Engine::Assumed { .. } => None,
+            Engine::Local(_) | Engine::Assumed { .. } | Engine::Any(_) => None,
         }
     }
 
@@ -123,7 +137,7 @@ impl Site {
         match &self.engine {
             Engine::Local(dirs) => &dirs.data,
             Engine::Remote(remote) => &remote.data,
-            Engine::Assumed { .. } => Path::new(""),
+            Engine::Assumed { .. } | Engine::Any(_) => Path::new(""),
         }
     }
 
@@ -133,7 +147,7 @@ impl Site {
         match &self.engine {
             Engine::Local(dirs) => dirs.data.join(NODE_FILE).exists(),
             Engine::Remote(remote) => remote.greeting().is_node,
-            Engine::Assumed { target, .. } => *target == Target::Cluster,
+            Engine::Assumed { target, .. } | Engine::Any(target) => *target == Target::Cluster,
         }
     }
 
@@ -153,6 +167,7 @@ impl Site {
             Engine::Local(dirs) => matches!(backend::docker_socket(dirs), Ok(Some(_))),
             Engine::Remote(remote) => remote.greeting().has_docker,
             Engine::Assumed { has_docker, .. } => *has_docker,
+            Engine::Any(_) => false,
         };
         is_chosen && !self.is_node()
     }

@@ -62,7 +62,7 @@ pub(crate) struct Args {
     /// List what the file needs and what `up` would reject (orc only)
     #[arg(long, group = "what")]
     check: bool,
-    /// Where the stack would run, for `--check` [default: where `up` would run it]
+    /// Let `--check` judge the file for any engine of this kind [default: the engine of `up`]
     #[arg(long, value_enum, requires = "check")]
     target: Option<RunsOn>,
     /// Print the JSON Schema of Compose files, for editors (orc only)

@@ -32,13 +32,9 @@ impl From<RunsOn> for Target {
     }
 }
 
-/// Returns the site of the command, unless `--target` asks about another kind.
+/// Returns the site of the command, unless `--target` asks about any engine of a kind.
 pub(crate) fn site(on: Option<RunsOn>, global: &Global) -> Outcome<Site> {
-    match (on.map(Target::from), global.site()) {
-        (None, site) => site.cloned(),
-        (Some(target), Ok(site)) if site.target() == target => Ok(site.clone()),
-        (Some(target), _) => Ok(Site::assumed(target)),
-    }
+    on.map_or_else(|| global.site().cloned(), |on| Ok(Site::any(on.into())))
 }
 
 /// Prints the list. Fails if `up` would reject the file.
@@ -85,8 +81,8 @@ pub(crate) fn run(
 
 /// Creates the request of `up`, which reads secrets and configs, and checks it.
 fn check_request(site: &Site, loaded: &Loaded, files: &dyn Files) -> Outcome {
-    // Without interpolation, the values are unknown.
-    let Some(project) = &loaded.project else {
+    // Without interpolation, the values are unknown. Another host has its own secrets.
+    let Some(project) = loaded.project.as_ref().filter(|_| site.is_known()) else {
         return Ok(());
     };
     client::project::refuse_empty(loaded)?;
