@@ -175,3 +175,41 @@ fn run_creates_the_volumes_and_networks_that_its_service_has_gained() {
     machine.run("volume ls").says("work_one").says("work_two");
     machine.leaves_nothing();
 }
+
+#[test]
+fn without_a_file_restart_leaves_stopped_dependents_alone() {
+    let follows = "depends_on: {db: {condition: service_started, restart: true}}";
+    let machine = machine("order-stored", &[("db", ""), ("web", follows)]);
+    check(
+        &machine,
+        "up -d; stop web; -p work restart db",
+        "db:running web:exited",
+    );
+    check(&machine, "restart db", "db:running web:running");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn down_removes_nothing_that_its_plan_or_its_file_does_not_show() {
+    let machine = machine(
+        "order-down",
+        &[("db", "volumes: ['one:/one']"), ("old", "")],
+    );
+    machine.run("up -d").ok();
+    machine.compose("services: {db: {image: '${MISSING:?}'}}");
+    let down = format!("COMPOSE_PROJECT_NAME=work {} down -v", machine.orc_path());
+    machine
+        .shell(&down)
+        .exits(1)
+        .says("the Compose file has errors");
+    write(&machine, &[("db", "volumes: ['one:/one']")]);
+    machine
+        .run("down db --remove-orphans --dry-run")
+        .says("old");
+    check(
+        &machine,
+        "volume inspect work_one",
+        "db:running old:running",
+    );
+    machine.leaves_nothing();
+}

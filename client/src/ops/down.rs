@@ -58,6 +58,14 @@ pub async fn down_at(
     output: &dyn Report,
 ) -> Outcome {
     let (scope, names, dry_run) = (scope.into(), &options.services, options.dry_run);
+    if options.volumes && scope.has_invalid_file {
+        let stack = &scope.stack.name;
+        let message = "cannot choose the volumes to delete: the Compose file has errors";
+        let hint = format!(
+            "`orc config -q` shows them; `orc -p {stack} down -v` deletes all volumes of the stack"
+        );
+        return Err(Failure::new(message).hint(hint));
+    }
     if names.is_empty() {
         let mut client = site.connect().await?;
         let watch = StackWatch::open(&mut client, &scope.stack.name).await?;

@@ -20,6 +20,8 @@ use crate::provider::Providers;
 pub struct Scope {
     pub(crate) stack: Stack,
     file: Option<File>,
+    /// Whether the directory has a file with errors, which a command with `COMPOSE_PROJECT_NAME` does without.
+    pub(super) has_invalid_file: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -34,7 +36,11 @@ struct File {
 impl From<Stack> for Scope {
     /// Returns the scope of a command without a file: all services that the engine has stored.
     fn from(stack: Stack) -> Self {
-        Self { stack, file: None }
+        Self {
+            stack,
+            file: None,
+            has_invalid_file: false,
+        }
     }
 }
 
@@ -60,7 +66,10 @@ impl Scope {
         let loaded = compose_spec::load(&request, &files);
         // With `COMPOSE_PROJECT_NAME`, the file is optional.
         let Some(enabled) = &loaded.project else {
-            return stack.into();
+            return Self {
+                has_invalid_file: !loaded.files.is_empty(),
+                ..stack.into()
+            };
         };
         request.profiles = vec!["*".to_owned()];
         let all = (!loaded.disabled.is_empty()).then(|| compose_spec::load(&request, &files));
@@ -79,12 +88,17 @@ impl Scope {
         Self {
             stack,
             file: Some(file),
+            has_invalid_file: false,
         }
     }
 
     /// Returns the stack.
     pub fn stack(&self) -> &Stack {
         &self.stack
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
     }
 
     /// Returns whether a stack was last applied from the same files.
@@ -146,14 +160,10 @@ impl Scope {
         })
     }
 
-    /// Adds the services that restart with these (`depends_on: {NAME: {restart: true}}`), whether they exist or not.
+    /// Adds the services of the file that restart with these (`depends_on: {NAME: {restart: true}}`), whether they exist or not.
     pub(super) fn with_dependents(&self, view: &StackView, names: &[String]) -> BTreeSet<String> {
-        let all = match &self.file {
-            Some(file) => Vec::from_iter(&file.enabled),
-            None => Vec::from_iter(view.services.keys()),
-        };
         let mut dependents = BTreeMap::<String, Vec<String>>::new();
-        for name in all {
+        for name in self.file.iter().flat_map(|file| &file.enabled) {
             let dependencies = self.dependencies(view, name).into_iter();
             for (dependency, _) in dependencies.filter(|(_, on)| on.restart) {
                 dependents.entry(dependency).or_default().push(name.clone());

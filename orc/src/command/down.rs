@@ -49,8 +49,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     let site = global.site()?;
     down_at(site, scope.clone(), &options, output).await?;
-    if args.remove_orphans && !args.services.is_empty() && !global.dry_run {
-        remove_orphans(site, &scope, &options.stop, output).await?;
+    if args.remove_orphans && !args.services.is_empty() {
+        remove_orphans(site, &scope, &options, output).await?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use cluster::{
 
 use super::{Options, STALL, check_nodes, finish, show, volumes_to_remove};
 use crate::failure::{Failure, Outcome};
+use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::scope::{Scope, declared_name, has_containers};
 use crate::ops::{up, wait};
 use crate::report::Report;
@@ -62,7 +63,7 @@ pub(super) async fn remove(
 pub async fn remove_orphans(
     site: &Site,
     scope: &Scope,
-    how: &StopOptions,
+    options: &Options,
     output: &dyn Report,
 ) -> Outcome {
     let mut client = site.connect().await?;
@@ -74,8 +75,13 @@ pub async fn remove_orphans(
     if orphans.is_empty() {
         return Ok(());
     }
+    if options.dry_run {
+        let names = Vec::from_iter(orphans.into_iter().map(|(name, _)| name.clone()));
+        let target = Target::find_at(site, scope.stack.clone(), &names, OneOffs::Excluded, true);
+        return target.await?.remove(options.stop.clone(), output).await;
+    }
     let kept = kept.into_iter().map(|(name, _)| name.clone()).collect();
-    remove_services(&kept, how, &mut client, &mut watch, output)
+    remove_services(&kept, &options.stop, &mut client, &mut watch, output)
         .await
         .map(drop)
 }

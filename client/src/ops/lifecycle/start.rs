@@ -67,6 +67,9 @@ impl Target {
         output: &dyn Report,
     ) -> Outcome {
         const DOING: &str = "cannot restart all services";
+        if !no_deps && !self.scope.has_file() {
+            return self.restart_as_stored(how, output, DOING).await;
+        }
         let mut graph = Graph::new();
         if let Some(view) = self.watch.view() {
             let names = match no_deps {
@@ -93,6 +96,31 @@ impl Target {
         }
         self.services = graph.into_keys().collect();
         self.wait_for(Goal::Running, None, output, DOING).await
+    }
+
+    /// Lets the engine restart the services in one step. Stopped dependents stay stopped, and a service that waits for a
+    /// dependency keeps waiting, because no file says otherwise.
+    async fn restart_as_stored(
+        &mut self,
+        how: StopOptions,
+        output: &dyn Report,
+        doing: &str,
+    ) -> Outcome {
+        if let Some(view) = self.watch.view() {
+            let names = self.services.iter().filter(|name| self.exists(view, name));
+            self.services = names.cloned().collect();
+        }
+        if self.report_if_empty(output) {
+            return Ok(());
+        }
+        if self.dry_run {
+            return self.plan("restart", |_| true, output);
+        }
+        self.apply_action(&RunAction::Restart(how)).await?;
+        if let Some(view) = self.watch.view() {
+            self.services = pick::with_restarting_dependents(view, &self.services);
+        }
+        self.wait_for(Goal::Running, None, output, doing).await
     }
 
     /// Returns whether a service has containers. The engine decides for a replica, and refuses it with its name.
