@@ -210,6 +210,14 @@ fn remove_parents_of_dead_tests() {
     }
 }
 
+/// Resumes the paused containers of an engine. With cgroup v1, a frozen process does not die, so its machine could not end.
+pub(super) fn thaw(engine: &str) {
+    let containers = cgroups(engine).into_iter().flat_map(fs::read_dir);
+    for container in containers.flatten().flatten() {
+        let _ = fs::write(container.path().join("freezer.state"), "THAWED");
+    }
+}
+
 /// Removes the cgroups of a killed engine.
 pub(super) fn remove_cgroups(engine: &str) {
     for path in cgroups(engine) {

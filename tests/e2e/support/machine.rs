@@ -492,6 +492,7 @@ impl Drop for Machine {
             self.keep_artifacts();
         }
         let engine = fs::read_to_string(self.data().join("engine.id")).unwrap_or_default();
+        leftovers::thaw(engine.trim());
         self.holder.end();
         leftovers::remove_cgroups(engine.trim());
     }
