@@ -103,7 +103,7 @@ fn is_removed_too_early(state: &State, service: &Service, task: &Task) -> bool {
         .tasks_of(&task.service)
         .filter(|other| other.slot == task.slot);
     is_removed
-        && service.run == RunState::Started
+        && *service.run_of(task.slot) == RunState::Started
         && !loses_volume
         && is_outdated(state, service, task)
         && !others.any(|other| other.id != task.id && other.status.phase >= Phase::Prepared)
