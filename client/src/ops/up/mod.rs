@@ -28,8 +28,8 @@ use crate::stack_request::StackRequest;
 use crate::watch::StackWatch;
 use crate::{Client, Kind, Reply, Site};
 
-pub(crate) use orphans::request_without;
 pub use orphans::remove as remove_orphans;
+pub(crate) use orphans::request_without;
 pub use request::{Options, load, load_at};
 pub use several_nodes::warn_of_ports;
 
