@@ -129,7 +129,7 @@ fn scenarios(source: &str) -> impl Iterator<Item = Scenario> {
     for line in source.lines() {
         if let Some(description) = line.strip_prefix("/// ") {
             comment.push(description);
-        } else if let Some(rest) = line.strip_prefix("fn f") {
+        } else if let Some(rest) = line.trim_start_matches("pub(crate) ").strip_prefix("fn f") {
             let name = rest.split('(').next().unwrap_or_default();
             let digits: String = name.chars().take_while(char::is_ascii_digit).collect();
             if let Ok(number) = digits.parse() {
