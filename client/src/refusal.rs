@@ -49,7 +49,7 @@ impl<T> Reply<T> for Result<Response<T>, Status> {
 }
 
 /// Only errors of the connection have a source; errors that the engine reports do not.
-fn is_disconnected(status: &Status) -> bool {
+pub(crate) fn is_disconnected(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 

@@ -10,6 +10,8 @@ pub(crate) const NAME_RETRY: Duration = Duration::from_millis(5);
 pub(crate) const RESTART_WAIT: Duration = Duration::from_secs(5);
 /// The delay between two attempts to start the services again.
 pub(crate) const RESTART_RETRY: Duration = Duration::from_millis(20);
+/// How long an engine whose manager has failed keeps telling its clients why.
+pub(crate) const FAILURE_NOTICE: Duration = Duration::from_secs(2);
 /// How long running requests may take once the engine stops. Most of them only wait for events.
 pub(crate) const LAST_ANSWERS: Duration = Duration::from_millis(500);
 /// How long `orc leave --force` tries to reach the manager.

@@ -3,22 +3,31 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use api::control::VersionRequest;
 use api::unix::ConnectError;
 
 use super::Site;
 use crate::Client;
+use crate::engine::identity::check_engine;
 use crate::engine::start;
 use crate::failure::{Context, Failure, Outcome};
+use crate::refusal::is_disconnected;
 
 impl Site {
     /// Connects to the engine, and starts it if needed. Refuses an engine of a later release.
     pub async fn connect(&self) -> Outcome<Client> {
         if let Some(mut client) = self.running().await? {
-            let Some(dirs) = self.dirs().filter(|dirs| dirs.has_format_1()) else {
-                return client.refuse_newer_engine().await.map(|()| client);
-            };
-            // This program cannot read the answers of that engine.
-            start::restart(dirs)?;
+            match self.dirs().filter(|dirs| dirs.has_format_1()) {
+                // This program cannot read the answers of that engine.
+                Some(dirs) => start::restart(dirs)?,
+                None => match client.control.version(VersionRequest {}).await {
+                    Ok(engine) => return check_engine(&engine.get_ref().program).map(|()| client),
+                    // The engine was exiting.
+                    Err(status) if is_disconnected(&status) && self.dirs().is_some() => {}
+                    // The caller's own request fails with a better message.
+                    Err(_) => return Ok(client),
+                },
+            }
         }
         let dirs = self.own_dirs()?;
         start::start(dirs)?;

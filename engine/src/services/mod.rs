@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::idle::idle_for;
-use crate::limits::{LAST_ANSWERS, MANAGER_WAIT};
+use crate::limits::{FAILURE_NOTICE, LAST_ANSWERS, MANAGER_WAIT};
 use crate::membership::MembershipService;
 
 /// The running services.
@@ -133,6 +133,11 @@ impl Services {
             ended = ended(self.manager.as_ref()) => ended.map(|()| false),
         };
         following.inspect(JoinHandle::abort);
+        if result.is_err() {
+            // A command that has connected learns the reason from its next request. The log may be unwritable, too.
+            let mut count = clients.count();
+            let _ = tokio::time::timeout(FAILURE_NOTICE, count.wait_for(|count| *count == 0)).await;
+        }
         self.shut_down().await;
         let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
         result
