@@ -23,7 +23,7 @@ use crate::error::{Answer, Error, Result};
 use crate::fields::Fields;
 use crate::filters::Filters;
 use crate::json::{json_line, json_response};
-use crate::limits::{CHANGE_WAIT, DETAIL_WAIT, JSON_BYTES, STREAM_PARTS};
+use crate::limits::{CHANGE_WAIT, JSON_BYTES, STREAM_PARTS};
 use crate::model::View;
 use crate::state::{Api, locked};
 
@@ -85,11 +85,7 @@ impl Call {
         };
         if let Some(needs) = needs {
             call.api.wait_for_state(call.connection.task).await?;
-            if let Err(refusal) = call.identify(needs) {
-                // A client that is still sending would get a broken pipe in place of the answer.
-                let _ = tokio::time::timeout(DETAIL_WAIT, call.fields()).await;
-                return Err(refusal);
-            }
+            call.identify(needs)?;
         }
         Ok(call)
     }

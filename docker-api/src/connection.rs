@@ -1,7 +1,7 @@
 //! Accepts connections, and brings each request into the form that the routes expect.
 
 use std::convert::Infallible;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
@@ -11,6 +11,7 @@ use http::{HeaderValue, Request};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -18,7 +19,7 @@ use tower::Service;
 
 use crate::call::{Connection, Minor};
 use crate::error::{Error, Result};
-use crate::limits::{HEAD_BYTES, HOST_CONNECTIONS, RETRY, TASK_CONNECTIONS, VERSIONS};
+use crate::limits::{HEAD_BYTES, HOST_CONNECTIONS, LINGER, RETRY, TASK_CONNECTIONS, VERSIONS};
 use crate::routes;
 use crate::state::Api;
 
@@ -65,11 +66,22 @@ async fn serve(connection: Arc<Connection>, stream: UnixStream) {
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades()
         .await;
+    // After an upgrade, the relay has the connection.
+    if let Some(connection) = Arc::into_inner(connection) {
+        let _ = tokio::time::timeout(LINGER, discard_input(connection.socket)).await;
+    }
+}
+
+/// Reads until the client closes its end. One that is still uploading would get a broken pipe in place of the answer.
+async fn discard_input(socket: OwnedFd) -> std::io::Result<u64> {
+    let mut socket = UnixStream::from_std(socket.into())?;
+    socket.shutdown().await?;
+    tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
 }
 
 async fn answer(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response> {
     let mut request = request.map(Body::new);
-    // An answer before the end of the request closes the connection. A client that is still writing then never sees it.
+    // An answer before the end of the request closes the connection.
     if request
         .body()
         .size_hint()

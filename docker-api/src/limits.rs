@@ -35,6 +35,8 @@ pub(crate) const BUILD_LINES: usize = 4_096;
 pub(crate) const STATE_WAIT: Duration = Duration::from_secs(15);
 /// The time in which a container, network or volume must be created, started or removed, without a grace period.
 pub(crate) const CHANGE_WAIT: Duration = Duration::from_secs(120);
+/// How long a client may go on sending after the last answer.
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
 /// The time for details that an answer can do without.
 pub(crate) const DETAIL_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a failed watch or `accept`.
