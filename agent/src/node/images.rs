@@ -35,10 +35,10 @@ pub(super) fn stream_pull(
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     let credentials = with_config(credentials, request.docker_config, request.environment);
     tokio::spawn(async move {
-        let policy = if request.always {
-            PullPolicy::Always
-        } else {
-            PullPolicy::Missing
+        let (policy, peers) = match request.always {
+            // A copy from another node would look like the newest image while the registry is down.
+            true => (PullPolicy::Always, Peers::default()),
+            false => (PullPolicy::Missing, peers),
         };
         // Progress that a slow client does not read in time is outdated, so it is dropped.
         let takes = answers.clone();
