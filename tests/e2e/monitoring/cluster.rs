@@ -25,9 +25,9 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
             .split_once("web has ")?
             .1
             .split_once(" replicas: cpu is ")?;
-        let cpu: u32 = rest.split_once(" %, the target 12 %")?.0.parse().ok()?;
-        // 200 requests of 2 ms in each second need 40 % of a processor. On a busy machine, they get less for a while.
-        (replicas.parse::<usize>().ok()? >= 4 && cpu <= 13).then_some(())
+        let cpu: u32 = rest.split_once(" %, the target 10 %")?.0.parse().ok()?;
+        // 200 requests of 2 ms in each second need 40 % of a processor. A tenth above the target adds no replica.
+        (replicas.parse::<usize>().ok()? >= 4 && cpu <= 11).then_some(())
     });
     cluster.on(leader).run("ls").ok();
     assert_eq!(load.failures().len(), 0);
@@ -91,8 +91,9 @@ fn weights_hold_on_all_nodes_until_they_are_stale() {
             .body
             .contains(&name)
     };
+    // The choice is random. With its weight the first would get 5, and as one of two replicas 150.
     eventually("the shares are equal without a leader", || {
-        (0..90).filter(is_first).count() == 30
+        (90..=110).contains(&(0..300).filter(is_first).count())
     });
 }
 
