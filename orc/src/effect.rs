@@ -8,7 +8,7 @@ use crate::command::{
     cluster, context, docker, engine, git, image, import, network, node, notify, secret, volume,
 };
 
-/// What a command does.
+/// The effect of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// It changes nothing, so `--dry-run` makes no difference.

@@ -25,7 +25,7 @@ fn a_service_runs_only_where_its_constraints_are_met() {
     machine.orc(&["down", "-t", "1"]).ok();
     placed("node.labels.disk == ssd")
         .exits(1)
-        .says("no node fits: 1 without `disk=ssd`");
+        .says(&machine.does_not_fit("without `disk=ssd`"));
     machine.orc(&["ps", "-a", "-q"]).exits(0);
     // The environment of the engine sets the labels of the node.
     machine.orc(&["engine", "stop"]).ok();
@@ -48,7 +48,7 @@ fn a_service_needs_a_node_with_its_generic_resources() {
     machine
         .orc(&["up", "-d"])
         .exits(1)
-        .says("no node fits: 1 without 2 free `gpu`");
+        .says(&machine.does_not_fit("without 2 free `gpu`"));
     machine.leaves_nothing();
 }
 
@@ -61,7 +61,7 @@ fn a_node_runs_no_more_replicas_than_allowed() {
     machine
         .orc(&["up", "-d"])
         .exits(1)
-        .says("no node fits: 1 already running 1 replica");
+        .says(&machine.does_not_fit("already running 1 replica"));
     assert_eq!(machine.ps().len(), 1);
     machine.leaves_nothing();
 }

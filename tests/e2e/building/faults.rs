@@ -42,7 +42,7 @@ fn interrupted(name: &str, interrupt: impl FnOnce(&Machine)) -> Outcome {
 }
 
 fn wait_until_clean(machine: &Machine) {
-    let leftovers = "find ../data/snapshots ../data/build/running -mindepth 1; grep -v -e lo: -e '|' /proc/net/dev | grep '^ *o'";
+    let leftovers = "find ../data/snapshots ../data/build/running -mindepth 1; grep -E '^ *o[0-9a-f]{8}[bv]' /proc/net/dev";
     eventually("the running engine has removed the step", || {
         machine.pids_of("demo sleep").is_empty() && machine.shell(leftovers).stdout.is_empty()
     });

@@ -125,11 +125,12 @@ fn the_local_copy_drops_old_commits_and_can_be_deleted() {
     }
     eventually("old commits are removed", || {
         machine
+            .leader()
             .shell("test $(du -sm $ORC_DATA_DIR/git | cut -f 1) -le 4")
             .code
             == 0
     });
-    machine.shell("rm -r $ORC_DATA_DIR/git").ok();
+    machine.leader().shell("rm -r $ORC_DATA_DIR/git").ok();
     machine.orc(&["git", "sync"]).ok();
     end(&machine);
 }

@@ -44,7 +44,7 @@ fn a_mistake_holds_up_only_its_stack_and_unchanged_stacks_are_not_loaded() {
         "{second}: apps/edge/compose.yaml:3:32: service `web` depends on `cache`"
     ));
     orc(&machine, "git ls").says("1 rejected");
-    orc(&machine, "engine logs").says(&format!("{second}: loaded 2 of 3 stacks"));
+    orc(machine.leader(), "engine logs").says(&format!("{second}: loaded 2 of 3 stacks"));
     assert_eq!(
         row(&machine, "db")["Detail"],
         format!("unchanged in {second}")

@@ -40,6 +40,7 @@ fn a_failing_service_causes_one_message_and_its_recovery_another() {
             .contains("delivered")
     });
     machine
+        .leader()
         .run("engine logs")
         .says("it answers 503")
         .never_says("CANARY");

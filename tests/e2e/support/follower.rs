@@ -51,13 +51,28 @@ impl Machine {
         self.others.as_ref().map_or(&[], |others| &others.machines)
     }
 
+    /// Returns the machine that follows sources and sends notifications.
+    pub(crate) fn leader(&self) -> &Self {
+        let others = self.others.as_ref();
+        others.map_or(self, |others| others.on(others.leader(1)))
+    }
+
+    /// Returns the message for a replica that does not fit on this machine.
+    pub(crate) fn does_not_fit(&self, reason: &str) -> String {
+        let others = self.others.as_ref().map_or("", |_| "2 cordoned, ");
+        format!("no node fits: {others}1 {reason}")
+    }
+
     /// Lets the other managers reach a server on this machine at the same address, because the leader is its client.
-    pub(super) fn share(&self, address: SocketAddr) {
+    /// A relay ends when its listener is shut down.
+    pub(super) fn share(&self, address: SocketAddr) -> Vec<TcpListener> {
+        let mut listeners = Vec::new();
         for other in self.others().iter().filter(|_| address.ip().is_loopback()) {
             // A server that starts again finds its earlier relay.
             let Ok(listener) = other.in_network(|| TcpListener::bind(address)) else {
                 continue;
             };
+            listeners.push(listener.try_clone().expect("a socket"));
             let network = self.in_network(|| File::open("/proc/thread-self/ns/net"));
             let network = network.expect("a namespace");
             spawn(move || {
@@ -69,6 +84,7 @@ impl Machine {
                 }
             });
         }
+        listeners
     }
 
     /// Takes a follower out of its cluster, which would keep its interfaces and files.

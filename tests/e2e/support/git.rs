@@ -1,6 +1,7 @@
 //! Real git servers in the network of a machine. Their scripts are in `tests/git`.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -17,7 +18,7 @@ pub(crate) struct GitServer<'a> {
 impl<'a> GitServer<'a> {
     /// Serves the repository over HTTP, and creates it if necessary.
     pub(crate) fn new(machine: &'a Machine, address: &str) -> Self {
-        let local = Self::local(machine);
+        let local = Self::create(machine);
         Self {
             url: format!("http://{address}/infra.git"),
             _daemon: Some(GitDaemon::http(machine, &[address])),
@@ -25,8 +26,15 @@ impl<'a> GitServer<'a> {
         }
     }
 
-    /// Creates the repository if necessary. Its URL is its path.
+    /// Creates the repository if necessary. Its URL is its path, except on a follower, whose leader cannot read that.
     pub(crate) fn local(machine: &'a Machine) -> Self {
+        match machine.others() {
+            [] => Self::create(machine),
+            _ => Self::new(machine, "127.0.0.1:9418"),
+        }
+    }
+
+    fn create(machine: &'a Machine) -> Self {
         let create = "git init -q --bare -b main served/infra.git && git init -q -b main source";
         machine.shell(create).ok();
         let url = machine
@@ -74,6 +82,7 @@ impl Machine {
 /// A process that serves the directory `served` until it is dropped.
 pub(crate) struct GitDaemon {
     process: Child,
+    relays: Vec<TcpListener>,
     /// The first line that it printed. For ssh, that is the fingerprint of the host key.
     pub(crate) greeting: String,
 }
@@ -81,10 +90,7 @@ pub(crate) struct GitDaemon {
 impl GitDaemon {
     /// Starts `tests/git/http-server`.
     pub(crate) fn http(machine: &Machine, args: &[&str]) -> Self {
-        for address in args.iter().filter_map(|word| word.parse().ok()) {
-            machine.share(address);
-        }
-        Self::start(machine, script(machine, "http-server").args(args))
+        Self::start(machine, "http-server", args)
     }
 
     /// Starts `tests/git/ssh-server`.
@@ -97,19 +103,30 @@ impl GitDaemon {
         {
             skip::needs("Debian's packages of OpenSSH");
         }
-        machine.share(address.parse().expect("an address with a port"));
-        Self::start(machine, script(machine, "ssh-server").arg(address))
+        Self::start(machine, "ssh-server", &[address])
     }
 
-    fn start(machine: &Machine, command: &mut Command) -> Self {
+    fn start(machine: &Machine, name: &str, args: &[&str]) -> Self {
         skip::unless_installed(&["git", "python3"]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let addresses = args.iter().filter_map(|word| word.parse().ok());
+        let relays = addresses
+            .flat_map(|address| machine.share(address))
+            .collect();
+        let mut command = script(machine, name);
+        command
+            .args(args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut process = machine
             .in_network(|| command.spawn())
             .expect("the script runs");
         let mut lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
         let greeting = lines.next().expect("the server starts").expect("text");
-        Self { process, greeting }
+        Self {
+            process,
+            relays,
+            greeting,
+        }
     }
 }
 
@@ -117,6 +134,9 @@ impl Drop for GitDaemon {
     fn drop(&mut self) {
         // Waiting closes its standard input, which ends it.
         let _ = self.process.wait();
+        for relay in &self.relays {
+            let _ = rustix::net::shutdown(relay, rustix::net::Shutdown::Both);
+        }
     }
 }
 

@@ -171,7 +171,7 @@ impl<'a> Pair<'a> {
             tolerate("`--remove-orphans` keeps");
             command.flags.retain(|flag| flag != "--remove-orphans");
         }
-        // Without names, there is no dependency to leave out.
+        // Without names, the command has no dependency to leave out.
         let has_names = !command.names.is_empty();
         command
             .flags

@@ -17,7 +17,7 @@ const MAX_ENTRIES: usize = 1_000;
 pub(crate) struct GroupChecks {
     /// The number of secrets that leaders have acknowledged.
     pub(crate) acknowledged: u64,
-    /// Whether the only manager never restarts. No entry is applied twice then, so there are no states to compare.
+    /// Whether the only manager never restarts. No entry is applied twice then, so states cannot be compared.
     pub(crate) applies_entries_once: bool,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
