@@ -89,11 +89,11 @@ impl Blobs {
     /// Adds a file with a known digest as a blob. It must be on the same file system, and is not synced before its
     /// image is committed.
     pub(crate) fn adopt(&self, file: &Path, digest: &Digest) -> Result<()> {
-        if self.has(digest) {
-            return Ok(());
-        }
         // Link the file instead of moving it, because several images in an archive may share it.
-        fs::hard_link(file, self.path(digest)).map_err(Error::file("cannot link", file))
+        match fs::hard_link(file, self.path(digest)) {
+            Err(_) if self.has(digest) => Ok(()),
+            linked => linked.map_err(Error::file("cannot link", file)),
+        }
     }
 
     /// Starts the download of a blob, or continues an earlier one.
@@ -213,5 +213,24 @@ impl PartialBlob {
         {
             tracing::warn!(path = %self.path.display(), %error, "cannot remove a partial download");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_threads_can_add_the_same_blob() {
+        let dir = tempfile::tempdir().unwrap();
+        let (blobs, file) = (Blobs::open(dir.path()).unwrap(), dir.path().join("file"));
+        fs::write(&file, "").unwrap();
+        let digests = Vec::from_iter((0..2000u32).map(|n| Digest::of(&n.to_be_bytes())));
+        let add_all = || digests.iter().try_for_each(|one| blobs.adopt(&file, one));
+        std::thread::scope(|scope| {
+            let other = scope.spawn(add_all);
+            add_all().and(other.join().unwrap()).unwrap();
+        });
+        assert!(digests.iter().all(|digest| blobs.has(digest)));
     }
 }
