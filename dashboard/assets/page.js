@@ -72,14 +72,23 @@ function create(tag, className, ...content) {
 function showLogs(events) {
   const [log, follow] = [find("#log", HTMLElement), find("#follow", HTMLInputElement)];
   const clock = new Intl.DateTimeFormat([], { timeStyle: "medium", hour12: false });
-  /** @type {HTMLElement[]} */
+  /** @type {(() => HTMLElement)[]} */
   let waiting = [];
+  let [isPlanned, pause] = [false, 0];
   const draw = () => {
+    isPlanned = false;
     // While the user reads, nothing moves, and only the newest lines wait.
     if (!follow.checked) return;
-    log.append(...waiting.splice(0));
+    const began = performance.now();
+    log.append(...waiting.splice(0).map((line) => line()));
     while (log.childElementCount > LOG_LINES) log.firstElementChild?.remove();
     log.scrollTop = log.scrollHeight;
+    // In a flood, a slow machine draws less often, so that it still answers clicks.
+    pause = 4 * (performance.now() - began);
+  };
+  const drawSoon = () => {
+    if (!isPlanned) setTimeout(() => requestAnimationFrame(draw), pause);
+    isPlanned = true;
   };
   events.addEventListener("clear", () => {
     waiting = [];
@@ -89,18 +98,18 @@ function showLogs(events) {
   events.addEventListener("lines", (event) => {
     /** @type {{note: string | null, lines: [number, string, string, boolean][]}} */
     const { note, lines } = JSON.parse(event.data);
-    if (note) waiting.push(create("p", "gap", note));
+    if (note) waiting.push(() => create("p", "gap", note));
     for (const [at, name, text, isError] of lines) {
       const hue = [...name].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % 6;
-      waiting.push(create("p", isError ? "stderr" : "", create("time", "", clock.format(at)), create("b", `hue${hue}`, name), create("span", "", text)));
+      waiting.push(() => create("p", isError ? "stderr" : "", create("time", "", clock.format(at)), create("b", `hue${hue}`, name), create("span", "", text)));
     }
     waiting = waiting.slice(-LOG_LINES);
-    requestAnimationFrame(draw);
+    drawSoon();
   });
   follow.onchange = draw;
   log.onscroll = () => {
     follow.checked = log.scrollHeight - log.scrollTop - log.clientHeight < 8;
-    if (waiting.length > 0) requestAnimationFrame(draw);
+    if (waiting.length > 0) drawSoon();
   };
   find(".filters select", HTMLSelectElement).onchange = () => find(".filters", HTMLFormElement).requestSubmit();
   document.onkeydown = (event) => {
