@@ -9,6 +9,8 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
     let cluster = Cluster::with_managers("autoscale", 3, 0);
     let leader = cluster.leader(1);
     let other = cluster.on(leader % 3 + 1);
+    // A replica without an engine reports no load, so that the number could look right too early.
+    other.run(&format!("node cordon n{leader}")).ok();
     other
         .compose(include_str!(
             "../../../examples/stacks/autoscale/compose.yaml"
