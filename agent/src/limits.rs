@@ -163,3 +163,8 @@ pub(crate) const QUIET_MS: u64 = 3_000;
 pub(crate) const ACTIONS_PER_REPORT_MS: u64 = 4;
 /// The longest such wait in milliseconds.
 pub(crate) const REPORT_DELAY_MS: u64 = 100;
+
+/// The files and directories at a mounted path that a source can compare with a commit.
+pub(crate) const LISTED_FILES: usize = 50_000;
+/// Their bytes, if the contents are compared, too. A commit cannot mount more.
+pub(crate) const HASHED_BYTES: usize = 64 << 20;

@@ -190,16 +190,3 @@ pub(super) async fn commit(
         .map_err(|error| status(&error))?;
     Ok(CommitReply { id })
 }
-
-/// Reads a small file of the host.
-pub(super) async fn read_host_file(path: String) -> Result<api::node::HostFileReply, Status> {
-    let read = move || host_ops::file::read_regular(path.as_ref(), api::limits::MAX_BLOB_BYTES);
-    let content = match tokio::task::spawn_blocking(read)
-        .await
-        .map_err(std::io::Error::from)?
-    {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        read => Some(read.map_err(|error| Status::failed_precondition(error.to_string()))?),
-    };
-    Ok(api::node::HostFileReply { content })
-}

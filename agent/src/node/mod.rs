@@ -5,6 +5,7 @@ mod access;
 mod command;
 mod engine;
 mod files;
+mod host_files;
 mod images;
 mod load;
 mod logs;
@@ -22,7 +23,7 @@ use api::node::node_server::Node;
 use api::node::{
     BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckPortsReply,
     CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done, ExecInput,
-    ExecOutput, HostFileReply, HostFileRequest, ImageBuildRequest, ImageBytes,
+    ExecOutput, HostFileReply, HostFileRequest, HostFilesReply, ImageBuildRequest, ImageBytes,
     ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress, ImagePruneReply,
     ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest, ImageResolveReply,
     ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply, LoadMessage, LogLine,
@@ -361,9 +362,13 @@ impl Node for NodeService {
     }
 
     async fn read_host_file(&self, request: Request<HostFileRequest>) -> Answer<HostFileReply> {
-        files::read_host_file(request.into_inner().path)
-            .await
-            .map(Response::new)
+        let reply = host_files::read(request.into_inner().path).await;
+        reply.map(Response::new)
+    }
+
+    async fn list_host_files(&self, request: Request<HostFileRequest>) -> Answer<HostFilesReply> {
+        let reply = host_files::list(request.into_inner().path).await;
+        reply.map(Response::new)
     }
 
     async fn volume_written(&self, request: Request<VolumePath>) -> Answer<VolumeWrittenReply> {

@@ -858,6 +858,22 @@ pub struct HostFileReply {
     #[prost(bytes = "vec", optional, tag = "1")]
     pub content: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HostFilesReply {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<HostEntry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostEntry {
+    /// relative to the requested one
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bool, tag = "2")]
+    pub is_directory: bool,
+    /// of a regular file, unless all files together are too large
+    #[prost(string, optional, tag = "3")]
+    pub sha256: ::core::option::Option<::prost::alloc::string::String>,
+}
 /// See `images::copy::Replace`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1806,6 +1822,28 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ReadHostFile"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists a path of the host and all below it, except the content of `.git`. A source compares that with a commit.
+        pub async fn list_host_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HostFileRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostFilesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/ListHostFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "ListHostFiles"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         pub async fn check_ports(
             &mut self,
@@ -2173,6 +2211,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::HostFileRequest>,
         ) -> std::result::Result<tonic::Response<super::HostFileReply>, tonic::Status>;
+        /// Lists a path of the host and all below it, except the content of `.git`. A source compares that with a commit.
+        async fn list_host_files(
+            &self,
+            request: tonic::Request<super::HostFileRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostFilesReply>, tonic::Status>;
         /// Returns the host ports that processes outside the engine use. Clients check this before they apply a spec.
         async fn check_ports(
             &self,
@@ -3883,6 +3926,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadHostFileSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/ListHostFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHostFilesSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::HostFileRequest>
+                    for ListHostFilesSvc<T> {
+                        type Response = super::HostFilesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HostFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::list_host_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHostFilesSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,20 +1,22 @@
 //! Lets a source take over only those mounts of `orc up` that contain nothing but committed files.
 
-use std::fs;
-use std::io;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::Client;
+use api::node::{HostEntry, HostFileRequest};
 use client::failure::{Failure, Outcome};
+use client::limits::MOUNTED_BYTES;
+use client::{Client, Reply};
 use cluster::compose_spec::Files;
 use cluster::{Place, hidden_homes};
 
 use super::Prepared;
 use crate::files::CommitFiles;
-use client::limits::MOUNTED_BYTES;
+use crate::limits::HOST_FILE_TIMEOUT;
 
 impl Prepared {
-    /// Allows the request to replace paths of this host at which no container has written anything. Refuses to
+    /// Allows the request to replace paths of a node at which no container has written anything. Refuses to
     /// replace read-only ones with uncommitted files.
     pub(super) async fn release_unchanged(&mut self, client: &mut Client) -> Outcome {
         if self.mounts.paths.is_empty() {
@@ -25,75 +27,70 @@ impl Prepared {
             .homes
             .get(&put.spec.name)
             .map_or(&[][..], Vec::as_slice);
-        for home in hidden_homes(homes, &put.spec) {
-            if let (Place::Host(old), Some(new)) = (&home.place, self.mounts.paths.get(&(home.service.clone(), home.target.clone())))
-                && home.node == client.node_id().await?
-                // A service may write to an empty directory when it stops.
-                && tokio::task::block_in_place(|| count_committed(Path::new(old), new, &self.files)).is_ok_and(|count| count > 0)
-            {
-                put.without_data.insert(home.place.clone());
-            }
-        }
-        for home in homes.iter().filter(|home| !home.is_written) {
-            let new = self
-                .mounts
-                .paths
-                .get(&(home.service.clone(), home.target.clone()));
-            let (Place::Host(old), Some(new)) = (&home.place, new) else {
+        let hidden = Vec::from_iter(hidden_homes(homes, &put.spec));
+        for home in homes {
+            let mount = (home.service.clone(), home.target.clone());
+            let (Place::Host(old), Some(new)) = (&home.place, self.mounts.paths.get(&mount)) else {
                 continue;
             };
-            let lacking = match home.node == client.node_id().await? {
-                true => tokio::task::block_in_place(|| {
-                    find_uncommitted(Path::new(old), new, &self.files)
-                }),
-                false => self.files.find(new).is_err().then(|| old.into()),
-            };
-            if let Some(path) = lacking {
-                let (service, path) = (&home.service, path.display());
+            let found = list(client.on(home.node), old).await;
+            if home.is_written {
+                let is_same = |found: Vec<_>| is_committed(&found, new, &self.files);
+                if hidden.contains(&home)
+                    && tokio::task::block_in_place(|| found.is_ok_and(is_same))
+                {
+                    put.without_data.insert(home.place.clone());
+                }
+                continue;
+            }
+            let forget = format!("run `orc volume forget {old}`");
+            let found = found.map_err(|failure| {
+                failure.hint(format!("if the commit has all its files, {forget}"))
+            })?;
+            let mut files = found
+                .iter()
+                .filter(|entry| !entry.is_directory && !below(new, entry).ends_with(".git"));
+            if let Some(lacking) = files.find(|file| self.files.find(&below(new, file)).is_err()) {
+                let (service, path) = (&home.service, below(old.as_ref(), lacking));
                 return Err(Failure::new(format!(
-                    "service `{service}` mounts `{path}`, which the commit lacks"
+                    "service `{service}` mounts `{}`, which the commit lacks",
+                    path.display()
                 ))
-                .hint(format!(
-                    "commit it, write an absolute path, or run `orc volume forget {old}`"
-                )));
+                .hint(format!("commit it, write an absolute path, or {forget}")));
             }
         }
         Ok(())
     }
 }
 
-/// Returns a file at a path of the host that the commit lacks.
-fn find_uncommitted(old: &Path, new: &Path, files: &CommitFiles) -> Option<PathBuf> {
-    if !fs::symlink_metadata(old).ok()?.is_dir() {
-        return files.find(new).is_err().then(|| old.to_owned());
-    }
-    let names = fs::read_dir(old)
-        .ok()?
-        .flatten()
-        .map(|entry| entry.file_name());
-    names
-        .filter(|name| name != ".git")
-        .find_map(|name| find_uncommitted(&old.join(&name), &new.join(&name), files))
+/// Returns all that a node has at a path.
+async fn list(mut node: Client, path: &str) -> Outcome<Vec<HostEntry>> {
+    let doing = format!("cannot compare `{path}` with the commit");
+    let request = node.request(HostFileRequest {
+        path: path.to_owned(),
+    });
+    let reply = tokio::time::timeout(HOST_FILE_TIMEOUT, node.node.list_host_files(request)).await;
+    let reply = reply.map_err(|_| Failure::new(format!("{doing}: its node does not answer")))?;
+    Ok(reply.or_refused(&doing)?.entries)
 }
 
-/// Counts the files at a path of the host. Fails if one differs from the commit.
-fn count_committed(old: &Path, new: &Path, files: &CommitFiles) -> io::Result<usize> {
-    let (found, (_, entry)) = (fs::symlink_metadata(old)?, files.find(new)?);
-    if found.is_dir() {
-        let names = fs::read_dir(old)?.map(|entry| entry.map(|entry| entry.file_name()));
-        return names
-            .map(|name| {
-                name.and_then(|name| count_committed(&old.join(&name), &new.join(&name), files))
-            })
-            .sum();
-    }
-    match found.is_file()
-        && found.len() == entry.size
-        && fs::read(old)? == files.read(new, MOUNTED_BYTES as usize)?
-    {
-        true => Ok(usize::from(
-            !old.ends_with(".gitignore") && !old.ends_with(".gitkeep"),
-        )),
-        false => Err(io::ErrorKind::InvalidData.into()),
-    }
+fn below(root: &Path, entry: &HostEntry) -> PathBuf {
+    root.iter()
+        .chain(Path::new(OsStr::from_bytes(&entry.path)))
+        .collect()
+}
+
+/// Returns whether the commit has the same files at `new`. Without any, a service may still write there when it stops.
+fn is_committed(found: &[HostEntry], new: &Path, files: &CommitFiles) -> bool {
+    let is_same = |entry: &HostEntry| match (below(new, entry), &entry.sha256) {
+        (path, None) => entry.is_directory && files.find(&path).is_ok(),
+        (path, Some(sum)) => files
+            .read(&path, MOUNTED_BYTES as usize)
+            .is_ok_and(|content| crate::sha256(&content) == *sum),
+    };
+    let is_content = |entry: &HostEntry| {
+        let path = below(new, entry);
+        !entry.is_directory && !path.ends_with(".gitignore") && !path.ends_with(".gitkeep")
+    };
+    found.iter().all(is_same) && found.iter().any(is_content)
 }

@@ -82,7 +82,9 @@ fn each_commit_causes_one_message() {
     };
     machine.file("source/orc.yaml", "stacks: {a: , b: }");
     let first = push("demo sleep", "Start <!channel>");
-    machine.orc(&["git", "add", &server.url]).ok();
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1s"])
+        .ok();
     assert_eq!(
         receiver.gets(&["commit_applied infra"]),
         format!(
