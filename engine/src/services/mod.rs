@@ -130,14 +130,9 @@ impl Services {
             }
             () = idle => Ok(false),
             _ = restart.wait_for(|restart| *restart) => Ok(true),
-            ended = ended(self.manager.as_ref()) => ended.map(|()| false),
+            ended = ended(self.manager.as_ref()) => tell(&clients, ended).await.map(|()| false),
         };
         following.inspect(JoinHandle::abort);
-        if result.is_err() {
-            // A command that has connected learns the reason from its next request. The log may be unwritable, too.
-            let mut count = clients.count();
-            let _ = tokio::time::timeout(FAILURE_NOTICE, count.wait_for(|count| *count == 0)).await;
-        }
         self.shut_down().await;
         let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
         result
@@ -210,6 +205,15 @@ async fn ended(manager: Option<&Manager>) -> Outcome {
         Some(manager) => manager.ended().await.doing(manager_failed),
         None => std::future::pending().await,
     }
+}
+
+/// Delays a failure, so that commands that have connected learn it from their next request. The log may be unwritable.
+async fn tell(clients: &Clients, ended: Outcome) -> Outcome {
+    if ended.is_err() {
+        let mut count = clients.count();
+        let _ = tokio::time::timeout(FAILURE_NOTICE, count.wait_for(|count| *count == 0)).await;
+    }
+    ended
 }
 
 fn manager_failed() -> String {
