@@ -16,5 +16,5 @@ services:
     ports: ["8080:80"]
     x-probe: {http: 80/metrics} # a new replica gets connections only when it answers
     deploy:
-      x-autoscale: {min: 2, max: 8, metric: cpu, target: 10%, shrink_after: 15s}
+      x-autoscale: {min: 2, max: 8, metric: cpu, target: 12%, shrink_after: 15s}
       x-balance: {metric: {port: 80, path: /metrics, name: jobs_in_progress}}

@@ -27,15 +27,18 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
             .split_once("web has ")?
             .1
             .split_once(" replicas: cpu is ")?;
-        let cpu: u32 = rest.split_once(" %, the target 10 %")?.0.parse().ok()?;
+        let cpu: u32 = rest.split_once(" %, the target 12 %")?.0.parse().ok()?;
         // 200 requests of 2 ms in each second need 40 % of a processor. A tenth above the target adds no replica.
-        (replicas.parse::<usize>().ok()? >= 4 && cpu <= 11).then_some(())
+        (replicas.parse::<usize>().ok()? >= 4 && cpu <= 13).then_some(())
     });
     cluster.on(leader).run("ls").ok();
     assert_eq!(load.failures().len(), 0);
     // Requests continue while replicas are removed, but cost little.
     let load = Load::of_path(other, &format!("10.0.0.1{leader}:8080"), "/metrics");
-    eventually("it shrinks", || running(other) == 2);
+    // The first step can still count a part of the old load, and each step takes 15 s.
+    let most = running(other);
+    eventually("it shrinks", || running(other) < most);
+    eventually("it reaches the minimum", || running(other) == 2);
     assert_eq!(load.failures().len(), 0);
     assert_eq!(other.run("history -q").ok(), "r1");
 }
