@@ -4,7 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::convergence::task::task_progress;
 use crate::convergence::{Class, Goal};
-use crate::{RunState, Service, ServiceKey, StackName, State, Task, Timestamp, UpdateState};
+use crate::{
+    ClusterVersion, Revision, RunState, Service, ServiceKey, StackName, State, Task, Timestamp,
+    UpdateState,
+};
 
 /// The rules for a rollout that the engine supervises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,7 +126,7 @@ impl State {
         if let Some(failure) = guard.and_then(|guard| guard.failure.clone()) {
             return RolloutProgress::Failed(failure);
         }
-        // A revision of `orc create` must not succeed before it has run.
+        // A revision of `orc create` must not succeed before its changes have run.
         let needs_start = guard.is_none()
             && self
                 .histories
@@ -133,10 +136,24 @@ impl State {
             .services_of_revision(stack)
             .map(|(key, service)| match service.run {
                 RunState::Started => self.service_progress(&key, service, now),
-                _ if needs_start => starting(&key.service, "stopped", None),
+                _ if needs_start && self.is_changed_by_newest(&key, service) => {
+                    starting(&key.service, "stopped", None)
+                }
                 _ => RolloutProgress::Ready,
             });
         services.max().unwrap_or(RolloutProgress::Ready)
+    }
+
+    /// Returns whether the newest revision has given a service another spec or other containers.
+    fn is_changed_by_newest(&self, key: &ServiceKey, service: &Service) -> bool {
+        let history = self.histories.get(&key.stack);
+        let history = history.filter(|_| self.cluster_version >= ClusterVersion::ANY_ORDER);
+        let Some([.., before, newest]) = history.map(|history| &history.revisions[..]) else {
+            return true;
+        };
+        let spec = |revision: &Revision| Some(revision.services.get(&key.service)?.spec);
+        let is_new = |task: &Task| !service.is_current(task) || task.created_at >= newest.at;
+        spec(before) != spec(newest) || self.tasks_of(key).any(is_new)
     }
 
     /// Returns whether a task of the newest revision is waiting for a registry.

@@ -33,7 +33,7 @@ impl ClusterVersion {
     pub const FORWARDED_REQUESTS: Self = Self(0, 3);
     /// Keeps a user's number of replicas in rollbacks and commits only if the new spec allows it.
     pub const KEPT_REPLICAS: Self = Self(0, 3);
-    /// Decides `create`, `--no-recreate`, `restart --no-deps` and `down -v` by the containers that exist.
+    /// Decides `create`, `--no-recreate`, `restart --no-deps`, `down` and rollbacks by the containers that exist.
     pub const ANY_ORDER: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);

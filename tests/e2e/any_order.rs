@@ -213,3 +213,69 @@ fn down_removes_nothing_that_its_plan_or_its_file_does_not_show() {
     );
     machine.leaves_nothing();
 }
+
+/// Writes `app` with a host name, and `tool` with a profile. Runs commands, and waits until their revision has succeeded.
+fn release(machine: &Machine, name: &str, commands: &str, expect: &str) {
+    let app = format!("hostname: {name}, deploy: {{update_config: {{monitor: 1ms}}}}");
+    write(machine, &[("app", &app), ("tool", "profiles: [extra]")]);
+    check(machine, commands, expect);
+    eventually("the revision succeeds", || {
+        let history = machine.run("history").stdout;
+        history
+            .lines()
+            .nth(1)
+            .is_some_and(|newest| newest.ends_with("succeeded"))
+    });
+}
+
+#[test]
+fn a_rollback_does_not_repeat_a_down_that_kept_a_profile() {
+    let (machine, both) = (
+        Machine::new("order-rollback-down"),
+        "app:running tool:running",
+    );
+    release(&machine, "one", "--profile extra up -d", both);
+    check(&machine, "down", "tool:running");
+    check(&machine, "rollback", both);
+    check(&machine, "down", "tool:running");
+    release(&machine, "two", "up -d", both);
+    check(&machine, "rollback", both);
+    assert_eq!(
+        machine.run("exec -T app demo cat /etc/hostname").ok(),
+        "one"
+    );
+}
+
+#[test]
+fn a_profile_that_was_ended_neither_delays_a_revision_nor_returns_with_a_rollback() {
+    let machine = Machine::new("order-rollback-profile");
+    release(
+        &machine,
+        "one",
+        "--profile extra up -d",
+        "app:running tool:running",
+    );
+    release(
+        &machine,
+        "two",
+        "stop tool; up -d",
+        "app:running tool:exited",
+    );
+    release(&machine, "three", "down tool; up -d", "app:running");
+    check(&machine, "rollback", "app:running");
+    assert_eq!(
+        machine.run("exec -T app demo cat /etc/hostname").ok(),
+        "two"
+    );
+    write(
+        &machine,
+        &[
+            ("app", "entrypoint: [missing]"),
+            ("tool", "profiles: [extra]"),
+        ],
+    );
+    machine.run("up -d --wait --rollback").exits(1);
+    eventually("only `app` returns", || {
+        machine.run("ps -a --format {{.Service}}:{{.State}}").ok() == "app:running"
+    });
+}

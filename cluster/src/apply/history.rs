@@ -7,8 +7,8 @@ use crate::apply::{Step, conflict};
 use crate::history::{Content, RevisionOrigin};
 use crate::rollout::RolloutProgress;
 use crate::{
-    ApplyStack, Event, History, Refusal, RevisionNote, Rollout, ServiceKey, ServiceSpec, StackName,
-    State, Timestamp, limits,
+    ApplyStack, ClusterVersion, Event, History, Refusal, RevisionNote, Rollout, ServiceKey,
+    ServiceSpec, StackName, State, Timestamp, limits,
 };
 
 impl Step<'_> {
@@ -48,6 +48,15 @@ impl Step<'_> {
             return was_removed;
         }
         self.add_revision(name, content, new_images, request.note.clone(), before);
+        // The rest that `down` leaves of a stack must not become the target of a rollback.
+        if request.spec.services.is_empty()
+            && self.state.cluster_version >= ClusterVersion::ANY_ORDER
+            && let Some(history) = self.state.histories.get_mut(name)
+            && let Some(newest) = history.revisions.last_mut()
+        {
+            newest.rollout = Rollout::Replaced;
+            self.state.lookup.update_history(name, Some(history));
+        }
         true
     }
 

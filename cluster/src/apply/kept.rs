@@ -8,8 +8,9 @@ use crate::view::StackView;
 use crate::{ApplyStack, ClusterVersion, RunState, ServiceKey, ServiceSpec, Task};
 
 impl StackView {
-    /// Makes a user's rollback keep the numbers of `orc scale`. Unchanged jobs do not run again.
+    /// Makes a user's rollback keep the numbers of `orc scale`. Unchanged jobs and ended profiles do not run again.
     pub fn keep_manual_changes(&self, request: &mut ApplyStack) {
+        leave_ended_profiles(request, |name| Some(&self.services.get(name)?.run));
         for (name, spec) in &request.spec.services {
             let Some(old) = self.services.get(name).filter(|old| !old.removing) else {
                 continue;
@@ -68,4 +69,19 @@ fn keeps_replicas(key: &ServiceKey, old: &ServiceSpec, replicas: u32, new: &Serv
         None => !old.is_global() && replicas != old.replicas(),
     };
     is_chosen && !new.is_global() && check_replicas(key, new, replicas).is_ok()
+}
+
+/// Keeps a rollback away from services with a profile that a user has stopped or removed. `up` leaves them alone, too.
+pub(super) fn leave_ended_profiles<'a>(
+    request: &mut ApplyStack,
+    run_of: impl Fn(&String) -> Option<&'a RunState>,
+) {
+    let services = request.spec.services.iter();
+    let restored = services.filter(|(name, spec)| {
+        spec.compose.profiles.is_empty() || run_of(name).is_none_or(|run| *run == RunState::Started)
+    });
+    let restored = Vec::from_iter(restored.map(|(name, _)| name.clone()));
+    if restored.len() < request.spec.services.len() {
+        request.services = restored;
+    }
 }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::apply::kept::leave_ended_profiles;
 use crate::apply::{Step, conflict};
 use crate::{
-    Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep, StackName, limits,
+    ClusterVersion, Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep,
+    ServiceKey, StackName, limits,
 };
 
 impl Step<'_> {
@@ -118,6 +120,11 @@ impl Step<'_> {
         });
         if let Some(mut request) = request {
             request.rollout = Some(policy);
+            if self.state.cluster_version >= ClusterVersion::ANY_ORDER {
+                let service =
+                    |service: &String| self.state.service(&ServiceKey::new(name, service));
+                leave_ended_profiles(&mut request, |name| Some(&service(name)?.run));
+            }
             self.keep_manual_changes(&mut request, |_| true);
             match self.apply_stack(request) {
                 Ok(()) => return,

@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let changed = changes
         .into_iter()
-        .filter(|(_, change)| *change != ServiceChange::Removed);
+        .filter(|(name, change)| *change != ServiceChange::Removed && put.selects(name));
     let changed: BTreeSet<String> = changed.map(|(name, _)| name).collect();
     let request = StackRequest::restoring(put);
     request.check_ports(&mut client, output).await?;
