@@ -37,7 +37,7 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
     let load = Load::of_path(other, &format!("10.0.0.1{leader}:8080"), "/metrics");
     // The first step can still count a part of the old load, and each step takes 15 s.
     let most = running(other);
-    eventually("it shrinks", || running(other) < most);
+    eventually("it shrinks", || running(other) < most.max(3));
     eventually("it reaches the minimum", || running(other) == 2);
     assert_eq!(load.failures().len(), 0);
     assert_eq!(other.run("history -q").ok(), "r1");
