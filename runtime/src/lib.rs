@@ -53,7 +53,7 @@ pub use container_dirs::{has_shims, open_any_shim};
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
-pub use runtime::{ContainerFiles, Runtime, network_bytes};
+pub use runtime::{ContainerFiles, Runtime, check_mounted_again, network_bytes};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;
 pub use status::{

@@ -34,6 +34,7 @@ use crate::status::{Exit, Found, FoundState, LogLine, LogQuery, Started};
 use images::ImageStore;
 use inner::{Inner, blocking, detached};
 pub use inspect::{ContainerFiles, network_bytes};
+pub use ready::check_mounted_again;
 use watch::Entry;
 
 /// The containers of one engine. Cheap to clone. Open only one per data directory and process.

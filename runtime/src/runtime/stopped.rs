@@ -29,6 +29,7 @@ pub(super) fn mount_tree(inner: &Inner, id: &str) -> Result<OwnedFd> {
     let mut stored =
         create::stored(&directories)?.ok_or_else(|| Error::NotFound { id: id.to_owned() })?;
     join::add_shared_mounts(inner, &mut stored.config);
+    super::ready::check_vanished(&directories, &stored.config)?;
     inner.volume_mounts.acquire(&stored.config)?;
     // The mounts are in a namespace that ends with this thread, so none can remain.
     let mounted = std::thread::scope(|scope| {

@@ -249,7 +249,13 @@ impl Backend for Docker {
 
     async fn start(&self, id: &str) -> Result<Started> {
         // A volume may have been replaced since the creation.
-        if self.store.lend(id).await?.netns.is_some() {
+        let config = self.store.lend(id).await?;
+        if let Err(vanished) = runtime::check_mounted_again(&config)
+            && !matches!(found_state(&self.inspect(id).await?), FoundState::Created)
+        {
+            return Err(vanished);
+        }
+        if config.netns.is_some() {
             match self.running(&Self::holder(id)).await {
                 Err(Error::NotFound { .. } | Error::NotRunning { .. }) => {
                     return Err(Error::NetnsGone { id: id.to_owned() });
