@@ -71,7 +71,14 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         }));
     }
     found.extend(changed_files(old, new));
-    if found.is_empty() && old.hash != new.hash {
+    // A spec from a file has not looked up its external secrets yet.
+    let hash = |spec: &ServiceSpec| {
+        spec.external
+            .as_ref()
+            .map_or(&spec.hash, |own| &own.hash)
+            .clone()
+    };
+    if found.is_empty() && hash(old) != hash(new) {
         found.push(Difference {
             attribute: "networks".to_owned(),
             text: "definition changed".to_owned(),
@@ -137,9 +144,20 @@ fn attributes(spec: &ServiceSpec) -> Map<String, Value> {
 /// Returns the secrets, configs and mounted files whose content changed. Other changes show in the attributes.
 fn changed_files(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let mut found = Vec::new();
+    let keys = old.external.iter().flat_map(|external| &external.keys);
     for (position, file) in new.files.iter().enumerate() {
-        let before = old.files.iter().find(|before| before.target == file.target);
-        if before.is_some_and(|before| before.digest != file.digest) {
+        let before = old
+            .files
+            .iter()
+            .position(|before| before.target == file.target);
+        // In a spec from a file, an external secret has its key in place of a digest.
+        let is_same = |index: usize| {
+            old.files[index].digest == file.digest
+                || keys
+                    .clone()
+                    .any(|(own, key)| *own == index && *key == file.digest)
+        };
+        if before.is_some_and(|index| !is_same(index)) {
             // Secrets come first.
             let is_secret = position < new.compose.secrets.len();
             found.push(Difference {
