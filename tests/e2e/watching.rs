@@ -215,7 +215,8 @@ fn a_checkout_restarts_rebuilds_and_runs_a_command_once() {
     machine.compose(&format!(
         "x-base: &base {{command: demo sleep, stop_grace_period: 0s}}
 services:
-  built: {{<<: *base, build: ., develop: {{watch: [{{action: rebuild, path: ., include: [src/f1, src/f2000, Dockerfile]}}, {{action: sync, path: src, target: /src}}]}}}}
+  seed: {{image: orc/demo, command: demo exit 0}}
+  built: {{<<: *base, build: ., depends_on: {{seed: {{condition: service_completed_successfully}}}}, develop: {{watch: [{{action: rebuild, path: ., include: [src/f1, src/f2000, Dockerfile]}}, {{action: sync, path: src, target: /src}}]}}}}
   plain: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: restart, path: src}}]}}}}
   again: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+restart, path: src, target: /src}}]}}}}
   told: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+exec, path: src, target: /src, exec: {exec}}}]}}}}"
@@ -230,6 +231,12 @@ services:
         .for_each(|(text, times)| watch.says(text, *times));
     machine.run("exec built demo cat /built").says("new");
     machine.run("exec again demo cat /src/f2000").says("new");
+    let events = machine.run("events --since 1h --until 0s --json seed");
+    assert_eq!(
+        events.ok().matches("\"start\"").count(),
+        1,
+        "the finished job does not run again"
+    );
 
     let running = machine.container("built")["ID"].clone();
     machine.file(

@@ -131,6 +131,17 @@ impl Built {
             &output,
         )
         .await?;
+        // A job that the service depends on, such as a seed or a reset, has done its work.
+        let is_finished = |name: &String| {
+            let service = up.watch.view().and_then(|view| view.services.get(name));
+            let mut tasks = service
+                .iter()
+                .flat_map(|service| service.tasks.values())
+                .peekable();
+            tasks.peek().is_some() && tasks.all(|view| view.task.has_completed())
+        };
+        let rebuilt = &self.options.services;
+        (self.request.put.services).retain(|name| rebuilt.contains(name) || !is_finished(name));
         up.apply(&self.request, &output).await?;
         up.wait(&up.condition(&self.request.put, &self.options), &output)
             .await?;
