@@ -63,6 +63,10 @@ impl Executor {
         }
     }
 
+    pub(crate) fn tools(&self) -> Arc<Tools> {
+        self.tools.clone()
+    }
+
     /// Returns the number of expensive actions that run or wait. Each holds the semaphore.
     pub(crate) fn backlog(&self) -> u64 {
         Arc::strong_count(&self.heavy) as u64 - 1
@@ -238,7 +242,12 @@ impl Tools {
             .map_err(|error| runtime_failure(&error))
     }
 
-    async fn obtain_image(&self, reference: String, policy: PullPolicy) -> Result<Image, Failure> {
+    /// Gets an image. Tasks and spare copies that need the same one share the work.
+    pub(crate) async fn obtain_image(
+        &self,
+        reference: String,
+        policy: PullPolicy,
+    ) -> Result<Image, Failure> {
         let request = obtain::Request {
             images: self.images.clone(),
             peers: self.peers.clone(),

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use api::convert::{self, Wire};
 use cluster::{Grant, Heartbeat, HostNeed, NodeId, Notice};
-use futures_util::future::join_all;
 use runtime::Runtime;
 use runtime::limits::{LEASE_GRACE_MS, LEASE_KILL_MS};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::core::Input;
-use crate::limits::{EXTENSION_WAIT_MS, HEARTBEAT_MS, PEERS_AT_ONCE, UNANSWERED_HEARTBEATS};
+use crate::limits::{EXTENSION_WAIT_MS, HEARTBEAT_MS, UNANSWERED_HEARTBEATS};
 use crate::peers::Peers;
 use crate::run::Event;
 use crate::{chain, needs, reach};
@@ -78,7 +77,7 @@ impl Heartbeats {
         config: &crate::AgentConfig,
         runtime: &Runtime,
         backend: &crate::backend::Containers,
-        peers: &Peers,
+        (peers, net): (&Peers, &overlay_net::Net),
         events: &mpsc::Sender<Event>,
     ) -> Result<Option<Arc<Self>>, crate::Error> {
         if config.member.is_none() {
@@ -109,7 +108,14 @@ impl Heartbeats {
             asked,
             answers,
         ));
-        tasks.spawn(watch_peers(link.subscribe(), peers.clone(), events.clone()));
+        let (is_alone, alone) = watch::channel(false);
+        tasks.spawn(watch_leader(link.subscribe(), is_alone));
+        tasks.spawn(reach::watch_nodes(
+            alone,
+            peers.clone(),
+            net.clone(),
+            events.clone(),
+        ));
         Ok(Some(Arc::new(Self {
             node,
             link,
@@ -159,6 +165,8 @@ impl Heartbeats {
             }
             Notice::Needs(needs) => _ = self.needs.send_replace(needs),
             Notice::MayStop => self.may_stop.notify_one(),
+            // A single machine gets these, too, so the session passes them on.
+            Notice::Images(_) => {}
         }
     }
 
@@ -207,47 +215,16 @@ impl Heartbeats {
     }
 }
 
-/// Does the leader's work while it is silent: finds the nodes that must get no connections.
-async fn watch_peers(mut link: watch::Receiver<Link>, peers: Peers, events: mpsc::Sender<Event>) {
-    // After a power cut, the stored assignments may list nodes that are still off.
-    let is_alone = |link: &Link| link.is_silent() || link.period_ms.is_none();
-    while link.wait_for(is_alone).await.is_ok() {
-        tokio::select! {
-            () = probe_peers(&peers, &events) => {}
-            _ = link.wait_for(|link| !is_alone(link)) => {}
-        }
-        let _ = events
-            .send(Event::News(Input::Unreachable(BTreeSet::new())))
-            .await;
-    }
-}
-
-/// Probes the other nodes forever, a few at a time.
-async fn probe_peers(peers: &Peers, events: &mpsc::Sender<Event>) {
-    let (mut unreachable, mut queue) = (BTreeSet::new(), Vec::new());
+/// Follows whether the leader is silent. After a power cut, the stored assignments may list nodes that are still off.
+async fn watch_leader(mut link: watch::Receiver<Link>, is_alone: watch::Sender<bool>) {
     loop {
-        sleep(Duration::from_millis(HEARTBEAT_MS / 2)).await;
-        if queue.is_empty() {
-            queue = peers.addresses();
-        }
-        let next = queue.split_off(queue.len().saturating_sub(PEERS_AT_ONCE));
-        let answers = join_all(
-            next.iter()
-                .map(|(_, address)| reach::port_answers(*address)),
-        )
-        .await;
-        let mut has_changed = false;
-        for ((node, _), answers) in next.into_iter().zip(answers) {
-            has_changed |= if answers {
-                unreachable.remove(&node)
-            } else {
-                unreachable.insert(node)
-            };
-        }
-        if has_changed {
-            let _ = events
-                .send(Event::News(Input::Unreachable(unreachable.clone())))
-                .await;
+        let now = {
+            let link = link.borrow_and_update();
+            link.is_silent() || link.period_ms.is_none()
+        };
+        is_alone.send_if_modified(|known| std::mem::replace(known, now) != now);
+        if link.changed().await.is_err() {
+            return;
         }
     }
 }

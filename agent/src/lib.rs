@@ -20,8 +20,10 @@ mod backend;
 mod blobs;
 mod build;
 pub mod core;
+mod disk;
 mod execute;
 mod heartbeat;
+mod keeper;
 pub mod limits;
 mod machine;
 mod needs;
@@ -47,6 +49,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
+pub use disk::Space;
 pub use execute::TaskSocket;
 pub use images::{Credentials, export_logins};
 pub use node::{NodeService, log_in};
@@ -101,6 +104,8 @@ pub struct MemberConfig {
     pub control: SocketAddr,
     /// The address at which other nodes deliver the packets of containers (UDP).
     pub data: SocketAddr,
+    /// Whether a router translates that address into one of this host.
+    pub is_translated: bool,
     /// Encrypts those packets.
     pub wireguard: wireguard::PrivateKey,
 }
@@ -146,13 +151,12 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let (events, inbox) = run::channel();
     let (tracker, outbox) = <(pull_tracker::PullTracker, Arc<Outbox>)>::default();
     let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
-    let heartbeats = Heartbeats::start(&config, &containers, &runtime, &peers, &events)?;
-    let volumes = images::volume::Volumes::open(&config.data_dir)?;
+    let heartbeats = Heartbeats::start(&config, &containers, &runtime, (&peers, &net), &events)?;
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
         images: containers.images().clone(),
         net: net.clone(),
-        volumes: volumes.clone(),
+        volumes: images::volume::Volumes::open(&config.data_dir)?,
         store: store.clone(),
         manager: manager.clone(),
         credentials: credentials(&config),
@@ -163,7 +167,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         run_dir: config.run_dir.clone(),
         api_sockets: config.api_sockets.clone(),
     });
-    let (stop, stopped) = watch::channel(false);
+    let (tools, (stop, stopped)) = (executor.tools(), watch::channel(false));
     let (port_problems, known_port_problems) = watch::channel(Vec::new());
     let main_loop = run::Loop {
         node: config.node,
@@ -176,19 +180,10 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         inbox,
         stopped: stopped.clone(),
     };
-    let node = NodeService {
-        runtime,
-        images: containers.images().clone(),
-        builder: build::Builder::new(containers, &net, &tracker, &config),
-        volumes,
-        manager: manager.clone(),
-        net,
-        credentials: credentials(&config),
-        peers,
-        tracker,
-        samples: Arc::default(),
-        events: events.clone(),
-    };
+    let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
+    let node = NodeService::new(&tools, builder, &config.data_dir);
+    let keeper = keeper::Keeper::new(node.clone(), tools, config.member.is_some());
+    let keeping = tokio::spawn(keeper.clone().run(stopped.clone()));
     let (known_sender, known) = watch::channel(false);
     let session = session::Session {
         manager,
@@ -199,10 +194,15 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         outbox,
         events,
         heartbeats,
+        keeper,
         known: known_sender,
         stopped,
     };
-    let tasks = vec![tokio::spawn(main_loop.run()), tokio::spawn(session.run())];
+    let tasks = vec![
+        tokio::spawn(main_loop.run()),
+        tokio::spawn(session.run()),
+        keeping,
+    ];
     Ok(Agent {
         node,
         known,
@@ -242,6 +242,7 @@ fn net_config(config: &AgentConfig) -> overlay_net::NetConfig {
         run_dir: config.run_dir.clone(),
         engine_id: config.engine_id.clone(),
         is_relayed: !config.abilities.is_root(),
+        is_translated: config.member.iter().any(|member| member.is_translated),
         key: config
             .member
             .as_ref()
@@ -345,7 +346,9 @@ pub fn describe_machine(engine_id: &str) -> cluster::NodeDescription {
     machine.describe()
 }
 
-pub use overlay_net::{has_vxlan, hold_dns_queries, overlay_device, relay, wireguard};
+pub use overlay_net::{
+    has_vxlan, hold_dns_queries, interface_of, overlay_device, relay, source_towards, wireguard,
+};
 pub use runtime::{has_shims, leave_unit, open_any_shim};
 
 pub(crate) use images::chain;

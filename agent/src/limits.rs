@@ -94,6 +94,8 @@ pub const PORTS: usize = 10_000;
 pub const READ_BYTES: usize = 16 << 10;
 /// How long another node may take to say whether it has an image.
 pub const PEER_ANSWER_MS: u64 = 1_000;
+/// The same for an image that no registry can provide instead. The node may be writing it to its disk.
+pub(crate) const BUSY_PEER_ANSWER_MS: u64 = 10_000;
 /// How many nodes are asked for an image at a time.
 pub const PEERS_AT_ONCE: usize = 32;
 /// The time between two messages about running pulls.
@@ -168,3 +170,19 @@ pub(crate) const REPORT_DELAY_MS: u64 = 100;
 pub(crate) const LISTED_FILES: usize = 50_000;
 /// Their bytes, if the contents are compared, too. A commit cannot mount more.
 pub(crate) const HASHED_BYTES: usize = 64 << 20;
+/// A disk with less free space than this percentage and these bytes loses its build cache, and images that a registry has.
+pub(crate) const TIGHT_DISK: (u64, u64) = (15, 10 << 30);
+/// Below these, its node gets no new tasks ...
+pub(crate) const FULL_DISK: (u64, u64) = (5, 2 << 30);
+/// ... until it is above these again.
+pub(crate) const ROOMY_DISK: (u64, u64) = (7, 3 << 30);
+/// The time between two looks at the disk of a node. The kernel has no event for free space.
+pub(crate) const DISK_CHECK: std::time::Duration = std::time::Duration::from_secs(2);
+/// The same on a single machine, which should be able to rest.
+pub(crate) const SINGLE_DISK_CHECK: std::time::Duration = std::time::Duration::from_secs(60);
+/// The time between two attempts to make room. Younger images stay, because a command may be about to use them.
+pub(crate) const MAKE_ROOM_MS: u64 = 10 * 60 * 1_000;
+/// How long a registry may take to confirm that it still has an image.
+pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
+/// The pause between two checks of the paths to other nodes, while all work.
+pub(crate) const PATH_CHECK_MS: u64 = 2_000;

@@ -22,7 +22,7 @@ trait Sources: Sync {
     ) -> impl Future<Output = Result<Self::Image, Error>> + Send;
 
     /// Copies the image from other nodes into the store.
-    fn copy(&self, from: From) -> impl Future<Output = bool> + Send;
+    fn copy(&self, from: From) -> impl Future<Output = Result<bool, Error>> + Send;
 }
 
 /// An image that is needed on this node.
@@ -72,7 +72,7 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Sources for Request
         .await
     }
 
-    async fn copy(&self, from: From) -> bool {
+    async fn copy(&self, from: From) -> Result<bool, Error> {
         let tracked = self.tracker.track(&self.reference);
         let progress = |news: PullProgress| (self.progress)(&news, tracked.record(&news));
         let copying = self
@@ -89,7 +89,7 @@ async fn obtain<S: Sources>(
 ) -> Result<S::Image, Error> {
     if reference.parse::<Digest>().is_ok() {
         return match sources.registry(PullPolicy::Never).await {
-            Err(Error::NotPresent { .. }) if sources.copy(From::AnyNode).await => {
+            Err(Error::NotPresent { .. }) if sources.copy(From::AnyNode).await? => {
                 sources.registry(PullPolicy::Never).await
             }
             result => result,
@@ -101,7 +101,7 @@ async fn obtain<S: Sources>(
             Err(Error::NotPresent { .. }) => {}
             result => return result,
         }
-        if sources.copy(From::Managers).await {
+        if sources.copy(From::Managers).await? {
             return sources.registry(PullPolicy::Never).await;
         }
     }
@@ -111,7 +111,7 @@ async fn obtain<S: Sources>(
     };
     // The registry does not answer, does not have the image, or refuses this node.
     if may_be_outdated {
-        sources.copy(From::Managers).await;
+        sources.copy(From::Managers).await?;
         if let Ok(image) = sources.registry(PullPolicy::Never).await {
             return Ok(image);
         }
@@ -120,7 +120,7 @@ async fn obtain<S: Sources>(
     let is_pinned = reference
         .parse::<Reference>()
         .is_ok_and(|reference| reference.digest().is_some());
-    if !is_pinned && sources.copy(From::AnyNode).await {
+    if !is_pinned && sources.copy(From::AnyNode).await? {
         return sources.registry(PullPolicy::Never).await;
     }
     Err(error)
@@ -165,7 +165,7 @@ mod tests {
             })
         }
 
-        async fn copy(&self, from: From) -> bool {
+        async fn copy(&self, from: From) -> Result<bool, Error> {
             let found = self.ask(match from {
                 From::Managers => "managers",
                 From::AnyNode => "nodes",
@@ -173,7 +173,7 @@ mod tests {
             if found {
                 self.having.lock().unwrap().push("store");
             }
-            found
+            Ok(found)
         }
     }
 

@@ -13,6 +13,7 @@ use api::node::{Image, ImageListRequest, ImageSaveRequest};
 use api::tls::{Expected, Members, connect};
 use cluster::NodeId;
 use cluster::view::NodeAddresses;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use images::{Digest, ImageStore, PullProgress, Reference};
 use tokio::sync::{mpsc, watch};
@@ -21,8 +22,10 @@ use tonic::transport::Channel;
 
 use crate::chain;
 use crate::core::Update;
-use crate::limits::{PEER_ANSWER_MS, PEERS_AT_ONCE, STREAM_PARTS};
-use crate::reach;
+use crate::limits::{BUSY_PEER_ANSWER_MS, PEER_ANSWER_MS, PEERS_AT_ONCE, STREAM_PARTS};
+
+/// The start of the hidden name of an image that was copied by its id. Another node had it, so it may be removed by itself.
+pub(crate) const COPY: &str = "localhost/orc-copy:";
 
 /// The nodes that may provide an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,22 +104,9 @@ impl Peers {
         self.members.subscribe()
     }
 
-    /// Returns the problems of the ways to all other nodes.
-    pub(crate) async fn path_problems(&self, net: &overlay_net::Net) -> Vec<String> {
-        let nodes = self.nodes().clone();
-        let check = |node: NodeAddresses| async move { reach::path_problem(net, &node).await };
-        let checked = stream::iter(nodes.into_values())
-            .map(check)
-            .buffered(PEERS_AT_ONCE);
-        checked.filter_map(std::future::ready).collect().await
-    }
-
-    /// Returns the addresses of the other nodes' engines.
-    pub(crate) fn addresses(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
-        self.nodes()
-            .iter()
-            .map(|(id, node)| (*id, node.control))
-            .collect()
+    /// Returns the other nodes.
+    pub(crate) fn all(&self) -> Vec<(NodeId, NodeAddresses)> {
+        self.nodes().clone().into_iter().collect()
     }
 
     /// Returns whether there are other nodes.
@@ -126,58 +116,79 @@ impl Peers {
 
     /// Copies an image into the store, if one of the nodes has it. `reference` is a name or a complete id. Returns whether
     /// the store has the image now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full. After other failures, the next node is asked.
     pub(crate) async fn copy(
         &self,
         store: &ImageStore,
         reference: &str,
         from: From,
         progress: &(impl Fn(PullProgress) + Sync),
-    ) -> bool {
-        let is_id = reference.parse::<Digest>().is_ok();
-        let name: Option<Reference> = reference.parse().ok().filter(|_| !is_id);
-        for offer in self.offers(reference, from).await {
-            let copied = copy(store, offer, name.clone(), progress).await;
-            match copied {
-                Ok(()) => return true,
-                Err(status) => {
-                    tracing::warn!(
-                        "cannot copy `{reference}` from a node: {}",
-                        status.message()
-                    );
-                }
-            }
+    ) -> images::Result<bool> {
+        let id = reference.parse::<Digest>().ok();
+        let name = id.map_or(reference.to_owned(), |id| format!("{COPY}{}", id.hex()));
+        let name: Option<Reference> = name.parse().ok();
+        let mut offers = self.offers(reference, from).await;
+        while let Some(offer) = offers.next().await {
+            let reason = match copy(store, offer, name.clone(), progress).await {
+                Ok(Ok(())) => return Ok(true),
+                Ok(Err(error)) if error.is_out_of_space() => return Err(error),
+                Ok(Err(error)) => chain(&error),
+                Err(status) => status.message().to_owned(),
+            };
+            tracing::warn!("cannot copy `{reference}` from a node: {reason}");
         }
-        false
+        Ok(false)
     }
 
-    /// Asks all nodes for an image. The newest one comes first.
-    async fn offers(&self, reference: &str, from: From) -> Vec<Offer> {
+    /// Asks all nodes for an image. For a name, the newest image comes first, and for an id the fastest node.
+    async fn offers<'a>(&'a self, reference: &'a str, from: From) -> BoxStream<'a, Offer> {
         let Some(identity) = &self.identity else {
-            return Vec::new();
+            return stream::empty().boxed();
         };
-        let nodes = self.nodes().clone();
-        let ask = |(node, addresses): (NodeId, NodeAddresses)| async move {
+        let (nodes, is_id) = (self.nodes().clone(), reference.parse::<Digest>().is_ok());
+        let ask = move |(node, addresses): (NodeId, NodeAddresses)| async move {
             let expected = match from {
                 From::Managers => Expected::Manager,
                 From::AnyNode => Expected::Node(node),
             };
             let channel = connect(identity, vec![addresses.control], expected);
             let request = ImageListRequest {
-                with_config: false,
+                with_config: !is_id,
                 reference: Some(reference.to_owned()),
             };
             let mut client = api::node_client(channel.clone());
-            let limit = Duration::from_millis(PEER_ANSWER_MS);
+            let limit = Duration::from_millis(if is_id {
+                BUSY_PEER_ANSWER_MS
+            } else {
+                PEER_ANSWER_MS
+            });
             let reply = tokio::time::timeout(limit, client.image_list(request)).await;
             // A node that does not answer, or is not a manager, cannot help.
             let images = reply.ok()?.ok()?.into_inner().images;
             let node = channel;
-            images.into_iter().next().map(|image| Offer { node, image })
+            let mut usable = images.into_iter().filter(runs_here);
+            usable.next().map(|image| Offer { node, image })
         };
-        let asked = stream::iter(nodes).map(ask).buffered(PEERS_AT_ONCE);
-        let mut offers: Vec<Offer> = asked.filter_map(std::future::ready).collect().await;
+        let asked = stream::iter(nodes).map(ask).buffer_unordered(PEERS_AT_ONCE);
+        let offers = asked.filter_map(std::future::ready);
+        if is_id {
+            return offers.boxed();
+        }
+        let mut offers: Vec<Offer> = offers.collect().await;
         offers.sort_by_key(|offer| std::cmp::Reverse(offer.image.named_at_ms));
-        offers
+        stream::iter(offers).boxed()
+    }
+}
+
+/// Returns whether an image is for this node's processor. A name refers to another image on each kind of processor.
+fn runs_here(image: &Image) -> bool {
+    let config: serde_json::Value = serde_json::from_slice(&image.config_json).unwrap_or_default();
+    match (config["architecture"].as_str(), images::ARCHITECTURE) {
+        (None | Some(""), _) | (Some("386"), "amd64") | (Some("arm"), "arm64") => true,
+        (Some(needed), own) => units::architecture(needed) == own,
     }
 }
 
@@ -186,7 +197,7 @@ async fn copy(
     offer: Offer,
     name: Option<Reference>,
     progress: &(impl Fn(PullProgress) + Sync),
-) -> Result<(), Status> {
+) -> Result<images::Result<()>, Status> {
     let Image { id, size_bytes, .. } = offer.image;
     let layer: Digest = id
         .parse()
@@ -217,8 +228,6 @@ async fn copy(
     }
     drop(bytes);
     progress(PullProgress::Unpacking { layer });
-    loading
-        .await
-        .map_err(|error| Status::internal(error.to_string()))?
-        .map_err(|error| Status::internal(chain(&error)))
+    let loaded = loading.await;
+    loaded.map_err(|error| Status::internal(error.to_string()))
 }

@@ -34,6 +34,7 @@ pub(crate) struct Session {
     pub(crate) port_problems: watch::Receiver<Vec<String>>,
     /// `None` on a single machine.
     pub(crate) heartbeats: Option<Arc<Heartbeats>>,
+    pub(crate) keeper: crate::keeper::Keeper,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) events: mpsc::Sender<Event>,
     /// Becomes true when the manager has durably stored the status that this agent found.
@@ -102,10 +103,11 @@ impl Session {
         let mut sequence = 1;
         let (mut answer, mut has_assignments) = (None, false);
         let mut provides = self.heartbeats.as_ref().map(|beats| beats.provides.clone());
-        let mut description = self.describe();
+        let (mut description, mut store) = (self.describe(), self.keeper.store());
         let first = convert::Report {
             known_nodes: incoming.restart(),
             description: Some(description.clone()),
+            store: Some(store.borrow_and_update().clone()),
             ..self.report(OutgoingReport::default(), sequence)
         };
         // The channel is new and has room.
@@ -119,6 +121,7 @@ impl Session {
             .iter()
             .for_each(|beats| beats.connect(&reports));
         loop {
+            let mut report = self.report(OutgoingReport::default(), sequence + 1);
             tokio::select! {
                 message = work.message() => {
                     let Some(message) = message? else { return Ok(()) };
@@ -130,35 +133,30 @@ impl Session {
                     // The cluster's version may have risen, so that the state takes more of the description.
                     if has_assignments && matches!(update, Some(Received::Complete(_))) {
                         self.routes.mark_changed();
+                        store.mark_changed();
                         description = NodeDescription::default();
                     }
                     has_assignments |= update.is_some();
                     self.assigned(update, notice).await;
+                    continue;
                 }
                 outgoing_report = self.outbox.take() => {
-                    sequence += 1;
-                    if outgoing_report.answers {
-                        answer = Some(sequence);
-                    }
-                    if reports.send(self.report(outgoing_report, sequence).to_message()).await.is_err() {
-                        return Ok(());
-                    }
+                    answer = outgoing_report.answers.then_some(report.sequence).or(answer);
+                    report = self.report(outgoing_report, report.sequence);
                 }
+                Ok(()) = store.changed() => report.store = Some(store.borrow_and_update().clone()),
                 Ok(()) = changed(&mut self.routes, &mut self.port_problems, &mut provides) => {
                     let now = self.describe();
                     if now == description {
                         continue;
                     }
                     description = now;
-                    sequence += 1;
-                    let report = convert::Report {
-                        description: Some(description.clone()),
-                        ..self.report(OutgoingReport::default(), sequence)
-                    };
-                    if reports.send(report.to_message()).await.is_err() {
-                        return Ok(());
-                    }
+                    report.description = Some(description.clone());
                 }
+            }
+            sequence = report.sequence;
+            if reports.send(report.to_message()).await.is_err() {
+                return Ok(());
             }
         }
     }
@@ -178,12 +176,15 @@ impl Session {
     }
 
     async fn assigned(&self, update: Option<Received>, notice: Option<Notice>) {
-        if let Some((heartbeats, notice)) = self.heartbeats.as_ref().zip(notice) {
-            heartbeats.receive(notice).await;
+        match (notice, &self.heartbeats) {
+            (Some(Notice::Images(orders)), _) => self.keeper.receive(orders),
+            (Some(notice), Some(heartbeats)) => heartbeats.receive(notice).await,
+            _ => {}
         }
         if let Some(update) = update.map(Update::from) {
             // The receiver is dropped only when the agent stops.
             let _ = self.events.send(Event::Assigned(update)).await;
+            self.keeper.note_assignments();
         }
     }
 

@@ -261,6 +261,7 @@ impl Wire for Report {
             },
             resync: self.resync,
             heartbeat_json: self.heartbeat.as_ref().map(to_json).unwrap_or_default(),
+            store_json: self.store.as_ref().map(to_json).unwrap_or_default(),
             sequence: self.sequence,
             known_nodes: self.known_nodes,
         }
@@ -275,6 +276,7 @@ impl Wire for Report {
                 .unwrap_or_default(),
             resync: message.resync,
             heartbeat: optional(&message.heartbeat_json, "a heartbeat")?,
+            store: optional(&message.store_json, "a node's disk")?,
             sequence: message.sequence,
             known_nodes: message.known_nodes,
         })

@@ -65,6 +65,19 @@ impl Peer {
     }
 }
 
+/// The end of a message about a node for which [`is_refused_by_clock`] holds.
+pub const WRONG_CLOCK: &str =
+    "takes valid certificates for outdated or premature, so its clock is far off";
+
+/// Returns whether the other end of a connection has refused the dates of this node's certificate.
+#[must_use]
+pub fn is_refused_by_clock(error: &(dyn std::error::Error + 'static)) -> bool {
+    // HTTP/2 keeps only the text of an error of its connection.
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired);
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.any(|cause| cause.to_string().contains(&alert.to_string()))
+}
+
 /// Returns the implementation of the cryptography. The process has no default one, because two crates could compete
 /// for it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {

@@ -3,6 +3,7 @@
 mod bases;
 mod context;
 mod files;
+mod live_data;
 mod proxies;
 mod service;
 
@@ -22,6 +23,7 @@ use crate::report::Report;
 pub use bases::link_builds;
 pub use context::{absolute_context, is_remote};
 pub(crate) use files::read_ignore_file;
+pub use live_data::warn_of_live_data;
 
 pub(crate) use service::name_images;
 pub use service::{agents, image_name, in_build_order};

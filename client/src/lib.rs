@@ -10,6 +10,7 @@ pub mod audit;
 pub mod build;
 pub mod bundle;
 pub mod certificates;
+mod checks;
 mod client;
 
 pub mod container_events;
@@ -57,6 +58,7 @@ pub mod why;
 pub use {api, cluster};
 
 pub use api::now_ms;
+pub use checks::NodeProblem;
 pub use client::{Client, incompatible_reply, refusal};
 pub use cluster::{convergence, step};
 pub use host::architecture;

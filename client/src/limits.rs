@@ -123,3 +123,9 @@ pub(crate) const SQUASHFS_CACHE_BYTES: usize = 128 << 20;
 pub(crate) const SIF_DESCRIPTORS: u64 = 4096;
 /// The bytes of a file that describes an image or a bundle.
 pub(crate) const DESCRIPTION_BYTES: usize = 1 << 20;
+/// How long a node may take to check its ways to the others.
+pub(crate) const CHECK_ANSWER: Duration = Duration::from_secs(3);
+/// Milliseconds by which the clock of a node must differ from the others to count as wrong.
+pub(crate) const WRONG_CLOCK_MS: u64 = 60_000;
+/// How long `up --wait` waits for spare copies of images before it says so.
+pub(crate) const COPIES_NOTICE: Duration = Duration::from_secs(1);

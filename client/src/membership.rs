@@ -10,8 +10,8 @@ use api::membership::{
 };
 use api::token::JoinToken;
 use api::{convert, hex};
-use cluster::view::{ClusterView, NodeView};
-use cluster::{MembershipAction, NodeState, Role, Timestamp, Token};
+use cluster::view::ClusterView;
+use cluster::{MembershipAction, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use crate::client::{Client, incompatible_reply, refusal};
@@ -92,32 +92,9 @@ impl Client {
 
     /// Does the same for all nodes of a small cluster.
     pub async fn blocked_links_of_all(&mut self) -> Outcome<Vec<String>> {
-        let nodes = self.cluster().await?.nodes;
-        let is_able = |view: &&NodeView| view.node.state == NodeState::Ready;
-        if nodes.len() > limits::CHECKED_NODES
-            || nodes
-                .iter()
-                .any(|view| view.node.description.wireguard_key.is_none())
-        {
-            return self.blocked_links().await;
-        }
-        let checks = nodes.iter().filter(is_able).map(async |view| {
-            let mut client = self.on(view.node.id);
-            let reply = client
-                .node
-                .check_paths(client.request(api::node::Done {}))
-                .await;
-            // A node that does not answer is reported as such.
-            let problems = reply
-                .map(|reply| reply.into_inner().problems)
-                .unwrap_or_default();
-            Vec::from_iter(
-                problems
-                    .iter()
-                    .map(|problem| format!("{} {problem}", view.node.name())),
-            )
-        });
-        Ok(futures_util::future::join_all(checks).await.concat())
+        let problems = self.node_problems().await?.into_iter();
+        let links = problems.filter(|problem| !problem.is_clock);
+        Ok(links.map(|problem| problem.text).collect())
     }
 
     /// Returns whether the engine belongs to a worker, which shows only its own tasks.

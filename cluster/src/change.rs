@@ -109,6 +109,8 @@ pub enum ChangeKind {
         /// Networks and volumes that the agent removed.
         ended: RemovedResources,
     },
+    /// An agent reports its disk and its images.
+    PutStore(NodeId, crate::Store),
 
     /// Follows the load of a service with `x-autoscale`.
     Autoscale {
@@ -355,6 +357,8 @@ pub enum Event {
     Source(String),
     /// A node changed.
     Node(NodeId),
+    /// The report about the disk of a node changed.
+    Store(NodeId),
     /// A secret or config was created or removed by hand, a source has given up credentials, or a home was forgotten.
     Files,
     /// The cluster, its tokens or its set of nodes changed.

@@ -358,8 +358,19 @@ pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> boo
         };
         is_changing && !is_node_down
     };
-    let mut selected = names.iter().filter_map(|name| view.services.get(name));
-    selected.any(|service| {
+    // A service that waits may do so for a dependency.
+    let (mut selected, mut next) = (std::collections::BTreeMap::new(), Vec::from_iter(names));
+    while let Some(name) = next.pop() {
+        let Some(service) = view.services.get(name) else {
+            continue;
+        };
+        let waits =
+            !service.pending.is_empty() || service.tasks.values().any(|view| view.waits.is_some());
+        if selected.insert(name, service).is_none() && waits && goal != Goal::Stopped {
+            next.extend(service.spec.compose.depends_on.keys());
+        }
+    }
+    selected.values().any(|service| {
         service.pending.values().any(needs_node) || service.tasks.values().any(is_stuck)
     }) && !view
         .services

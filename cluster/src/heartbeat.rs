@@ -38,6 +38,8 @@ pub enum Notice {
     Probe(NodeId, SocketAddr),
     /// Asks which of these the node has. It answers in its description.
     Needs(BTreeSet<HostNeed>),
+    /// Says which images the node must keep or fetch. It answers with its [`crate::Store`].
+    Images(crate::ImageOrders),
     /// Confirms that the leases are extended, so that the engine can stop.
     MayStop,
 }

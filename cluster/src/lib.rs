@@ -47,6 +47,7 @@ mod stack;
 mod standalone;
 mod state;
 pub mod step;
+mod store;
 mod stored_file;
 mod task;
 mod template;
@@ -99,6 +100,7 @@ pub use stack::{
 };
 pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
+pub use store::{ImageOrders, Need, Presence, SOURCE_TAG, Store, has_source_tag};
 pub use stored_file::{ExternalFiles, FileKind, StoredFile};
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,

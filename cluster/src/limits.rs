@@ -62,3 +62,11 @@ pub const HOMES: usize = 10_000;
 pub const MOVE_LEASE_MS: u64 = 10_000;
 /// Standalone containers of a cluster, including stopped ones.
 pub const STANDALONE_CONTAINERS: usize = 10_000;
+/// Images in the report of one node.
+pub const REPORTED_IMAGES: usize = 5_000;
+/// The newest successful revisions of a stack whose images stay for a rollback.
+pub const KEPT_REVISIONS: usize = 3;
+/// Milliseconds after a sync in which a lost image is not built again. The nodes may not have reported the last build yet.
+pub const REBUILD_AFTER_MS: u64 = 3_000;
+/// Milliseconds that nodes get to join again after the managers have moved. Then their tasks are replaced.
+pub const REJOIN_MS: u64 = 10 * 60 * 1_000;

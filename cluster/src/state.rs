@@ -34,6 +34,8 @@ pub struct State {
     pub cluster: Option<Cluster>,
     /// The nodes of the cluster.
     pub nodes: Table<NodeId, Node>,
+    /// The disks of the nodes that have something to report.
+    pub stores: Table<NodeId, crate::Store>,
     /// Networks with their subnets.
     pub networks: Table<NetworkName, Network>,
     /// Volumes.
@@ -80,6 +82,7 @@ impl PartialEq for State {
             && self.tasks == other.tasks
             && self.cluster == other.cluster
             && self.nodes == other.nodes
+            && self.stores == other.stores
             && self.networks == other.networks
             && self.volumes == other.volumes
             && self.homes == other.homes

@@ -35,6 +35,10 @@ impl ClusterVersion {
     pub const KEPT_REPLICAS: Self = Self(0, 3);
     /// Decides `create`, `--no-recreate`, `restart --no-deps`, `down` and rollbacks by the containers that exist.
     pub const ANY_ORDER: Self = Self(0, 3);
+    /// Adds [`crate::Store`], and the ways back after the loss of a node with data.
+    pub const LOST_NODES: Self = Self(0, 3);
+    /// Refuses a second server on the files of a database.
+    pub const ONE_WRITER: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -144,6 +148,7 @@ impl ChangeKind {
             {
                 ClusterVersion::DOCKER_API
             }
+            Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
             Self::CreateOneOff { spec, .. } if spec.follows_load() => ClusterVersion::LOAD,
             Self::ApplyStack(request)

@@ -305,8 +305,15 @@ pub(crate) async fn prune(call: Call) -> Answer {
         filters.time("until")?,
     );
     let (mut changes, mut bytes) = (Vec::new(), 0);
+    let listed = call
+        .client()
+        .node
+        .image_list(api::node::ImageListRequest::default())
+        .await;
+    let kept = listed?.into_inner().kept;
     for image in call.images(None).await? {
         let is_unused = (image.references.is_empty() || !only_dangling)
+            && !kept.contains(&image.id)
             && call.users_of_image(&image.id) == 0
             && until.is_none_or(|until| image.created_at_ms < until.0)
             && filters.labels(&texts(config(&image).get("Labels")));

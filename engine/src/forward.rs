@@ -60,7 +60,10 @@ impl Forward {
             .map_err(|_| silent())?;
         channel.call(request).await.map_err(|error| {
             tracing::debug!(%error, "cannot forward a request");
-            silent()
+            match tls::is_refused_by_clock(&error) {
+                true => Status::unavailable(format!("node {} {}", target.name(), tls::WRONG_CLOCK)),
+                false => silent(),
+            }
         })
     }
 }

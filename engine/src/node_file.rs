@@ -28,10 +28,24 @@ pub(crate) struct NodeFile {
     pub(crate) listen: SocketAddr,
     /// Whether the user chose the address `control`. Otherwise the node follows the host to a new address.
     pub(crate) is_address_fixed: bool,
+    /// Those of the node's addresses that a router translates into one of this host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) translated: Vec<IpAddr>,
+    /// The interface that last had the address `control`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interface: Option<Interface>,
     /// The addresses of managers that the user gave to `orc join`.
     pub(crate) managers: Vec<SocketAddr>,
     /// The managers as the node knows them.
     pub(crate) roster: Roster,
+}
+
+/// A network interface of the host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Interface {
+    pub(crate) name: String,
+    /// The addresses that it had beside that of the node.
+    pub(crate) other_addresses: Vec<IpAddr>,
 }
 
 /// The managers of the cluster, according to a leader.
@@ -87,6 +101,7 @@ impl NodeFile {
     /// Replaces the address of the node wherever it is used.
     pub(crate) fn move_to(&mut self, new: IpAddr) {
         let old = self.control.ip();
+        self.interface = None;
         for address in [&mut self.control, &mut self.data, &mut self.listen] {
             if address.ip() == old {
                 address.set_ip(new);

@@ -117,6 +117,21 @@ impl Error {
         }
     }
 
+    /// Returns whether the disk of this host is the cause, and not the source of an image.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        match self {
+            Self::Layer { source, .. } => source.is_out_of_space(),
+            Self::File { source, .. } | Self::Io { source, .. } => {
+                matches!(
+                    source.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                )
+            }
+            _ => false,
+        }
+    }
+
     /// Returns a closure for `map_err` after an operation on `path`. `doing` is a phrase such as "cannot write".
     pub(crate) fn file<'a, E: Into<io::Error>>(
         doing: &'static str,

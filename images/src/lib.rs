@@ -60,7 +60,7 @@ pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::credentials::export_logins;
 pub use registry::platform::ARCHITECTURE;
-pub use store::{CacheLimit, ImageStore, Removed, Trimmed, is_demo};
+pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
 
 /// Reference of the built-in image, which is created from the program's own executable.
 pub const DEMO_REFERENCE: &str = "orc/demo";

@@ -71,7 +71,8 @@ impl Reference {
     }
 
     /// Returns the same reference pinned to a digest.
-    pub(crate) fn pinned(self, digest: Digest) -> Reference {
+    #[must_use]
+    pub fn pinned(self, digest: Digest) -> Reference {
         Reference {
             digest: Some(digest),
             ..self

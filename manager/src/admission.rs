@@ -100,6 +100,17 @@ impl Admission for AdmissionService {
         let ((manager, data_port, version), node) = (manager.await?, candidate.node);
         check_program(&candidate.name, &request.program, version)?;
         let warning = compare_clocks((&candidate.name, request.sent_at_ms), (&manager, now_ms()))?;
+        let overlap = {
+            let (name, machine) = (candidate.name.clone(), candidate.description.clone());
+            read(&self.events, move |state| {
+                overlapping_route(state, &name, &machine)
+            })
+            .await?
+        };
+        let warning = warning
+            .into_iter()
+            .chain(overlap)
+            .reduce(|a, b| format!("{a}; {b}"));
         let action = MembershipAction::Admit(Box::new(candidate));
         let kind = Box::new(ChangeKind::Membership(action));
         ask(&self.events, |answer| Event::Request { kind, answer })
@@ -124,6 +135,21 @@ impl Admission for AdmissionService {
             data_port: data_port.into(),
         }))
     }
+}
+
+/// Returns a warning if a network of the cluster lies in a route of a new node.
+fn overlapping_route(
+    state: &cluster::State,
+    name: &str,
+    machine: &cluster::NodeDescription,
+) -> Option<String> {
+    state.networks.iter().find_map(|(network, value)| {
+        let mut routes = machine.routes.iter();
+        let (route, subnet) = routes.find_map(|route| Some((route, value.overlap(*route)?)))?;
+        Some(format!(
+            "network `{network}` ({subnet}) overlaps the route {route} of {name}, whose hosts may be out of reach there; `orc down` and `orc up` choose another subnet"
+        ))
+    })
 }
 
 /// Refuses a node whose program is older than the cluster. A newer one behaves like the cluster's version.

@@ -251,6 +251,7 @@ fn messages(
                 None => stacks.extend(state.stacks.keys().cloned()),
             },
             Event::Node(_)
+            | Event::Store(_)
             | Event::Membership
             | Event::Files
             | Event::SpecGone

@@ -75,8 +75,6 @@ pub(crate) const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
 pub(crate) const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the old address of a node may take to answer. If it does, the node at the new address is a copy.
 pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(300);
-/// Milliseconds that nodes get to join again after the managers have moved. Then their tasks are replaced.
-pub(crate) const REJOIN_MS: u64 = 10 * 60 * 1_000;
 /// Bytes in one part of a snapshot.
 pub(crate) const SNAPSHOT_PART_BYTES: usize = 1024 * 1024;
 /// Attempts to send one part of a snapshot.
@@ -125,3 +123,5 @@ pub(crate) const MAX_BLOBS: usize = 16_384;
 pub(crate) const STORE_CACHE_BYTES: usize = 1024 * 1024;
 /// Bytes of a request for a new certificate, which any host can send.
 pub(crate) const MAX_RENEWAL_BYTES: usize = 1_024;
+/// After a plan for the images, the leader rests one millisecond for so many nodes and stacks.
+pub(crate) const PLANNED_PER_MS: u64 = 10;

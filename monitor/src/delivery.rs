@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::NodeProblem;
 use cluster::{FileKind, State, Timestamp};
 use reqwest::StatusCode;
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use tonic::Status;
@@ -16,7 +17,7 @@ use crate::limits::{ATTEMPT_DELAYS, DELIVERY_TIME, LOOK_PAUSE, WAITING_MESSAGES}
 use crate::news::News;
 
 /// The digest of each receiver's URL, by its name.
-fn receivers(state: &State) -> BTreeMap<String, String> {
+pub(crate) fn receivers(state: &State) -> BTreeMap<String, String> {
     let files = state.files.iter();
     files
         .filter_map(|(key, file)| {
@@ -29,7 +30,10 @@ fn receivers(state: &State) -> BTreeMap<String, String> {
 }
 
 impl Monitor {
-    pub(crate) async fn notify(&self) -> Result<(), Status> {
+    pub(crate) async fn notify(
+        &self,
+        mut checked: watch::Receiver<Vec<NodeProblem>>,
+    ) -> Result<(), Status> {
         let (mut changes, mut news) = (self.state.changes().await?, None::<News>);
         let (mut queues, mut tasks) = (
             BTreeMap::<_, (mpsc::Sender<String>, AbortHandle)>::new(),
@@ -37,14 +41,17 @@ impl Monitor {
         );
         loop {
             changes.mark_unchanged();
-            let now = Timestamp(api::now_ms());
+            let (now, problems) = (
+                Timestamp(api::now_ms()),
+                checked.borrow_and_update().clone(),
+            );
             let look = move |state: &State| {
                 let receivers = receivers(state);
                 let mut news =
                     (!receivers.is_empty()).then(|| news.unwrap_or_else(|| News::of(state, now)));
                 let messages = news
                     .as_mut()
-                    .map(|news| news.look(state, now))
+                    .map(|news| [news.look(state, now), news.look_at_checks(&problems)].concat())
                     .unwrap_or_default();
                 (
                     receivers,
@@ -89,10 +96,11 @@ impl Monitor {
                 sleep(LOOK_PAUSE).await;
             }
             if !news.as_ref().is_some_and(News::needs_time) {
-                changes
-                    .changed()
-                    .await
-                    .map_err(|_| Status::unavailable("the manager has stopped"))?;
+                let changed = tokio::select! {
+                    changed = changes.changed() => changed,
+                    changed = checked.changed() => changed,
+                };
+                changed.map_err(|_| crate::stopped())?;
             }
         }
     }

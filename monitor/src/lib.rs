@@ -1,6 +1,7 @@
 //! Watches the cluster from inside the engine. The leader scales and balances services, and sends notifications. Each node can
 //! serve metrics for Prometheus.
 
+mod checks;
 mod delivery;
 mod limits;
 mod load;
@@ -10,7 +11,10 @@ mod news;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::control::{FindingsReply, FindingsRequest};
+use api::control::{
+    AwaitCopiesReply, AwaitCopiesRequest, FindingsReply, FindingsRequest, OutlookReply,
+    OutlookRequest,
+};
 use client::Client;
 use cluster::load::LoadView;
 use tokio::sync::watch;
@@ -39,8 +43,13 @@ impl Monitor {
 
     /// Runs until the manager stops. Drop the future when it stops leading. `client` must reach all nodes.
     pub async fn lead(self, client: Client) {
-        // Both fail only if the manager has stopped.
-        let _ = tokio::join!(self.follow_load(client), self.notify());
+        let (problems, checked) = watch::channel(Vec::new());
+        // They fail only if the manager has stopped.
+        let _ = tokio::join!(
+            self.follow_load(client.clone()),
+            self.check_nodes(client, problems),
+            self.notify(checked)
+        );
     }
 }
 
@@ -55,4 +64,33 @@ impl api::control::monitor_server::Monitor for Monitor {
             deliveries: self.deliveries.borrow().clone().into_iter().collect(),
         }))
     }
+
+    async fn outlook(&self, _: Request<OutlookRequest>) -> Result<Response<OutlookReply>, Status> {
+        let outlook_json = api::convert::to_json(&self.state.read(scheduler::outlook).await?);
+        Ok(Response::new(OutlookReply { outlook_json }))
+    }
+
+    async fn await_copies(
+        &self,
+        request: Request<AwaitCopiesRequest>,
+    ) -> Result<Response<AwaitCopiesReply>, Status> {
+        let stack = cluster::StackName(request.into_inner().stack);
+        let mut changes = self.state.changes().await?;
+        loop {
+            let stack = stack.clone();
+            let look = move |state: &cluster::State| match state.cluster_version {
+                version if version < cluster::ClusterVersion::LOST_NODES => Some(Vec::new()),
+                _ => scheduler::Images::of(state).settled(&stack),
+            };
+            if let Some(problems) = self.state.read(look).await? {
+                return Ok(Response::new(AwaitCopiesReply { problems }));
+            }
+            tokio::time::sleep(limits::COPIES_PAUSE).await;
+            changes.changed().await.map_err(|_| stopped())?;
+        }
+    }
+}
+
+fn stopped() -> Status {
+    Status::unavailable("the manager has stopped")
 }

@@ -28,3 +28,10 @@ pub(crate) const SCRAPES: usize = 16;
 pub(crate) const SCRAPE_TIME: Duration = Duration::from_secs(20);
 /// How long a scrape waits for the leader's view of sources.
 pub(crate) const SOURCES_WAIT: Duration = Duration::from_secs(1);
+
+/// The pause between two checks of firewalls and clocks, for each hundred nodes.
+pub(crate) const CHECK_PAUSE: Duration = Duration::from_secs(10);
+/// The pause before the check that confirms a new problem.
+pub(crate) const CHECK_AGAIN: Duration = Duration::from_secs(2);
+/// The least time between two looks at the spare copies of a stack. Each look reads all revisions.
+pub(crate) const COPIES_PAUSE: Duration = Duration::from_millis(25);

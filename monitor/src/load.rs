@@ -73,10 +73,7 @@ impl Monitor {
             }
             if services.is_empty() {
                 links.open.clear();
-                changes
-                    .changed()
-                    .await
-                    .map_err(|_| Status::unavailable("the manager has stopped"))?;
+                changes.changed().await.map_err(|_| crate::stopped())?;
             }
             // Nodes sample for their other consumers at these moments, too.
             sleep(Duration::from_millis(PERIOD_MS - api::now_ms() % PERIOD_MS)).await;

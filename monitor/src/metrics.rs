@@ -56,6 +56,7 @@ impl Metrics {
             1.0,
         );
         self.add_containers(&mut page).await;
+        page.add_disk(self.agent.space());
         if let Some(identity) = &self.identity {
             let expires = identity.get().status().expires_at.0 as f64 / 1e3;
             page.add(
@@ -240,12 +241,44 @@ impl Page {
                 &labels,
                 (node.state == NodeState::Ready).into(),
             );
+            let is_low = state
+                .stores
+                .get(&node.id)
+                .is_some_and(|store| store.is_full);
+            self.add(
+                "node_disk_low",
+                "Whether the node's disk is nearly full",
+                &labels[..1],
+                is_low.into(),
+            );
             self.add(
                 "node_tasks",
                 "Tasks on the node",
                 &labels[..1],
                 state.tasks_on(node.id).count() as f64,
             );
+        }
+    }
+
+    fn add_disk(&mut self, space: agent::Space) {
+        for (name, help, value) in [
+            (
+                "node_disk_size_bytes",
+                "The size of the disk with this node's data directory",
+                space.bytes,
+            ),
+            (
+                "node_disk_free_bytes",
+                "The free space on that disk",
+                space.free_bytes,
+            ),
+            (
+                "node_disk_free_inodes",
+                "The files that can still be created on that disk",
+                space.free_inodes,
+            ),
+        ] {
+            self.add(name, help, &[], value as f64);
         }
     }
 

@@ -1,6 +1,8 @@
 //! Decides which changes of the state deserve a message. Pure: from the state, the time and the earlier calls.
 
-use std::collections::BTreeMap;
+mod nodes;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
     ContainerState, DesiredState, Health, NodeId, RunState, ServiceKey, State, SyncState, Task,
@@ -17,6 +19,12 @@ pub(crate) enum Event {
     NodeLost,
     NodeBack,
     NodeRemoved,
+    NodeUnreachable,
+    NodeReachable,
+    ClockWrong,
+    ClockRight,
+    DiskLow,
+    DiskOk,
     ServiceFailing,
     ServiceRecovered,
     ServiceStopped,
@@ -93,6 +101,9 @@ struct Failing {
 pub(crate) struct News {
     has_begun: bool,
     lost: BTreeMap<NodeId, String>,
+    full: BTreeSet<NodeId>,
+    /// The nodes with a problem of the network, and those with a wrong clock.
+    checked: [String; 2],
     failing: BTreeMap<ServiceKey, Failing>,
     /// The last result for each stack of each source, with the digest of its files. The empty name means the whole source.
     results: BTreeMap<String, BTreeMap<String, (Event, String)>>,
@@ -120,6 +131,7 @@ impl News {
     pub(crate) fn look(&mut self, state: &State, now: Timestamp) -> Vec<Message> {
         let mut messages = Vec::new();
         self.look_at_nodes(state, &mut messages);
+        self.look_at_disks(state, &mut messages);
         self.look_at_services(state, now, &mut messages);
         self.results
             .retain(|source, _| state.sources.contains_key(source));
@@ -131,36 +143,6 @@ impl News {
             )
         });
         messages
-    }
-
-    fn look_at_nodes(&mut self, state: &State, messages: &mut Vec<Message>) {
-        self.lost.retain(|id, name| {
-            messages.push(match state.nodes.get(id) {
-                None => Message::new(
-                    Event::NodeRemoved,
-                    &name,
-                    &format!("Node {name} was removed"),
-                ),
-                Some(node) if node.state == cluster::NodeState::Ready => {
-                    Message::new(Event::NodeBack, &name, &format!("Node {name} is back"))
-                }
-                Some(_) => return true,
-            });
-            false
-        });
-        for node in state
-            .nodes
-            .values()
-            .filter(|node| state.cluster.is_some() && !state.is_up(node.id))
-        {
-            if self.lost.insert(node.id, node.name().to_owned()).is_none() {
-                messages.push(Message::new(
-                    Event::NodeLost,
-                    node.name(),
-                    &format!("Node {} is lost", node.name()),
-                ));
-            }
-        }
     }
 
     fn look_at_services(&mut self, state: &State, now: Timestamp, messages: &mut Vec<Message>) {

@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, audit, build, bundle, cluster, commit, completion, config, context, cp, diff, docker,
-    down, engine, events, exec, export, git, graph, history, image, images, import, join, kill,
-    leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps, pull, push,
+    attach, audit, build, bundle, cluster, commit, completion, config, context, cp, df, diff,
+    docker, down, engine, events, exec, export, git, graph, history, image, images, import, join,
+    kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps, pull, push,
     rollback, run, scale, secret, stats, top, ui, unshare, up, version, volume, volumes, wait,
     watch, why,
 };
@@ -150,6 +150,8 @@ pub(crate) enum Command {
     Stats(Lazy<stats::Args>),
     /// List running processes
     Top(Lazy<top::Args>),
+    /// Show what takes the space on the disk of each node
+    Df(Lazy<df::Args>),
     /// List the stack's volumes
     Volumes(Lazy<volumes::Args>),
     /// Wait until a service exits

@@ -112,7 +112,7 @@ describe! {
         [Attach, Bundle, Commit, Cp, Exec, Join, Leave, Pull, Push, Run, Ui] => Changes;
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
-        [Stats, Top, Version, Volumes, Wait, Why] => Reads;
+        [Df, Stats, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
             Notify(notify::Command), Secret(secret::Command), Volume(volume::Command);

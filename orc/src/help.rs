@@ -38,7 +38,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
         "Images, volumes and networks",
         &[
             "build", "pull", "push", "login", "logout", "images", "volumes", "image", "volume",
-            "network", "commit", "export",
+            "network", "df", "commit", "export",
         ],
     ),
     (

@@ -63,7 +63,7 @@ impl Host {
             observed,
             journal: Journal::new(&config.run_dir),
             balancer: Balancer::new(runtime),
-            overlay: Overlay::default(),
+            overlay: Overlay::new(config),
             wireguard: WireGuard::new(config),
             uplink: uplink.map(|uplink| (uplink, None)),
             names,

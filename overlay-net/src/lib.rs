@@ -34,7 +34,7 @@ mod worker;
 
 pub use dns::hold_dns_queries;
 pub use error::{Error, Result};
-pub use link::tunnel::has_vxlan;
+pub use link::tunnel::{has_vxlan, interface_of, source_towards};
 pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};
 pub use overlay::probe::PathProblem;

@@ -25,6 +25,8 @@ pub struct NetConfig {
     pub engine_id: String,
     /// Keeps the networks behind the [relay](crate::relay), because this process may not change those of the host.
     pub is_relayed: bool,
+    /// Whether a router translates the address of this node, so that no interface has it.
+    pub is_translated: bool,
     /// The key of this node for encrypted traffic; `None` on a single machine.
     pub key: Option<PrivateKey>,
 }

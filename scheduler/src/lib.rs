@@ -8,15 +8,17 @@
 //! replaced now? `gate`: may a task start? `order`: what must stop first? `allocate`: which
 //! addresses and ports does a slot get? `place`: on which node does a task run? `reap`: what can be
 //! forgotten? `rollout`: has a stack reached its newest revision? `load`: how many replicas does a service need, and
-//! which get the connections?
+//! which get the connections? `images`: which nodes keep an image? `outlook`: what would the loss of a node cost?
 
 mod allocate;
 mod allocations;
 mod decide;
 mod gate;
+mod images;
 pub mod limits;
 pub mod load;
 mod order;
+mod outlook;
 mod place;
 mod plan;
 mod reap;
@@ -28,5 +30,7 @@ mod update;
 mod wait;
 
 pub use decide::{Decision, decide, decide_all, decide_touched};
+pub use images::Images;
+pub use outlook::outlook;
 pub use place::{plan_volume_move, rebalance};
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

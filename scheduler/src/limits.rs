@@ -29,3 +29,5 @@ pub const FURTHER_PREFIX: u8 = 22;
 
 /// The number of these subnets in one network, which makes room for 10,000 endpoints.
 pub const FURTHER_SUBNETS: usize = 10;
+/// The nodes that keep each image, so that any one of them may fail.
+pub(crate) const IMAGE_COPIES: usize = 2;

@@ -226,3 +226,41 @@ pub(crate) fn check(actual: &str, expected: &str) {
     };
     assert_eq!(trim(actual), trim(expected), "\n--- actual\n{actual}");
 }
+
+/// Returns the tasks and their nodes: `web-1 on a`.
+pub(crate) fn places(bench: &Bench) -> Vec<String> {
+    let tasks = bench.state.tasks.values().map(|task| {
+        let node = bench.state.nodes[&task.node].name();
+        format!("{}-{} on {node}", task.service.service, task.slot)
+    });
+    let mut places: Vec<String> = tasks.collect();
+    places.sort();
+    places
+}
+
+pub(crate) fn lose(bench: &mut Bench, id: u64) {
+    let node = NodeId(id);
+    let version = bench.state.nodes[&node].version;
+    bench
+        .apply(ChangeKind::NodeDown { node, version })
+        .expect("a node");
+}
+
+/// Turns the nodes into a cluster, which remembers the names of those that leave.
+pub(crate) fn found_cluster(bench: &mut Bench) {
+    let authority = cluster::Authority {
+        certificate: String::new(),
+        key: String::new(),
+    };
+    bench.state.cluster = Some(cluster::Cluster {
+        id: "7c1f".into(),
+        authority,
+        node_subnet: "10.255.0.0/18".parse().expect("a subnet"),
+        pool: None,
+        tokens: Default::default(),
+        is_encrypted: false,
+        former_nodes: Default::default(),
+        managers: Default::default(),
+        created_at: bench.now,
+    });
+}

@@ -19,6 +19,7 @@ pub(crate) struct AgentHost {
     /// The number of stops. Events from before a stop are ignored.
     stops: u64,
     pub(crate) machine: Machine,
+    pub(crate) store: cluster::Store,
     /// The error of the machine's clock when the engine started. Later jumps do not affect an engine.
     clock_error_ms: i64,
     /// Until when the machine has no network.

@@ -25,13 +25,14 @@ pub(crate) const MANAGER_FAULTS: [Fault; 6] = named![
 ];
 
 /// All other faults. Some are listed twice, so that they occur more often.
-pub(crate) const FAULTS: [Fault; 22] = named![
+pub(crate) const FAULTS: [Fault; 23] = named![
     f03_engine_is_killed,
     f04_container_is_killed,
     f04_container_is_killed,
     f07_machine_loses_power,
     f08_bit_flips,
     f09_snapshot_is_damaged,
+    f10_node_is_nearly_full,
     f12_write_fails,
     f14_disk_is_wiped,
     f15_network_splits,
@@ -123,6 +124,13 @@ fn f09_snapshot_is_damaged(world: &mut World) {
 fn f10_disk_fills_up(world: &mut World) {
     let host = world.stall_disk();
     world.step_manager(host, Input::HandOver);
+}
+
+/// A node is nearly full for up to 20 s, so that tasks and spare images go elsewhere.
+fn f10_node_is_nearly_full(world: &mut World) {
+    let host = world.rng.index(world.agents.len());
+    world.set_full(host, true);
+    world.within(20_000, move |world| world.set_full(host, false));
 }
 
 /// The disk of a manager stalls for some seconds.

@@ -19,6 +19,7 @@ mod phases;
 mod rng;
 mod sabotage;
 mod sessions;
+mod stores;
 mod user;
 mod world;
 

@@ -48,6 +48,8 @@ impl World {
             expected: None,
         })?;
 
+        self.converge(CONVERGE_MS, Self::check_spare_images)?;
+
         self.checks.must_stay = true;
         for _ in 0..3 {
             self.inject(&MANAGER_FAULTS);
@@ -116,6 +118,7 @@ impl World {
             if !self.is_broken(host) {
                 self.agents[host].offline_until = self.now;
                 self.start_engine(host);
+                self.set_full(host, false);
             }
         }
         let before = self.checks.group.acknowledged;

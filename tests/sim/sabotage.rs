@@ -41,6 +41,8 @@ pub(crate) enum Sabotage {
     HiddenReasons,
     /// Machines do not remove volumes.
     KeptVolumes,
+    /// Only one node fetches images.
+    NoSpareImages,
     /// Volumes move without their data.
     MovesWithoutCopy,
     /// Each task gets new anonymous volumes.
@@ -151,6 +153,7 @@ fn every_sabotage_is_caught() {
         (Sabotage::EndlessLeases, "runs twice"),
         (Sabotage::ContainersNeedEngine, "only managers have failed"),
         (Sabotage::HiddenReasons, "waits without a reason"),
+        (Sabotage::NoSpareImages, "has no spare copy"),
         (Sabotage::KeptVolumes, "after `down -v`"),
     ] {
         let setup = Setup {

@@ -99,6 +99,7 @@ impl World {
             host,
             Report {
                 description: Some(description(host)),
+                store: Some(self.agents[host].store.clone()),
                 ..Report::default()
             },
         );
@@ -223,6 +224,7 @@ impl World {
                 Some(Notice::Heard {
                     lease: Some(grant), ..
                 }) => world.renew_lease(host, grant),
+                Some(Notice::Images(orders)) => world.follow_orders(host, orders),
                 Some(Notice::Probe(suspect, _)) => {
                     let answers = world.are_connected(host, host_of(suspect.0));
                     let result = Heartbeat {

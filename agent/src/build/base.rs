@@ -7,8 +7,9 @@ use images::{
     ARCHITECTURE, CommitOptions, DEMO_REFERENCE, Image, PullPolicy, PullProgress, Reference,
 };
 
-use super::{Build, Built, CACHE, Findings, config, key, platform};
+use super::{Build, Builder, Built, CACHE, Findings, config, key, platform};
 use crate::chain;
+use crate::peers::From;
 use crate::pull::on_own_thread;
 
 /// Docker gives this search path to images that have none.
@@ -180,6 +181,9 @@ impl Build {
         {
             return Ok(id);
         }
+        if foreign.is_none() && !pull {
+            self.copy_from_managers(name, location).await?;
+        }
         let (reference, wanted) = (name.to_owned(), architecture.to_owned());
         let (credentials, report) = (self.credentials.clone(), self.pull_reporter(name));
         let pulling = on_own_thread(async move || {
@@ -222,6 +226,20 @@ impl Build {
             true => self.portable_demo(&image, location),
             false => Ok(image.id),
         }
+    }
+
+    /// Copies a missing image from a manager that has it, as a task would. It may be in no registry.
+    async fn copy_from_managers(&self, name: &str, location: Location) -> Result<(), Diagnostic> {
+        let Builder { images, peers, .. } = &*self.builder;
+        let is_demo = name.parse().is_ok_and(|name| images::is_demo(&name));
+        if !peers.exist() || is_demo || images.id_of(name).is_some() {
+            return Ok(());
+        }
+        let report = self.pull_reporter(name);
+        let copied = peers.copy(images, name, From::Managers, &report).await;
+        copied
+            .map(drop)
+            .map_err(|error| Diagnostic::error(location, chain(&error)))
     }
 
     /// Returns a copy of the built-in image that other nodes can load. The original cannot leave its host.

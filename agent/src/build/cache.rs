@@ -54,9 +54,14 @@ impl Build {
     /// Returns the image of a cached step.
     pub(super) fn find_cached(&self, key: &str) -> Option<String> {
         let name = format!("{CACHE}:{key}");
-        let image = self.builder.images.get(&name).ok().flatten()?;
-        locked(&self.used).push(name);
-        Some(image.id)
+        let image = self.builder.images.get(&name).ok().flatten();
+        locked(if image.is_some() {
+            &self.used
+        } else {
+            &self.added
+        })
+        .push(name);
+        Some(image?.id)
     }
 
     /// Records which steps this build used, and makes room for those that it added. `image` is its result.
@@ -96,7 +101,7 @@ impl Builder {
     }
 
     /// Removes the least recently used steps and cache mounts that exceed a size. Mounts get at most half of the space.
-    fn trim(&self, bytes: u64) -> images::Result<Trimmed> {
+    pub(super) fn trim(&self, bytes: u64) -> images::Result<Trimmed> {
         let mounts = self.trim_cache_mounts(bytes / 2);
         let mut trimmed = self.images.trim_cache(CacheLimit {
             prefix: &format!("{CACHE}:"),
@@ -126,7 +131,10 @@ impl Builder {
         let size = || self.images.bytes() + self.trim_cache_mounts(u64::MAX);
         let before = size();
         let is_removed = |names: &[String]| {
-            names.is_empty() || request.all && names.iter().any(|name| !name.starts_with(CACHE))
+            names
+                .iter()
+                .all(|name| name.starts_with(crate::peers::COPY))
+                || request.all && names.iter().any(|name| !name.starts_with(CACHE))
         };
         let images = self.images.remove_unused(is_removed).map_err(failed)?;
         let steps = match request.cache {

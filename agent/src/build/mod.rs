@@ -25,6 +25,7 @@ mod platform;
 mod received;
 mod remote;
 mod report;
+mod retire;
 mod run;
 mod search;
 mod split;
@@ -66,6 +67,9 @@ pub(crate) struct Builder {
     images: ImageStore,
     net: Net,
     tracker: PullTracker,
+    peers: crate::peers::Peers,
+    /// Each running build holds it for reading.
+    is_idle: tokio::sync::RwLock<()>,
     /// Content of cache mounts, logs and temporary files.
     directory: PathBuf,
     /// Whether this host is a node of a cluster, whose other nodes need the images.
@@ -101,6 +105,8 @@ struct Build {
     cached: AtomicU32,
     /// Names of the cached steps that this build used.
     used: Mutex<Vec<String>>,
+    /// Names of the steps that it did not find in the cache, and so has added.
+    added: Mutex<Vec<String>>,
     log: Mutex<BuildLog>,
     /// The stage of a failed command, and the image with the files and variables that it had.
     failed_state: Mutex<Option<(usize, String)>>,
@@ -132,7 +138,7 @@ impl Builder {
     pub(crate) fn new(
         runtime: Runtime,
         net: &Net,
-        tracker: &PullTracker,
+        (tracker, peers): (&PullTracker, &crate::peers::Peers),
         config: &crate::AgentConfig,
     ) -> Arc<Builder> {
         let directory = config.data_dir.join("build");
@@ -142,6 +148,8 @@ impl Builder {
             runtime,
             net: net.clone(),
             tracker: tracker.clone(),
+            peers: peers.clone(),
+            is_idle: Default::default(),
             digests: FileDigests::open(&directory.join("digests.json")),
             directory,
             is_node: config.member.is_some(),
@@ -183,6 +191,7 @@ impl Builder {
             steps: AtomicU32::default(),
             cached: AtomicU32::default(),
             used: Mutex::default(),
+            added: Mutex::default(),
             failed_state: Mutex::default(),
             failed: watch::Sender::new(None),
         };
@@ -201,6 +210,8 @@ impl Build {
     /// Builds the image, reports the result, and cleans up.
     async fn run_to_end(self) {
         let started = std::time::SystemTime::now();
+        let builder = self.builder.clone();
+        let running = builder.is_idle.read().await;
         let result = self.finish().await;
         self.disconnect().await;
         let count = |number: &AtomicU32| number.load(Ordering::Relaxed);
@@ -209,6 +220,7 @@ impl Build {
         let last = match result {
             Ok(id) => {
                 self.remember_sources(&id, started);
+                self.remember_steps(&id);
                 Some((0, id))
             }
             Err(findings) => {
@@ -220,7 +232,7 @@ impl Build {
             self.send(stage, Kind::Result(BuildResult { id, steps, cached }))
                 .await;
         }
-        let builder = self.builder.clone();
+        drop(running);
         // This ends the stream, so that the caller does not wait for the rest.
         drop(self);
         builder.remove_unused_network().await;

@@ -82,6 +82,12 @@ impl Builder {
         newer.len() as u64
     }
 
+    /// Returns the paths and patterns that the last build of an image has read from its context.
+    pub(crate) fn sources(&self, name: &str) -> Vec<String> {
+        let record = self.current_record(name);
+        Vec::from_iter(record.into_iter().flat_map(|record| record.patterns))
+    }
+
     /// Returns the record of a name, unless the name now belongs to an image from elsewhere.
     fn current_record(&self, name: &str) -> Option<Record> {
         let text = std::fs::read(record_path(&self.directory, "sources", name)).ok()?;

@@ -42,6 +42,7 @@ impl Build {
             copied.extend(group.iter().map(|file| Path::new(&file.path)));
         }
         let name = format!("{CACHE}:{}", key(&["stack", &images.concat()]));
+        super::locked(&self.added).push(name.clone());
         let stacked = self.builder.images.stack(below.image, &images, &name);
         let image = stacked.map_err(|error| failed(step, &error))?;
         Ok(Some((image, copied)))

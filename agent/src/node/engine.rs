@@ -1,17 +1,47 @@
 //! The calls of other parts of the engine to this node.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use cluster::view::StackView;
 use cluster::{TaskId, Timestamp};
 use tokio::sync::oneshot;
 
 use super::NodeService;
+use crate::build::Builder;
 use crate::core::AgentCore;
+use crate::execute::Tools;
 use crate::run::Event;
 
 impl NodeService {
+    pub(crate) fn new(tools: &Tools, builder: Arc<Builder>, data_dir: &Path) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            runtime: tools.runtime.clone(),
+            builder,
+            images: tools.images.clone(),
+            volumes: tools.volumes.clone(),
+            net: tools.net.clone(),
+            credentials: tools.credentials.clone(),
+            manager: tools.manager.clone(),
+            peers: tools.peers.clone(),
+            tracker: tools.tracker.clone(),
+            samples: Arc::default(),
+            events: tools.events.clone(),
+        }
+    }
+
     /// Returns the problems of the ways to all other nodes, as sentences without their subject.
     pub async fn path_problems(&self) -> Vec<String> {
-        self.peers.path_problems(&self.net).await
+        crate::reach::check_all(&self.peers, &self.net)
+            .await
+            .problems
+    }
+
+    /// Returns the space on the disk of the data directory.
+    #[must_use]
+    pub fn space(&self) -> crate::Space {
+        crate::Space::of(&self.data_dir)
     }
 
     /// Returns the tasks, networks and volumes of this node with their current status. Returns nothing if the agent has
@@ -27,7 +57,7 @@ impl NodeService {
     }
 
     /// Reads the core. Returns nothing if the agent has stopped.
-    pub(super) async fn look<T: Send + 'static>(
+    pub(crate) async fn look<T: Send + 'static>(
         &self,
         read: impl FnOnce(&AgentCore, Timestamp) -> T + Send + 'static,
     ) -> Option<T> {

@@ -147,6 +147,7 @@ pub(super) async fn list(
     request: ImageListRequest,
 ) -> Result<ImageListReply, Status> {
     blocking(move || {
+        let store = &images;
         let (all, labels) = match &request.reference {
             None => (images.list()?, Vec::new()),
             Some(reference) => match images.get(reference)? {
@@ -177,7 +178,11 @@ pub(super) async fn list(
             .filter_map(|image| without_cache(image, request.reference.is_some()))
             .map(describe)
             .collect::<Result<_, Error>>()?;
-        Ok(ImageListReply { images })
+        let kept = match request.reference {
+            Some(_) => Vec::new(),
+            None => Vec::from_iter(store.kept()),
+        };
+        Ok(ImageListReply { images, kept })
     })
     .map_err(|error| status(&error))
     .await
@@ -199,7 +204,7 @@ pub(super) async fn load(
                 found.push(image);
             }
         }
-        Ok(ImageListReply { images: found })
+        Ok(reply(found))
     }));
     while let Some(part) = parts.message().await? {
         // The store has all it needs, or has refused the archive.
@@ -251,16 +256,24 @@ pub(super) async fn remove(
         for reference in &request.references {
             let removed = images.remove(reference, request.force)?;
             let id = removed.deleted.unwrap_or_default();
+            let names = removed.untagged.into_iter();
             gone.push(Image {
                 id,
-                references: removed.untagged,
+                references: Vec::from_iter(
+                    names.filter(|name| !name.starts_with(crate::peers::COPY)),
+                ),
                 ..Image::default()
             });
         }
-        Ok(ImageListReply { images: gone })
+        Ok(reply(gone))
     })
     .map_err(|error| status(&error))
     .await
+}
+
+fn reply(images: Vec<Image>) -> ImageListReply {
+    let kept = Vec::new();
+    ImageListReply { images, kept }
 }
 
 /// Hides the build cache: its names, and images that have no other name, unless the user `has_asked` for this one.
@@ -305,6 +318,7 @@ fn message(summary: ImageSummary) -> Image {
         references: summary
             .references
             .iter()
+            .filter(|reference| !reference.starts_with(crate::peers::COPY))
             .map(|reference| familiar(reference))
             .collect(),
         size_bytes: summary.size,

@@ -53,6 +53,7 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Implements `proto/node.proto`. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeService {
+    pub(crate) data_dir: Arc<std::path::Path>,
     pub(crate) runtime: Containers,
     pub(crate) builder: Arc<Builder>,
     pub(crate) images: ImageStore,
@@ -249,7 +250,8 @@ impl Node for NodeService {
     async fn newer_files(&self, request: Request<NewerFilesRequest>) -> Answer<NewerFilesReply> {
         let count =
             tokio::task::block_in_place(|| self.builder.count_newer_files(request.get_ref()));
-        Ok(Response::new(NewerFilesReply { count }))
+        let sources = self.builder.sources(&request.get_ref().name);
+        Ok(Response::new(NewerFilesReply { count, sources }))
     }
 
     async fn open_context(
@@ -333,8 +335,13 @@ impl Node for NodeService {
     }
 
     async fn check_paths(&self, _: Request<Done>) -> Answer<api::node::CheckPathsReply> {
-        let problems = self.path_problems().await;
-        Ok(Response::new(api::node::CheckPathsReply { problems }))
+        Ok(Response::new(
+            crate::reach::check_all(&self.peers, &self.net).await,
+        ))
+    }
+
+    async fn disk_usage(&self, _: Request<Done>) -> Answer<api::node::DiskUsageReply> {
+        tokio::task::block_in_place(|| crate::disk::usage(self)).map(Response::new)
     }
 
     async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {

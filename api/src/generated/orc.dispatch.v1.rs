@@ -24,6 +24,9 @@ pub struct Report {
     /// the fingerprint of the nodes from the last session; in the first report
     #[prost(fixed64, tag = "8")]
     pub known_nodes: u64,
+    /// cluster::Store
+    #[prost(bytes = "vec", tag = "9")]
+    pub store_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Assignment {

@@ -584,10 +584,13 @@ pub struct NewerFilesRequest {
     #[prost(uint64, tag = "4")]
     pub patience_ms: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewerFilesReply {
     #[prost(uint64, tag = "1")]
     pub count: u64,
+    /// the paths and patterns that the last build has read from its context
+    #[prost(string, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenContextRequest {
@@ -753,6 +756,9 @@ pub struct Image {
 pub struct ImageListReply {
     #[prost(message, repeated, tag = "1")]
     pub images: ::prost::alloc::vec::Vec<Image>,
+    /// the ids that a failover or a rollback needs; only in the list of all images
+    #[prost(string, repeated, tag = "2")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageBytes {
@@ -804,8 +810,37 @@ pub struct CheckPortsReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckPathsReply {
+    /// sentences that follow the name of the node
     #[prost(string, repeated, tag = "1")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// their TCP port does not answer
+    #[prost(uint64, repeated, tag = "2")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// the clock of the node
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
+}
+/// All sizes are in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskUsageReply {
+    /// without the build cache
+    #[prost(uint64, tag = "1")]
+    pub images: u64,
+    #[prost(uint64, tag = "2")]
+    pub volumes: u64,
+    /// the files that they have written outside of mounts
+    #[prost(uint64, tag = "3")]
+    pub containers: u64,
+    #[prost(uint64, tag = "4")]
+    pub logs: u64,
+    #[prost(uint64, tag = "5")]
+    pub caches: u64,
+    #[prost(uint64, tag = "6")]
+    pub free: u64,
+    #[prost(uint64, tag = "7")]
+    pub size: u64,
+    #[prost(bool, tag = "8")]
+    pub is_full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSendRequest {
@@ -1617,6 +1652,28 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "BuildCache"));
             self.inner.unary(req, path, codec).await
         }
+        /// Measures what the data directory holds.
+        pub async fn disk_usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Done>,
+        ) -> std::result::Result<tonic::Response<super::DiskUsageReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/DiskUsage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "DiskUsage"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn image_list(
             &mut self,
             request: impl tonic::IntoRequest<super::ImageListRequest>,
@@ -2146,6 +2203,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::BuildCacheRequest>,
         ) -> std::result::Result<tonic::Response<super::BuildCacheReply>, tonic::Status>;
+        /// Measures what the data directory holds.
+        async fn disk_usage(
+            &self,
+            request: tonic::Request<super::Done>,
+        ) -> std::result::Result<tonic::Response<super::DiskUsageReply>, tonic::Status>;
         async fn image_list(
             &self,
             request: tonic::Request<super::ImageListRequest>,
@@ -3528,6 +3590,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BuildCacheSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/DiskUsage" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiskUsageSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::Done>
+                    for DiskUsageSvc<T> {
+                        type Response = super::DiskUsageReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Done>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::disk_usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiskUsageSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

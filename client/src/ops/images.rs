@@ -9,7 +9,7 @@ use compose_spec::{Build, Loaded, Project, Service};
 use super::build::build_all;
 use super::transfer;
 use crate::Client;
-use crate::build::{BuildOptions, image_name, in_build_order};
+use crate::build::{BuildOptions, image_name, in_build_order, warn_of_live_data};
 use crate::docker::daemon::Daemon;
 use crate::failure::Outcome;
 use crate::files::DiskFiles;
@@ -91,9 +91,11 @@ impl NeededImages<'_> {
             builds
                 .iter_mut()
                 .for_each(|build| build.dry_run = self.dry_run);
+            let built = Vec::from_iter(builds.iter().map(|build| build.name.clone()));
             build_all(client, builds, self.options.quiet_build, output)
                 .await
                 .0?;
+            warn_of_live_data(client, self.loaded, &built, output).await?;
         }
         match client.site.clone().remote() {
             Some(remote) => self.pull_private(client, remote, project, output).await,
@@ -215,6 +217,11 @@ impl NeededImages<'_> {
                 1 => ("1 file is".to_owned(), "it"),
                 count => (format!("{count} files are"), "them"),
             };
+            // Live data is always newer, and another build would copy it again.
+            if warn_of_live_data(client, self.loaded, std::slice::from_ref(service), output).await?
+            {
+                continue;
+            }
             output.note(&format!(
                 "`{service}`: {files} newer than its image; run `orc up --build` to use {them}"
             ));

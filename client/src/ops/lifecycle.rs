@@ -1,10 +1,11 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
+mod scale;
 mod start;
 
 use std::collections::BTreeSet;
 
-use cluster::view::{ServiceView, StackView, TaskView};
+use cluster::view::{ServiceView, TaskView};
 use cluster::{DataAction, RunAction, RunState, ServiceKey, StackName, StopOptions};
 
 use super::scope::{self, Scope};
@@ -17,6 +18,9 @@ use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
 use crate::{Client, Site};
+
+pub use scale::scale;
+pub(crate) use scale::warn_of_writers;
 
 /// The services of a stack that a command changes.
 pub struct Target {
@@ -338,53 +342,4 @@ impl Target {
 /// Returns the service of a replica that a watch shows as a service of its own. Other names stay as they are.
 fn service_of<'a>(watch: &'a StackWatch, name: &'a str) -> &'a str {
     watch.replica(name).map_or(name, |(service, _)| service)
-}
-
-/// Sets the numbers of replicas of stored services, for callers without a file, and waits until they run. As in docker
-/// compose, this also starts stopped services and their dependencies. Returns false and changes nothing if a service was
-/// never created.
-pub async fn scale(
-    client: &mut Client,
-    stack: &Stack,
-    replicas: &[(String, u32)],
-    no_deps: bool,
-    output: &dyn Report,
-) -> Outcome<bool> {
-    let mut watch = StackWatch::open(client, &stack.name).await?;
-    let names: Vec<String> = replicas.iter().map(|(name, _)| name.clone()).collect();
-    let existing = pick::services(stack, watch.view(), &names)?.len();
-    if existing < names.iter().collect::<BTreeSet<_>>().len() {
-        return Ok(false);
-    }
-    let before = watch.view().cloned();
-    if let Some(view) = watch.view().filter(|_| !no_deps) {
-        let stopped = stopped_dependencies(view, &names);
-        if !stopped.is_empty() {
-            client
-                .set_run(&stack.name, &stopped, &RunAction::Start)
-                .await?;
-        }
-    }
-    let condition = WaitCondition {
-        before,
-        ..WaitCondition::new(names, Goal::Started)
-    };
-    let version = client.scale(&stack.name, replicas).await?;
-    watch.wait_for_version(version).await?;
-    wait::until_converged(&mut watch, &condition, output, "cannot start all replicas").await?;
-    Ok(true)
-}
-
-/// Returns the dependencies of the services that were stopped on request.
-fn stopped_dependencies(view: &StackView, names: &[String]) -> Vec<String> {
-    let needed = pick::with_dependencies(view, names);
-    let stopped = |name: &String| {
-        view.services
-            .get(name)
-            .is_some_and(|service| matches!(service.run, RunState::Stopped(_)))
-    };
-    needed
-        .into_iter()
-        .filter(|name| !names.contains(name) && stopped(name))
-        .collect()
 }

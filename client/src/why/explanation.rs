@@ -94,6 +94,20 @@ impl Explanation {
         self.stages.splice(1..1, stages);
     }
 
+    /// Adds the user's choices to a replica that waits for a lost node.
+    pub fn add_ways(&mut self, ways: &[String]) {
+        if self.is_blocked_at("placed") {
+            self.stages.retain(|stage| stage.stage != "image");
+            for stage in self.stages.iter_mut().filter(|_| !ways.is_empty()) {
+                stage.text = stage.text.replace("; `orc why` shows how to go on", "");
+            }
+            let stages = ways
+                .iter()
+                .map(|way| super::stage("next", StageState::Waiting, way));
+            self.stages.extend(stages);
+        }
+    }
+
     /// Returns the first stage that is not complete.
     pub fn blocker(&self) -> Option<&Stage> {
         self.stages

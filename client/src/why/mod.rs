@@ -239,7 +239,11 @@ impl Explainer<'_> {
             .as_ref()
             .filter(|_| container.state != ContainerState::Created);
         stages.push(
-            if let Some(error) = exit.and_then(|exit| exit.error.as_ref()) {
+            // The error of an earlier run, such as one that a power cut has ended, says nothing about this one.
+            if let Some(error) = exit
+                .and_then(|exit| exit.error.as_ref())
+                .filter(|_| !container.is_alive())
+            {
                 stage("started", Failed, error.clone())
             } else if let Some(at) = container.started_at {
                 let text = format!("started {} ago{}", ago(at), restarts(container));

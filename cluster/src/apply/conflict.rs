@@ -39,7 +39,11 @@ impl ApplyStack {
     /// request. `on_cluster` says whether the stack can run on several nodes.
     #[must_use]
     pub fn check(&self, on_cluster: bool) -> Vec<Refusal> {
-        check_alone(self, Claims::new(on_cluster)).1
+        let mut refusals = check_alone(self, Claims::new(on_cluster)).1;
+        let sizes = self.sizes();
+        refusals
+            .extend(sizes.filter_map(|(name, spec, size)| spec.check_writers(name, size).err()));
+        refusals
     }
 }
 

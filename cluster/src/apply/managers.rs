@@ -3,7 +3,7 @@
 use crate::apply::membership::new_node;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS};
-use crate::{Candidate, Event, ManagersAction, NodeId, Refusal, Role};
+use crate::{Candidate, ClusterVersion, Event, ManagersAction, NodeId, NodeState, Refusal, Role};
 
 /// The task ids that a recovery skips. Nodes may run tasks that the recovered state lacks.
 const SKIPPED_TASK_IDS: u64 = 1 << 24;
@@ -91,6 +91,24 @@ impl Step<'_> {
         let overlay = self.overlay_address(former)?;
         if let Some(former) = former {
             self.forget_node(former);
+        }
+        // No node is connected to this machine, whatever the backup says.
+        let is_tracked = self.state.cluster_version >= ClusterVersion::LOST_NODES;
+        let ready = self
+            .state
+            .nodes
+            .values()
+            .filter(|node| is_tracked && node.state == NodeState::Ready);
+        for (id, lease) in Vec::from_iter(ready.map(|node| (node.id, node.lease))) {
+            let (since, port_answers) = (self.at, false);
+            self.set_liveness(
+                id,
+                NodeState::Suspect {
+                    since,
+                    port_answers,
+                },
+                lease,
+            )?;
         }
         let mut node = new_node(candidate, Role::Manager, overlay, (self.at, self.version));
         node.member.can_import = false;

@@ -7,7 +7,7 @@ use crate::apply::token::{check_token, refused_token, time_of};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::{
     Availability, Candidate, Cluster, Event, Member, MembershipAction, Node, NodeId, NodeState,
-    Refusal, Role, Timestamp, Token, Version, VolumeName,
+    Refusal, Role, Timestamp, Token, Version,
 };
 
 /// How long used and expired tokens are kept, to explain why they are refused.
@@ -182,108 +182,12 @@ impl Step<'_> {
                     other.name()
                 ),
                 &format!(
-                    "choose another name with `--name`, or give up this data with `orc node rm {} --lose-volumes`",
+                    "choose another name with `--name`, or run `orc node rm {}` first",
                     other.name()
                 ),
             ));
         }
         Ok(Some(other.id))
-    }
-
-    /// Returns the volumes that have their data on a node, with their services, or `None` if there are none.
-    fn volumes_on(&self, node: NodeId) -> Option<String> {
-        let users = |name: &VolumeName| {
-            let services = self.state.services();
-            let users = services.filter(|(_, s)| s.spec.volumes.values().any(|used| used == name));
-            let users: Vec<_> = users.map(|(key, _)| format!("`{key}`")).collect();
-            match users.is_empty() {
-                true => String::new(),
-                false => format!(" of service {}", users.join(", ")),
-            }
-        };
-        let volumes = self.state.volumes.iter();
-        let here = volumes.filter(|(_, volume)| volume.holds_up(node));
-        let list: Vec<_> = here
-            .map(|(name, _)| format!("volume `{name}`{}", users(name)))
-            .collect();
-        (!list.is_empty()).then(|| list.join(", "))
-    }
-
-    fn remove_node(
-        &mut self,
-        id: NodeId,
-        lose_volumes: bool,
-        force: bool,
-        leaving: bool,
-    ) -> Result<(), Refusal> {
-        let node = self.node(id)?;
-        let name = node.name().to_owned();
-        if node.state == NodeState::Ready && !leaving {
-            return Err(conflict_with_hint(
-                format!("node {name} is connected"),
-                &format!(
-                    "run `orc leave` on {name}; or stop its engine, and wait until `orc node ls` shows {name} as down"
-                ),
-            ));
-        }
-        if !leaving && !force {
-            self.check_lease_ended(id)?;
-        }
-        // The data stays on a node that leaves. Tasks wait for it, because the node may join again.
-        let volumes = self.state.volumes.iter().filter(|_| !leaving);
-        let volumes: Vec<_> = volumes
-            .filter(|(_, volume)| volume.holds_up(id))
-            .map(|(name, _)| name.clone())
-            .collect();
-        if let Some(list) = self.volumes_on(id).filter(|_| !leaving && !lose_volumes) {
-            return Err(conflict_with_hint(
-                format!("node {name} has the data of {list}"),
-                "`--lose-volumes` gives up this data",
-            ));
-        }
-        for name in volumes {
-            if let Some(volume) = self.state.volumes.get_mut(&name) {
-                volume.node.take_if(|node| *node == id);
-                volume
-                    .further_nodes
-                    .retain(|node| *node != id || !volume.spec.is_working_directory());
-                volume.tracking.is_restored = false;
-                volume.version = self.version;
-            }
-            self.touch_volume(&name);
-        }
-        self.forget_homes(|_, home| lose_volumes && home.node == id);
-        self.forget_node(id);
-        Ok(())
-    }
-
-    /// Removes a node and its part in networks. Its tasks count as lost.
-    pub(super) fn forget_node(&mut self, id: NodeId) {
-        self.touch_tasks_on(id);
-        if let Some(node) = self.state.nodes.remove(&id) {
-            self.remember_name(&node);
-        }
-        let networks: Vec<_> = self
-            .state
-            .networks
-            .select_mut(|network| network.nodes.contains(&id))
-            .filter_map(|(name, network)| network.nodes.remove(&id).then(|| name.clone()))
-            .collect();
-        networks.iter().for_each(|name| self.touch_network(name));
-        self.touch_member(id);
-    }
-
-    /// Remembers the name of a former node while volumes have their data there. Tasks that wait for the data show it.
-    fn remember_name(&mut self, node: &Node) {
-        let (volumes, homes) = (&self.state.volumes, &self.state.homes);
-        if let Some(cluster) = &mut self.state.cluster {
-            let names = &mut cluster.former_nodes;
-            names.insert(node.id, node.name().to_owned());
-            names.retain(|id, _| {
-                volumes.values().any(|volume| volume.node == Some(*id))
-                    || homes.values().flatten().any(|home| home.node == *id)
-            });
-        }
     }
 
     fn dissolve(&mut self) -> Result<(), Refusal> {

@@ -16,6 +16,7 @@ mod history;
 mod homes;
 mod import;
 mod kept;
+mod lost_node;
 mod managers;
 mod membership;
 mod new_task;
@@ -36,6 +37,7 @@ mod touch;
 mod update;
 mod volume;
 mod volume_move;
+mod writers;
 
 use std::collections::BTreeSet;
 
@@ -116,6 +118,7 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+        self.state.check_writers(&kind)?;
         match kind {
             ChangeKind::ApplyStack(request) => self.apply_request(*request),
             ChangeKind::RemoveStack {
@@ -140,6 +143,7 @@ impl Step<'_> {
             ChangeKind::Membership(action) => self.change_membership(action),
             ChangeKind::Managers(action) => self.change_managers(action),
             ChangeKind::PutNode { node, description } => self.put_node(node, description),
+            ChangeKind::PutStore(node, store) => self.put_store(node, store),
             ChangeKind::NodeDown { node, version } => self.node_down(node, version),
             ChangeKind::Report {
                 node,

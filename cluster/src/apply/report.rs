@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, check_version, conflict};
 use crate::{
-    Lease, NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources,
+    Lease, NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources, Store,
     TaskId, TaskStatus, Version, limits,
 };
 
@@ -44,6 +44,30 @@ impl Step<'_> {
         self.state.nodes.insert(id, new);
         self.touch_node(id);
         self.touch_tasks_on(id);
+        Ok(())
+    }
+
+    pub(super) fn put_store(&mut self, id: NodeId, store: Store) -> Result<(), Refusal> {
+        if !self.state.nodes.contains_key(&id) {
+            return Err(Refusal::NotFound {
+                object: format!("node {id}"),
+            });
+        }
+        let old = self.state.stores.get(&id).cloned().unwrap_or_default();
+        if old == store {
+            return Ok(());
+        }
+        if old.is_full != store.is_full {
+            self.touch_node(id);
+            self.touch_tasks_on(id);
+        }
+        match crate::is_default(&store) {
+            true => self.state.stores.remove(&id),
+            false => self.state.stores.insert(id, store),
+        };
+        // Tasks may wait for the processor of their image.
+        self.state.touched.capacity_freed = true;
+        self.events.insert(crate::Event::Store(id));
         Ok(())
     }
 
@@ -205,6 +229,25 @@ impl TaskStatus {
                 .for_each(|check| cut(&mut check.output));
             if let Some(error) = container.exit.as_mut().and_then(|exit| exit.error.as_mut()) {
                 cut(error);
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Cuts a report to its limits.
+    pub fn shorten(&mut self) {
+        let images = std::mem::take(&mut self.images).into_iter();
+        let images = images.filter(|(image, _)| image.len() <= limits::REPORTED_TEXT);
+        self.images = images.take(limits::REPORTED_IMAGES).collect();
+        for presence in self.images.values_mut() {
+            match presence {
+                crate::Presence::Absent => {}
+                crate::Presence::Failed(reason) => cut(reason),
+                crate::Presence::Present {
+                    architecture,
+                    digest,
+                } => digest.iter_mut().chain([architecture]).for_each(cut),
             }
         }
     }

@@ -172,10 +172,10 @@ impl Step<'_> {
             }
             let result = self.state.rollout_status(name, stack, self.at).state;
             let has_failed = stack.has_applied(&stack.definition.inputs)
-                && matches!(
+                && (matches!(
                     result,
                     SyncState::RolledBack | SyncState::Failed | SyncState::Unhealthy
-                );
+                ) || self.state.has_lost_build(name, false));
             stack
                 .images
                 .extend(retry.images.remove(name).unwrap_or_default());

@@ -79,7 +79,9 @@ impl Step<'_> {
         let mut new = match old {
             Some(old) => {
                 let kept = kept.as_ref().map(|kept| &kept.spec);
-                updated_service(key, old, (spec, kept), request, self.is_stuck(key))
+                let mut new = updated_service(key, old, (spec, kept), request, self.is_stuck(key));
+                self.keep_tasks_with_image(key, &mut new, request);
+                new
             }
             None => new_service(spec.clone(), request),
         };

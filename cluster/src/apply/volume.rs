@@ -101,16 +101,7 @@ impl Step<'_> {
     pub(super) fn change_data(&mut self, action: DataAction) -> Result<(), Refusal> {
         match action {
             DataAction::Move(volumes, moving, step) => self.move_volumes(&volumes, moving, step)?,
-            DataAction::Add(name, node) => {
-                self.add_found(
-                    node,
-                    &FoundVolume {
-                        name: name.clone(),
-                        last_move: 0,
-                    },
-                );
-                self.change_volume(&name, |volume| volume.add_node(node));
-            }
+            DataAction::Add(name, node) => self.add_imported(&name, node),
             DataAction::Discard(name, node) => self.discard(&name, node)?,
             DataAction::Forget(place) => self.forget_place(&place)?,
             DataAction::RemoveAnonymous(key, slot) => self.remove_anonymous(&key, slot),

@@ -6,6 +6,7 @@ mod anonymous;
 mod home;
 mod paths;
 mod volume;
+mod writers;
 
 pub use anonymous::{SlotOwner, anonymous_name};
 pub use home::{Home, Place, hidden_homes};

@@ -120,6 +120,7 @@ enum Key {
     Volume(VolumeName),
     File(String),
     Homes(StackName),
+    Store(NodeId),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -98,6 +98,7 @@ impl Reader {
             Key::Stack(name) => _ = state.stacks.unrecorded().insert(name, from_slice(value)?),
             Key::Source(name) => _ = state.sources.unrecorded().insert(name, from_slice(value)?),
             Key::Node(id) => _ = state.nodes.unrecorded().insert(id, from_slice(value)?),
+            Key::Store(id) => _ = state.stores.unrecorded().insert(id, from_slice(value)?),
             Key::Network(name) => _ = state.networks.unrecorded().insert(name, from_slice(value)?),
             Key::Volume(name) => _ = state.volumes.unrecorded().insert(name, from_slice(value)?),
             Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),

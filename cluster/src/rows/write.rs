@@ -44,6 +44,7 @@ impl KnownRows {
         writer.write(&Key::Cluster, state.cluster.as_ref(), Vec::new());
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
+        writer.write_table(&mut state.stores, Key::Store);
         writer.write_table(&mut state.networks, Key::Network);
         writer.write_table(&mut state.volumes, Key::Volume);
         writer.write_table(&mut state.files, Key::File);

@@ -17,6 +17,8 @@ pub enum SyncStep {
     },
     /// Request [`SourceAction::Prune`].
     Prune(StackName),
+    /// Request [`SourceAction::Retry`], because no node has an image that was built for the stack.
+    Rebuild(StackName),
     /// Request [`SourceAction::EndSuspensions`].
     EndSuspensions,
 }
@@ -28,6 +30,10 @@ impl SyncStep {
         match self {
             Self::Apply { .. } => None,
             Self::Prune(stack) => Some(SourceAction::Prune(stack.clone())),
+            Self::Rebuild(stack) => Some(SourceAction::Retry(super::Retry {
+                stack: Some(stack.clone()),
+                ..Default::default()
+            })),
             Self::EndSuspensions => Some(SourceAction::EndSuspensions),
         }
     }
@@ -94,12 +100,32 @@ impl State {
                         inputs: inputs.clone(),
                     });
                 }
+            } else if let Some(at) = self.rebuild_at(source, name, stack, now) {
+                match at <= now {
+                    true => steps.push(SyncStep::Rebuild(name.clone())),
+                    false => times.push(at),
+                }
             }
         }
         SyncDecision {
             steps,
             wake_at: times.into_iter().min(),
         }
+    }
+
+    /// Returns when to apply a stack's commit again, if an image of it is lost. After a rollback, that commit does not run.
+    fn rebuild_at(
+        &self,
+        source: &Source,
+        name: &StackName,
+        stack: &Followed,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let is_due = source.suspension_of(stack).is_none()
+            && self.has_lost_build(name, true)
+            && self.rollout_status(name, stack, now).state != SyncState::RolledBack;
+        let applied = stack.applied.as_ref().filter(|_| is_due)?;
+        Some(applied.at.plus_ms(crate::limits::REBUILD_AFTER_MS))
     }
 
     /// Returns whether a stack that its source no longer defines can be taken down or forgotten now.
@@ -253,6 +279,18 @@ impl State {
         })
     }
 
+    /// Describes a service whose only containers are on nodes that are down. Their last statuses still say that they run.
+    fn stranded_service(&self, name: &StackName) -> Option<String> {
+        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
+        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        services.find_map(|(key, service)| {
+            let mut tasks = self.tasks_to_start(&key, service).peekable();
+            let node = self.name_of_node(tasks.peek()?.node)?;
+            let is_stranded = tasks.all(|task| !self.is_up(task.node) && !task.has_completed());
+            is_stranded.then(|| format!("`{}` is on node {node}, which is down", key.service))
+        })
+    }
+
     /// Returns the result of the last commit that was applied to a stack.
     pub(crate) fn rollout_status(
         &self,
@@ -289,7 +327,10 @@ impl State {
         let patience = applied.at.plus_ms(stack.definition.policy.timeout_ms);
         match self.rollout_progress(name, now) {
             RolloutProgress::Ready if is_guarded => Status::new(SyncState::Updating, ""),
-            RolloutProgress::Ready => Status::new(SyncState::Healthy, ""),
+            RolloutProgress::Ready => match self.stranded_service(name) {
+                Some(reason) => Status::new(SyncState::Unhealthy, reason),
+                None => Status::new(SyncState::Healthy, ""),
+            },
             RolloutProgress::Blocked(reason) if is_guarded => Status {
                 is_progressing: false,
                 ..Status::new(SyncState::Updating, reason)

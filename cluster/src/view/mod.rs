@@ -3,6 +3,7 @@
 mod assignments;
 mod group;
 mod membership;
+mod outlook;
 mod ports;
 mod resources;
 mod session;
@@ -21,6 +22,7 @@ use crate::{
 pub use assignments::{WrongVersion, host_names};
 pub use group::{GroupView, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
+pub use outlook::Outlook;
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
 pub use resources::{FileView, Member, NetworkView, Object, Resources, VolumeView};
 pub use session::Report;

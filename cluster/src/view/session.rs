@@ -15,6 +15,8 @@ pub struct Report {
     pub statuses: Vec<(TaskId, TaskStatus)>,
     /// Networks and volumes that the agent removed.
     pub ended: RemovedResources,
+    /// The disk of the node: in the first report of a session, and after each change.
+    pub store: Option<crate::Store>,
     /// Whether the agent requests complete assignments.
     pub resync: bool,
     /// The sign of life of a node in a cluster.

@@ -66,6 +66,22 @@ impl State {
         node.map(|node| node.name().to_owned()).unwrap_or_default()
     }
 
+    /// Returns whether a node has been silent since the managers moved. It keeps its tasks for a while, but their
+    /// statuses may be as old as a backup.
+    fn is_left_behind(&self, id: crate::NodeId) -> bool {
+        let moved_at = self.managers().and_then(|managers| managers.moved_at);
+        match self.nodes.get(&id).map(|node| node.state).zip(moved_at) {
+            Some((
+                crate::NodeState::Suspect {
+                    since,
+                    port_answers: false,
+                },
+                moved_at,
+            )) => since < moved_at.plus_ms(crate::limits::REJOIN_MS),
+            _ => false,
+        }
+    }
+
     /// Returns the view of a task.
     #[must_use]
     pub fn task_view(&self, task: &Task, waits: &Waits) -> TaskView {
@@ -73,7 +89,7 @@ impl State {
             task: task.clone(),
             container_name: task.container_name(),
             node: self.node_name(task.node),
-            is_node_down: !self.is_up(task.node),
+            is_node_down: !self.is_up(task.node) || self.is_left_behind(task.node),
             current: self
                 .service(&task.service)
                 .is_some_and(|service| service.is_current(task)),

@@ -123,11 +123,7 @@ impl View<'_> {
             .load
             .scaling
             .get(&ServiceKey::new(&stack.name, name));
-        let scale = if scaling.is_some() {
-            "The service scales itself, so its load will change this number again."
-        } else {
-            "The number lasts until the next `orc up`."
-        };
+        let scale = &effect_of_scaling(name, service, scaling.is_some());
         html! {
             article.card.service data-service=(name) {
                 header {
@@ -194,5 +190,21 @@ impl View<'_> {
             }
             div.card #log role="log" aria-live="off" aria-label="Logs" tabindex="0" data-empty=(if self.place.search.is_empty() { "No lines yet." } else { "No line contains this text yet." }) {}
         }
+    }
+}
+
+/// Returns what the dashboard says before it scales a service.
+fn effect_of_scaling(name: &str, service: &ServiceView, scales_itself: bool) -> String {
+    let duration = match scales_itself {
+        true => "The service scales itself, so its load will change this number again.",
+        false => "The number lasts until the next `orc up`.",
+    };
+    let warning = service.spec.warning_of_writers(name);
+    match warning.filter(|_| service.replicas <= 1) {
+        Some(_) if service.spec.database_mount().is_some() => {
+            format!("It keeps a database, so it can have only one replica. {duration}")
+        }
+        Some(warning) => format!("With more than one, {warning}. {duration}"),
+        None => duration.to_owned(),
     }
 }

@@ -58,6 +58,8 @@ impl Addresses {
             data: self.data,
             listen: self.listen,
             is_address_fixed: self.is_fixed,
+            translated: foreign(&[self.control, self.data]),
+            interface: None,
             managers: Vec::new(),
             roster: Roster::default(),
         }
@@ -71,17 +73,19 @@ impl Addresses {
                 "install the kernel's module `vxlan`, and load it with `modprobe vxlan`",
             ));
         }
-        for ip in [self.control.ip(), self.data.ip()] {
-            UdpSocket::bind((ip, 0))
-                .map_err(|_| format!("this host does not have the address {ip}"))?;
-        }
+        let foreign = foreign(&[self.control, self.data]);
+        foreign.iter().try_for_each(|ip| check_translated(*ip))?;
         TcpListener::bind(self.listen).map_err(|error| {
             Refused::new(
                 format!("cannot listen on TCP port {}: {error}", self.listen.port()),
                 "stop the program that uses it (`ss -ltnp`), or choose another port with `--port`",
             )
         })?;
-        match UdpSocket::bind(self.data) {
+        let own = match foreign.contains(&self.data.ip()) {
+            true => SocketAddr::new(towards(self.data)?, self.data.port()),
+            false => self.data,
+        };
+        match UdpSocket::bind(own) {
             // The kernel keeps the port in use for the device, which stays after a crash.
             Err(error) if !exists(device) => Err(Refused::new(
                 format!("cannot use UDP port {}: {error}", self.data.port()),
@@ -89,6 +93,33 @@ impl Addresses {
             )),
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns the addresses that this host does not have.
+pub(super) fn foreign(addresses: &[SocketAddr]) -> Vec<IpAddr> {
+    let mut all = Vec::from_iter(addresses.iter().map(SocketAddr::ip));
+    all.retain(|ip| !super::follow::is_own(*ip));
+    all.dedup();
+    all
+}
+
+/// Checks that a router could translate an address that this host does not have. An address in one of its own networks
+/// is that of a neighbour, or a typing mistake.
+pub(super) fn check_translated(ip: IpAddr) -> Result<(), Refused> {
+    let routes = agent::describe_machine("").routes;
+    let own = agent::source_towards(ip).ok();
+    let is_near = |own| {
+        routes
+            .iter()
+            .any(|route| route.contains(&ip) && route.contains(&own))
+    };
+    match own.is_some_and(|own: IpAddr| !is_near(own)) {
+        true => Ok(()),
+        false => Err(Refused::new(
+            format!("this host does not have the address {ip}"),
+            "name one of its addresses, or the public one that a router translates into it",
+        )),
     }
 }
 
@@ -100,16 +131,7 @@ fn exists(device: &str) -> bool {
 
 /// Returns the address from which this host reaches another one. Sends nothing.
 pub(super) fn towards(other: SocketAddr) -> Result<IpAddr, String> {
-    let any: IpAddr = match other {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0)).and_then(|socket| {
-        socket.connect(other)?;
-        socket.local_addr()
-    });
-    socket
-        .map(|address| address.ip())
+    agent::source_towards(other.ip())
         .map_err(|error| format!("there is no route to {}: {error}", other.ip()))
 }
 
@@ -190,13 +212,14 @@ mod tests {
             },
             "`--advertise here` is not an IP address",
         );
-        let advertise = "192.0.2.7".to_owned();
+        // No route leads to a link-local address without its interface.
+        let advertise = "fe80::7".to_owned();
         check(
             NodeOptions {
                 advertise,
                 ..Default::default()
             },
-            "does not have the address 192.0.2.7",
+            "does not have the address fe80::7",
         );
         check(
             NodeOptions {

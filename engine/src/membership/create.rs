@@ -10,7 +10,7 @@ use ipnet::{IpNet, Ipv4Net};
 use tonic::Response;
 
 use super::address::{Addresses, only_address};
-use super::{MembershipService, Refused, name_of, reply, subnet};
+use super::{MembershipService, Refused, name_of, reply_with_addresses, subnet};
 use crate::node_file::Roster;
 
 impl MembershipService {
@@ -61,7 +61,7 @@ impl MembershipService {
         };
         self.change(action).await?;
         self.become_node(&file)?;
-        Ok(reply(&file, Vec::new()))
+        Ok(reply_with_addresses(&file, Vec::new()))
     }
 
     /// Changes the membership in the state of this engine's manager.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::address::{only_address, towards};
 use super::{MembershipService, Refused};
 use crate::limits::{OLD_ADDRESS_WAIT, ROLE_RETRY};
-use crate::node_file::{NodeFile, Roster};
+use crate::node_file::{Interface, NodeFile, Roster};
 use crate::uplink::Uplink;
 
 impl MembershipService {
@@ -74,23 +74,53 @@ impl MembershipService {
         self.become_node(&file)
     }
 
-    /// Moves the node to another address of this host whenever it loses its own. `routes` announces such changes.
+    /// Moves the node to the new address of its interface whenever it loses its own. `routes` announces such changes.
     pub(crate) async fn follow_address(self, mut routes: watch::Receiver<()>) {
         routes.mark_changed();
         while routes.changed().await.is_ok() {
-            if self.has_lost_address()
-                && let Err(refused) = self.move_to_new_address().await
-            {
-                tracing::warn!("this node has lost its address: {}", refused.reason);
+            let followed = match self.has_lost_address() {
+                true => self.move_to_new_address().await,
+                false => self.remember_interface().await,
+            };
+            if let Err(refused) = followed {
+                tracing::warn!("cannot follow the address of this node: {}", refused.reason);
             }
         }
     }
 
     /// Returns whether the host lacks the address that the services started with.
     pub(crate) fn has_lost_address(&self) -> bool {
-        self.file
+        self.file.as_ref().is_some_and(|file| !file.has_address())
+    }
+
+    async fn remember_interface(&self) -> Result<(), Refused> {
+        let _busy = self.busy.lock().await;
+        let Some(file) = self.current_file()?.filter(|file| !file.is_address_fixed) else {
+            return Ok(());
+        };
+        let own = file.control.ip();
+        let Some(name) = agent::interface_of(own) else {
+            return Ok(());
+        };
+        let mut other_addresses = self.describe_machine().addresses;
+        other_addresses.retain(|ip| {
+            *ip != own
+                && ip.is_ipv4() == own.is_ipv4()
+                && agent::interface_of(*ip).as_ref() == Some(&name)
+        });
+        // An address that appears later may be the successor, which arrives before the old one ends.
+        let is_known = file
+            .interface
             .as_ref()
-            .is_some_and(|file| !is_own(file.control.ip()))
+            .is_some_and(|known| known.name == name);
+        if !is_known {
+            let interface = Some(Interface {
+                name,
+                other_addresses,
+            });
+            NodeFile { interface, ..file }.write(&self.data)?;
+        }
+        Ok(())
     }
 
     async fn move_to_new_address(&self) -> Result<(), Refused> {
@@ -101,6 +131,17 @@ impl MembershipService {
         let manager = file.roster.managers.values().chain(&file.managers).next();
         let new = towards(manager.copied().unwrap_or(file.control))
             .or_else(|_| only_address(&self.addresses_in_subnets()))?;
+        // A private network or a VPN may be away for a while, and the public address is not its replacement.
+        if let Some(known) = &file.interface
+            && (known.other_addresses.contains(&new)
+                || agent::interface_of(new).as_ref() != Some(&known.name))
+        {
+            let (old, name) = (file.control.ip(), &known.name);
+            return Err(format!(
+                "it waits for {old} to return on {name}; `orc join MANAGER --advertise {new}` moves it"
+            )
+            .into());
+        }
         if let Ok(Ok(_)) =
             tokio::time::timeout(OLD_ADDRESS_WAIT, TcpStream::connect(file.control)).await
         {
@@ -130,6 +171,13 @@ impl MembershipService {
 
 fn role_with(number: Option<u64>) -> Role {
     number.map_or(Role::Worker, |_| Role::Manager)
+}
+
+impl NodeFile {
+    /// Returns whether the address of the node leads to this host.
+    pub(super) fn has_address(&self) -> bool {
+        self.translated.contains(&self.control.ip()) || is_own(self.control.ip())
+    }
 }
 
 /// Returns whether this host has an address.

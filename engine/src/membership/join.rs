@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response};
 
 use super::address::{Addresses, PORT, towards};
-use super::{MembershipService, Refused, import, name_of, pending_key, reply};
+use super::{MembershipService, Refused, import, name_of, pending_key};
 
 impl MembershipService {
     pub(super) async fn join_cluster(
@@ -66,7 +66,7 @@ impl MembershipService {
         self.become_node(&file)?;
         pending_key::forget(&self.data);
         let warnings = Some(admitted.warning).filter(|warning| !warning.is_empty());
-        let mut reply = reply(&file, warnings.into_iter().collect());
+        let mut reply = super::reply_with_addresses(&file, warnings.into_iter().collect());
         reply.get_mut().role = admitted.role;
         Ok(reply)
     }

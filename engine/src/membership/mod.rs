@@ -167,6 +167,14 @@ fn name_of(options: &NodeOptions, machine: &NodeDescription) -> Result<String, R
     ))
 }
 
+/// Returns the answer to a request that has chosen the node's addresses.
+fn reply_with_addresses(file: &NodeFile, mut warnings: Vec<String>) -> Response<MembershipReply> {
+    warnings.extend(file.translated.iter().map(|ip| {
+        format!("this host does not have the address {ip}; a router must translate it, with all ports unchanged")
+    }));
+    reply(file, warnings)
+}
+
 fn reply(file: &NodeFile, warnings: Vec<String>) -> Response<MembershipReply> {
     Response::new(MembershipReply {
         cluster: file.cluster().to_owned(),

@@ -8,8 +8,7 @@ use api::tls::{self, Expected};
 use cluster::Generation;
 use tonic::{Code, Response};
 
-use super::address::{address, towards};
-use super::follow::is_own;
+use super::address::{address, check_translated, foreign, towards};
 use super::join::resolve;
 use super::{MembershipService, Refused, renew, reply};
 use crate::node_file::{NodeFile, Roster};
@@ -42,22 +41,25 @@ impl MembershipService {
         let options = request.node.unwrap_or_default();
         match address("--advertise", &options.advertise)? {
             Some(ip) => file.move_to(ip),
-            None if !is_own(file.control.ip()) => file.move_to(towards(file.managers[0])?),
+            None if !file.has_address() => file.move_to(towards(file.managers[0])?),
             None => {}
         }
         if let Some(ip) = address("--data-addr", &options.data_address)? {
             file.data.set_ip(ip);
         }
-        if let Some(lost) = [file.control.ip(), file.data.ip()]
-            .into_iter()
-            .find(|ip| !is_own(*ip))
-        {
-            let reason = format!("this host does not have the address {lost}");
-            return Err(Refused::new(
-                reason,
-                "choose others with `--advertise` and `--data-addr`",
-            ));
+        let chosen = [&options.advertise, &options.data_address].map(|text| text.parse().ok());
+        let foreign = foreign(&[file.control, file.data]);
+        for ip in foreign.iter().filter(|ip| !file.translated.contains(ip)) {
+            if !chosen.contains(&Some(*ip)) {
+                return Err(Refused::new(
+                    format!("this host does not have the address {ip}"),
+                    "choose others with `--advertise` and `--data-addr`",
+                ));
+            }
+            check_translated(*ip)?;
         }
+        file.is_address_fixed |= foreign.contains(&file.control.ip());
+        file.translated = foreign;
         if is_worker {
             // A manager of another epoch gets the certificate of a worker with its next roster.
             file.roster = Roster {

@@ -30,9 +30,10 @@ const READING: [(&str, &[&str]); 5] = [
             "BuildLog",
             "BuildCache",
             "CheckPaths",
+            "DiskUsage",
         ],
     ),
-    ("orc.control.v1.Monitor", &["Findings"]),
+    ("orc.control.v1.Monitor", &["Findings", "Outlook"]),
     ("orc.membership.v1.Membership", &["Describe"]),
     ("orc.sources.v1.Sources", &["List"]),
 ];

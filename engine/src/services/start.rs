@@ -255,6 +255,7 @@ fn agent_config(
             name: file.name.clone(),
             control: file.control,
             data: file.data,
+            is_translated: file.translated.contains(&file.data.ip()),
         });
     let config = AgentConfig {
         data_dir: dirs.data.clone(),

@@ -14,6 +14,7 @@ use client::failure::{Context, Failure, Outcome};
 use client::files::DiskFiles;
 use client::report::Report;
 use client::source::located;
+use cluster::SOURCE_TAG;
 use cluster::compose_spec::{self, Diagnostic, Loaded, MountKind, Project};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -24,9 +25,6 @@ use crate::files::{CommitFiles, Kind};
 use crate::limits::CONTEXT_BYTES;
 use crate::sha256;
 use crate::snapshot::temporary_directory;
-
-/// Separates an image's name from the hash in its tag.
-const TAG: &str = ":source-";
 
 /// An image that a stack needs.
 #[derive(Clone)]
@@ -155,7 +153,7 @@ impl Build {
             &build.options.secrets,
         )));
         build.image = format!(
-            "{}{TAG}{}",
+            "{}{SOURCE_TAG}{}",
             image_name(&project.name, name).to_lowercase(),
             &hash[..16]
         );

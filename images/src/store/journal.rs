@@ -205,6 +205,7 @@ impl ImageStore {
         let mut index = locked(&self.inner.index);
         let is_full = self.inner.journal.append(&addition)?;
         addition.apply(&mut index);
+        self.inner.changed.send_replace(());
         if is_full {
             self.write_index(&index)?;
         }

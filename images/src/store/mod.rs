@@ -16,6 +16,7 @@ mod gc;
 mod index;
 mod ingest;
 mod journal;
+mod keep;
 mod layers;
 mod locks;
 mod prune;
@@ -40,6 +41,7 @@ pub use gc::Removed;
 use index::Index;
 pub(super) use index::{Blob, Layer, Name, NewImage, Record};
 use journal::Journal;
+pub use keep::Entry;
 use layers::Layers;
 pub(super) use layers::chain_ids;
 pub(super) use locks::KeyedLocks;
@@ -61,6 +63,9 @@ struct Inner {
     layers: Layers,
     index: Mutex<Index>,
     journal: Journal,
+    /// See [`ImageStore::keep`].
+    kept: Mutex<Vec<String>>,
+    changed: tokio::sync::watch::Sender<()>,
     activity: Mutex<Activity>,
     /// Locks for each reference that is pulled, and for each blob that is downloaded.
     downloads: KeyedLocks<tokio::sync::Mutex<()>>,
@@ -97,6 +102,8 @@ impl ImageStore {
                 layers: Layers::open(&dir.join("layers"), &tmp)?,
                 journal: Journal::open(&dir.join("journal"), &mut index)?,
                 index: Mutex::new(index),
+                kept: Mutex::default(),
+                changed: Default::default(),
                 activity: Mutex::default(),
                 downloads: KeyedLocks::default(),
                 unpacking: KeyedLocks::default(),
@@ -243,6 +250,7 @@ impl ImageStore {
         if next != *current {
             self.write_index(&next)?;
             *current = next;
+            self.inner.changed.send_replace(());
         }
         Ok(result)
     }

@@ -85,9 +85,18 @@ impl ImageStore {
         bytes
     }
 
+    /// Returns the layers of containers, and the top layers of the kept images.
     fn chains_in_use(&self) -> Result<BTreeSet<String>> {
         let used = snapshot::layers_in_use(&self.inner.data_dir)?;
-        Ok(used.into_iter().map(|(chain, _)| chain).collect())
+        let index = locked(&self.inner.index);
+        let kept = self.kept_in(&index).into_iter();
+        let tops = kept
+            .filter_map(|id| Some(index.images.get(&id)?.layers.last()?.chain.hex().to_owned()));
+        Ok(used
+            .into_iter()
+            .map(|(chain, _)| chain)
+            .chain(tops)
+            .collect())
     }
 }
 

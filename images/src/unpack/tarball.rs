@@ -244,7 +244,8 @@ impl<R: Read> Reader<R> {
             .map(|b| u32::from(*b))
             .sum::<u32>()
             + 8 * 32;
-        if header.cksum().map_err(|e| bad(e.to_string()))? != sum {
+        // The error of the parser would quote binary data.
+        if header.cksum().map_err(|_| bad("it is not a tar archive"))? != sum {
             return Err(bad("a header with a wrong checksum"));
         }
         Ok(Some(header))

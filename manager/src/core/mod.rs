@@ -8,6 +8,7 @@
 mod batch;
 mod checksums;
 mod group;
+mod images;
 mod io;
 mod liveness;
 mod log;

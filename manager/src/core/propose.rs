@@ -103,6 +103,7 @@ impl ManagerCore {
             self.next_check,
             self.decide_after,
             self.sessions.flush_at,
+            self.sessions.images.due_at(),
             self.liveness.next_deadline(),
         ];
         let wake_at = due.into_iter().flatten().min().filter(|_| self.is_leading);

@@ -140,6 +140,7 @@ impl ManagerCore {
             mut statuses,
             ended,
             sequence,
+            store,
             ..
         } = report;
         // The state says nothing about a node whose return or whose earlier report is still on its way.
@@ -165,6 +166,15 @@ impl ManagerCore {
         let mut kinds = Vec::from_iter(
             description.map(|description| ChangeKind::PutNode { node, description }),
         );
+        if let Some(mut store) =
+            store.filter(|_| self.state.cluster_version >= ClusterVersion::LOST_NODES)
+        {
+            store.shorten();
+            let stored = self.state.stores.get(&node);
+            let is_same = stored.map_or(cluster::is_default(&store), |stored| *stored == store);
+            let may_change = self.reports.pending.contains_key(&node);
+            kinds.extend((!is_same || may_change).then_some(ChangeKind::PutStore(node, store)));
+        }
         // An acknowledgement must not overtake earlier changes. Heartbeats need none.
         let must_wait = known.is_none() && kinds.is_empty() && sequence > 0;
         if must_wait || !statuses.is_empty() || ended != Default::default() {

@@ -22,6 +22,7 @@ pub(super) struct Sessions {
     events: Vec<Event>,
     /// When the collected changes of endpoints must be sent.
     pub(super) flush_at: Option<Timestamp>,
+    pub(super) images: super::images::Orders,
 }
 
 struct Session {
@@ -39,6 +40,7 @@ impl Sessions {
         known_nodes: u64,
     ) -> Option<SessionId> {
         self.open.insert(id, node);
+        self.images.forget(node);
         self.publisher.subscribe(node, known_nodes);
         let earlier = self.by_node.insert(node, Session { id, durable: 0 })?;
         self.open.remove(&earlier.id);
@@ -73,6 +75,7 @@ impl Sessions {
                 self.close(session.id);
             }
         }
+        self.images.follow(events);
         self.events.extend(events.iter().cloned());
     }
 
@@ -145,6 +148,19 @@ impl Sessions {
                 session: session.id,
                 message,
             })
+        }));
+        self.send_orders(state, now, out);
+    }
+
+    fn send_orders(&mut self, state: &State, now: Timestamp, out: &mut Vec<Output>) {
+        let changes = self.images.changes(state, now).into_iter();
+        out.extend(changes.filter_map(|(node, orders)| {
+            let message = AssignmentsMessage {
+                notice: Some(cluster::Notice::Images(orders)),
+                ..AssignmentsMessage::default()
+            };
+            let session = self.by_node.get(&node)?.id;
+            Some(Output::Assign { session, message })
         }));
     }
 }

@@ -205,6 +205,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if args.check {
         return report_check(built.iter().map(|build| build.warnings).sum(), output);
     }
+    client::build::warn_of_live_data(&mut client, &loaded, &services, output).await?;
     if args.push && !global.dry_run {
         return super::push::push_all(&client, names, false, output).await;
     }

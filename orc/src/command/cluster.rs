@@ -4,12 +4,13 @@ mod recovery;
 pub(crate) mod settings;
 pub(crate) mod tokens;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use client::api::membership::{CreateRequest, NodeOptions};
-use client::cluster::view::ClusterView;
-use client::cluster::{Role, Timestamp};
+use client::cluster::view::{ClusterView, Outlook};
+use client::cluster::{ClusterVersion, Role, Timestamp};
 use serde_json::{Value, json};
 
 use super::join::{self, NodeFlags};
@@ -157,12 +158,23 @@ fn is_public(address: IpAddr) -> bool {
 
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
     // This takes time, in which the states of nodes may change.
-    let mut problems = client.blocked_links_of_all().await?;
+    let checked = client.node_problems().await?.into_iter();
+    let mut problems = Vec::from_iter(checked.map(|problem| problem.text));
     let cluster = client.cluster().await?;
+    let outlook = match cluster.group.reachable_leader() {
+        Some(_) => client.outlook().await,
+        None => None,
+    };
+    let outlook = outlook.filter(|_| cluster.version >= ClusterVersion::LOST_NODES);
+    let losses = outlook
+        .as_ref()
+        .map(|outlook| losses(&cluster, outlook))
+        .unwrap_or_default();
     let now = Timestamp(now_ms());
     problems.extend(cluster.group.problem_texts());
     problems.extend(membership::problems(&cluster, now));
     problems.extend(client::certificates::problems(&cluster, now));
+    problems.extend(outlook.unwrap_or_default().problems);
     problems.extend(cluster.shortages.iter().cloned());
     if !matches!(format, Form::Table) {
         let nodes: Value = cluster
@@ -176,13 +188,47 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
             "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms.map(|ms| ms / 1_000),
             "RootRotationInProgress": cluster.certificates.is_rotating, "Encrypted": cluster.is_encrypted,
+            "Losses": losses,
         });
         return format.listing(&[object], &Table::new(&[]), output);
     }
     output.line(&headline(&cluster, now));
     output.data(&machines(&cluster, now).render_within(output.width()));
+    let (mut harmless, mut lines) = (Vec::new(), Vec::new());
+    for (node, effects) in &losses {
+        match effects.is_empty() {
+            true => harmless.push(*node),
+            false => lines.push(format!("if {node} fails: {}", effects.join("; "))),
+        }
+    }
+    lines.extend(match harmless[..] {
+        // Some services do not run now.
+        _ if !cluster.shortages.is_empty() => None,
+        [] => None,
+        [node] => Some(format!("if {node} fails: all services continue")),
+        _ if lines.is_empty() => Some("if any one node fails: all services continue".to_owned()),
+        _ => Some("if any other node fails: all services continue".to_owned()),
+    });
+    lines.iter().for_each(|line| output.line(line));
     problems.iter().for_each(|problem| output.warning(problem));
     Ok(())
+}
+
+/// Returns what the loss of each node that is up would cost.
+fn losses<'a>(cluster: &'a ClusterView, outlook: &Outlook) -> BTreeMap<&'a str, Vec<String>> {
+    let group = &cluster.group;
+    let nodes = cluster.nodes.iter().map(|view| &view.node);
+    let losses = nodes.filter(|node| !node.state.is_down()).map(|node| {
+        let others = group
+            .voters()
+            .filter(|voter| *voter != node.id && group.is_ready(*voter));
+        let mut effects = outlook.losses.get(node.name()).cloned().unwrap_or_default();
+        if others.count() * 2 <= group.voters().count() {
+            effects.push("the managers have no quorum, so no task moves".to_owned());
+        }
+        (node.name(), effects)
+    });
+    losses.collect()
 }
 
 /// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready   version 0.2`.

@@ -13,6 +13,7 @@ mod config_pin;
 mod connect;
 pub(crate) mod context;
 pub(crate) mod cp;
+pub(crate) mod df;
 pub(crate) mod diff;
 pub(crate) mod docker;
 pub(crate) mod down;
@@ -132,6 +133,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Login(args) => run_async(login::log_in(&args, global, output)),
         Command::Logout(args) => run_async(login::log_out(&args, global, output)),
         Command::Stats(args) => run_async(stats::run(&args, global, output)),
+        Command::Df(args) => run_async(df::run(&args, global, output)),
         Command::Top(args) => run_async(top::run(&args, global, output)),
         Command::Volumes(args) => run_async(volumes::run(&args, global, output)),
         Command::Wait(args) => run_async(wait::run(&args, global, output)),

@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// Remove a node that will not return
     #[command(alias = "remove")]
     Rm {
-        /// Give up the data of its volumes
+        /// Start its services without their data, instead of waiting for a backup
         #[arg(long)]
         lose_volumes: bool,
         /// Move its exclusive tasks before their lease ends; the machine must be off
@@ -172,18 +172,34 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             node,
         } => {
             let node = &find_node(&cluster, node)?.node;
-            let action = MembershipAction::RemoveNode {
-                node: node.id,
-                lose_volumes: *lose_volumes,
-                force: *force,
-                leaving: false,
-            };
-            let doing = format!("cannot remove node {}", node.name());
-            client.set_membership(&action, &doing).await?;
-            show_done(node.name(), "removed", "", output);
-            Ok(())
+            remove(&mut client, node, *lose_volumes, *force, output).await
         }
     }
+}
+
+async fn remove(
+    client: &mut Client,
+    node: &Node,
+    lose_volumes: bool,
+    force: bool,
+    output: &Output,
+) -> Outcome {
+    let action = MembershipAction::RemoveNode {
+        node: node.id,
+        lose_volumes,
+        force,
+        leaving: false,
+    };
+    let doing = format!("cannot remove node {}", node.name());
+    client.set_membership(&action, &doing).await?;
+    show_done(node.name(), "removed", "", output);
+    for key in client.outlook().await.unwrap_or_default().ways.keys() {
+        let stack = &key.stack;
+        output.warning(&format!(
+            "`{key}` waits for its data; `orc -p {stack} why` shows how to go on"
+        ));
+    }
+    Ok(())
 }
 
 async fn promote(client: &mut Client, node: &Node, output: &Output) -> Outcome {

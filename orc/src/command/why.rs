@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::cluster::load::LoadView;
+use client::cluster::view::{Outlook, StackView};
 use client::cluster::{ServiceKey, TaskId, Timestamp};
 use serde_json::json;
 
@@ -14,6 +16,7 @@ use client::failure::Outcome;
 use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
+use client::pulls::Pulls;
 use client::why::{Explanation, explain};
 
 /// Flags of `orc why`.
@@ -44,23 +47,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
-    let mut names = BTreeSet::new();
-    let mut found = Vec::new();
-    let selection = Selection::new(Some(&view), &args.services);
-    for (name, service) in pick::services(&stack, Some(&view), &selection.services)? {
-        let slots = 1..=service.replicas;
-        let excluded: BTreeSet<String> = slots
-            .filter(|slot| !selection.includes(name, *slot))
-            .map(|slot| replica_name(name, slot))
-            .collect();
-        for mut replica in explain(&view, name, &pulls, Timestamp(now_ms())) {
-            replica.add_load(&view, &load);
-            let wanted = !args.services.is_empty() || !replica.is_ok();
-            if wanted && !excluded.contains(&replica.name) && names.insert(replica.name.clone()) {
-                found.push(replica);
-            }
-        }
-    }
+    let (outlook, problems) = risks(&mut client).await;
+    let found = replicas(args, &stack, &view, (&pulls, &load, &outlook))?;
     let failed: BTreeSet<TaskId> = found
         .iter()
         .filter(|replica| !replica.is_ok())
@@ -71,6 +59,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let lines = replica.log.and_then(|task| logs.get(&task));
         lines.cloned().unwrap_or_default()
     };
+    problems.iter().for_each(|problem| output.warning(problem));
     if args.format == Format::Json {
         let object = |replica: &Explanation| {
             let last: Vec<_> = lines(replica)
@@ -84,7 +73,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     if found.is_empty() {
-        output.line("everything is running as configured");
+        output.line(match problems.is_empty() {
+            true => "everything is running as configured",
+            false => "all containers are running, but the cluster has problems",
+        });
     }
     for replica in &found {
         output.explanation(replica, &lines(replica));
@@ -96,10 +88,57 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     Ok(())
 }
 
+/// Explains the replicas that the command names, or else those with a problem.
+fn replicas(
+    args: &Args,
+    stack: &client::project::Stack,
+    view: &StackView,
+    (pulls, load, outlook): (&Pulls, &LoadView, &Outlook),
+) -> Outcome<Vec<Explanation>> {
+    let mut names = BTreeSet::new();
+    let mut found = Vec::new();
+    let selection = Selection::new(Some(view), &args.services);
+    for (name, service) in pick::services(stack, Some(view), &selection.services)? {
+        let slots = 1..=service.replicas;
+        let excluded: BTreeSet<String> = slots
+            .filter(|slot| !selection.includes(name, *slot))
+            .map(|slot| replica_name(name, slot))
+            .collect();
+        for mut replica in explain(view, name, pulls, Timestamp(now_ms())) {
+            replica.add_load(view, load);
+            // The explanations include those of the service's dependencies.
+            let service = replica
+                .name
+                .rsplit_once('-')
+                .map_or(name.as_str(), |(service, _)| service);
+            let ways = outlook.ways.get(&ServiceKey::new(&view.name, service));
+            replica.add_ways(ways.map_or(&[], Vec::as_slice));
+            let wanted = !args.services.is_empty() || !replica.is_ok();
+            if wanted && !excluded.contains(&replica.name) && names.insert(replica.name.clone()) {
+                found.push(replica);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the leader's judgement, and the problems of the nodes. Requests can fail although all containers run.
+async fn risks(client: &mut Client) -> (Outlook, Vec<String>) {
+    if !client.site().is_node() || client.is_worker().await {
+        return Default::default();
+    }
+    let mut other = client.clone();
+    let (outlook, problems) = tokio::join!(client.outlook(), other.node_problems());
+    let outlook = outlook.unwrap_or_default();
+    let problems = problems.into_iter().flatten().map(|problem| problem.text);
+    let problems = problems.chain(outlook.problems.iter().cloned()).collect();
+    (outlook, problems)
+}
+
 /// Returns the last lines of the logs of some tasks.
 async fn last_lines(
     client: &Client,
-    view: &client::cluster::view::StackView,
+    view: &StackView,
     tasks: &BTreeSet<TaskId>,
 ) -> Outcome<BTreeMap<TaskId, Vec<Vec<u8>>>> {
     let query = Query {

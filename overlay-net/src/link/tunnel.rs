@@ -72,6 +72,29 @@ pub fn has_vxlan() -> bool {
     has_link_kind("vxlan")
 }
 
+/// Returns the name of the interface that has an address.
+#[must_use]
+pub fn interface_of(address: IpAddr) -> Option<String> {
+    let mut links = Links::open().ok()?;
+    let index = links.with_address(address).ok()??;
+    let mut all = links.list().ok()?.into_iter();
+    all.find(|link| link.index == index).map(|link| link.name)
+}
+
+/// Returns the address from which this host reaches another one. Sends nothing.
+///
+/// # Errors
+/// No route leads there.
+pub fn source_towards(other: IpAddr) -> std::io::Result<IpAddr> {
+    let any: IpAddr = match other {
+        IpAddr::V4(_) => std::net::Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = std::net::UdpSocket::bind((any, 0))?;
+    socket.connect((other, 9))?;
+    Ok(socket.local_addr()?.ip())
+}
+
 /// Asks for a device without the settings that it needs. The error shows whether the kernel knows its kind.
 fn has_link_kind(kind: &str) -> bool {
     let kind = LinkInfo::Kind(InfoKind::Other(kind.to_owned()));

@@ -32,9 +32,18 @@ pub(crate) struct Overlay {
     /// Whether the kernel has the device and every route. Otherwise its state must be read before the next change.
     is_complete: bool,
     facts: BTreeSet<Fact>,
+    /// See [`crate::NetConfig::is_translated`].
+    is_translated: bool,
 }
 
 impl Overlay {
+    pub(crate) fn new(config: &crate::NetConfig) -> Self {
+        Self {
+            is_translated: config.is_translated,
+            ..Self::default()
+        }
+    }
+
     /// Returns whether this host is not connected to other nodes.
     pub(crate) fn is_empty(&self) -> bool {
         self.facts.is_empty()
@@ -68,6 +77,16 @@ impl Host {
             conflict: None,
             facts: Fact::all(wanted, marks, &self.observed.bridges()),
         };
+        if let Some(tunnels) = transition
+            .tunnels
+            .as_mut()
+            .filter(|_| self.overlay.is_translated)
+        {
+            let own = crate::source_towards(tunnels.device.underlay);
+            tunnels.send_from(
+                own.map_err(|source| Error::system("find the route to other nodes", source))?,
+            );
+        }
         if let Some(tunnels) = &transition.tunnels {
             if self.overlay_device(&tunnels.device).is_none() {
                 // The packet filter must protect the port before it is open.

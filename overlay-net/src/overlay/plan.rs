@@ -139,6 +139,13 @@ impl Tunnels {
             wireguard,
         })
     }
+
+    /// Replaces the address that other nodes know by the one that a router translates into it.
+    pub(crate) fn send_from(&mut self, own: IpAddr) {
+        let public = std::mem::replace(&mut self.device.underlay, own);
+        let tunnels = self.routes.values_mut();
+        (tunnels.filter(|tunnel| tunnel.from == public)).for_each(|tunnel| tunnel.from = own);
+    }
 }
 
 impl OverlaySpec {

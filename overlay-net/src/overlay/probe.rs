@@ -83,6 +83,20 @@ impl Host {
         });
         [first].into_iter().chain(second).collect()
     }
+
+    /// Sends an empty packet through WireGuard, which begins a handshake if the session is dead. The other node cannot do
+    /// that after its clock was set back: this one takes its handshakes for replays.
+    fn greet(&self, node: Ipv4Addr) {
+        let own = self
+            .overlay
+            .tunnels
+            .iter()
+            .flat_map(|tunnels| &tunnels.wireguard);
+        for socket in own.flat_map(|own| std::net::UdpSocket::bind((own.address, 0))) {
+            // The next check sends another one.
+            let _ = socket.send_to(&[], (inner_address(node), PORT));
+        }
+    }
 }
 
 /// Returns the first way to a node that fails. `port` is the one for packets in the clear.
@@ -97,7 +111,13 @@ pub(crate) async fn check(worker: &Worker, node: Ipv4Addr, port: u16) -> Option<
     );
     for (attempt, time) in PATH_ATTEMPTS_MS.into_iter().enumerate() {
         let end = Instant::now() + Duration::from_millis(time);
-        let paths = worker.run(move |host| Ok(host.paths(node))).await.ok()?;
+        let look = move |host: &mut Host| {
+            if attempt == 0 {
+                host.greet(node);
+            }
+            Ok(host.paths(node))
+        };
+        let paths = worker.run(look).await.ok()?;
         while let Some(path) = paths.get(passed) {
             let between = (SMALLEST..path.mtu)
                 .step_by(8)

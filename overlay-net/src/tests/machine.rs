@@ -80,6 +80,7 @@ impl Machine {
     async fn new(run_dir: PathBuf) -> Machine {
         let config = NetConfig {
             is_relayed: false,
+            is_translated: false,
             key: None,
             run_dir: run_dir.clone(),
             engine_id: ENGINE.into(),
@@ -178,6 +179,7 @@ impl Machine {
         std::fs::create_dir(&run_dir).unwrap();
         let config = NetConfig {
             is_relayed: false,
+            is_translated: false,
             key: None,
             run_dir: run_dir.clone(),
             engine_id: format!("{number:08x}"),
@@ -273,6 +275,7 @@ impl Machine {
     pub(super) async fn reopen(&self) -> Net {
         Net::open(NetConfig {
             is_relayed: false,
+            is_translated: false,
             key: None,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),
@@ -285,6 +288,7 @@ impl Machine {
     pub(super) fn host(&self) -> Host {
         let config = NetConfig {
             is_relayed: false,
+            is_translated: false,
             key: None,
             run_dir: self.run_dir.clone(),
             engine_id: ENGINE.into(),

@@ -269,6 +269,7 @@ fn two_engines_share_forwarding() {
         std::fs::create_dir(&run_dir).unwrap();
         let second = Net::open(NetConfig {
             is_relayed: false,
+            is_translated: false,
             key: None,
             run_dir,
             engine_id: "0badcaff".into(),

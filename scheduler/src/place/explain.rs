@@ -45,7 +45,7 @@ fn is_permanent(reason: &Reason, share: u64) -> bool {
         } => requested > total,
         Reason::MaxReplicas(most) => *most < share,
         Reason::Down | Reason::Suspect | Reason::Cordoned | Reason::Drained => false,
-        Reason::Elsewhere(_) | Reason::HostPort(_) => false,
+        Reason::Full | Reason::Elsewhere(_) | Reason::HostPort(_) => false,
     }
 }
 
@@ -67,6 +67,7 @@ fn describe(group: &[&Reason]) -> String {
         Reason::Lacks(need) => format!("{count} without {need}"),
         Reason::Platform(found) => format!("{count} of platform {found}"),
         Reason::Constraint(text) => format!("{count} without `{text}`"),
+        Reason::Full => format!("{count} with a full disk"),
         Reason::Cordoned => format!("{count} cordoned"),
         Reason::Drained => format!("{count} being drained"),
         Reason::Address(address) => format!("{count} without address {address}"),

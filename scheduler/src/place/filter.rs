@@ -23,6 +23,8 @@ pub(crate) enum Reason {
     Cordoned,
     /// Its tasks are moving to other nodes.
     Drained,
+    /// Its disk is nearly full.
+    Full,
     /// Its platform, which is this one, does not match that of the service.
     Platform(String),
     /// It does not meet a constraint of `deploy.placement.constraints`.
@@ -141,7 +143,9 @@ impl Selector {
             });
         let addresses = ports.filter_map(|port| port.host_ip.as_deref()?.parse::<IpAddr>().ok());
         Self {
-            platform: spec.compose.platform.as_deref().map(platform),
+            platform: (spec.compose.platform.as_deref())
+                .or_else(|| crate::images::processor_of(round.state, spec))
+                .map(platform),
             // Specs with invalid constraints are refused.
             constraints: spec.constraints().unwrap_or_default(),
             addresses: addresses
@@ -211,6 +215,7 @@ fn architecture(name: &str) -> String {
 
 /// Checks whether a node can run one more task of a service, of which it has `replicas`.
 pub(crate) fn check(
+    state: &cluster::State,
     node: &Node,
     usage: &Usage,
     replicas: usize,
@@ -240,7 +245,12 @@ pub(crate) fn check(
     if let Some(port) = ports.find(|port| taken.iter().any(|other| other.collides_with(port))) {
         return Err(Reason::HostPort(port.host_port));
     }
-    check_resources(node, &usage.total, demand)
+    check_resources(node, &usage.total, demand)?;
+    // This comes last, because a task without another place ignores it.
+    match state.is_full(node.id) && state.nodes.len() > 1 {
+        true => Err(Reason::Full),
+        false => Ok(()),
+    }
 }
 
 fn runs(node: &Node, platform: &Platform) -> bool {

@@ -12,7 +12,7 @@ mod score;
 mod tests;
 mod volume_move;
 
-use cluster::{Demand, NodeId, Service, ServiceKey, Task, TaskId};
+use cluster::{Demand, NodeId, Service, ServiceKey, State, Task};
 
 use crate::decide::Round;
 use crate::wait::WaitReason;
@@ -20,8 +20,9 @@ use crate::wait::WaitReason;
 pub(crate) use filter::Selector;
 pub(crate) use load::Load;
 pub(crate) use needs::Needs;
-pub(crate) use pins::{Pin, blocker, data_pins, must_leave, slot_pin};
+pub(crate) use pins::{Cause, Pin, blocker, data_pins, must_leave, slot_pin};
 pub use rebalance::rebalance;
+pub(crate) use rebalance::spread_again;
 pub use volume_move::plan_volume_move;
 
 /// The placement of one service's tasks. A round has one at a time, because it handles one service after the other.
@@ -58,18 +59,34 @@ fn placement<'r, 'a>(
     )
 }
 
-/// Returns the task that a new one replaces, if that frees resources.
-fn replaced<'a>(round: &Round<'a>, id: Option<TaskId>) -> Option<&'a Task> {
-    let old = round.state.tasks.get(&id?)?;
-    round.state.is_counted(old).then_some(old)
+/// The task whose slot a new one takes over.
+#[derive(Clone, Copy)]
+pub(crate) enum Predecessor<'t> {
+    None,
+    /// It stops before the new task starts, which may use its resources.
+    Stops(&'t Task),
+    /// It runs until the new task is ready.
+    Stays(&'t Task),
 }
 
-/// Chooses a node for a new task in a slot of a service. `replaces` is the task that stops before the new one starts.
+impl<'t> Predecessor<'t> {
+    /// Returns the task if it counts on its node, and the demand that it frees in time.
+    fn counted(self, state: &State) -> Option<(&'t Task, Option<Demand>)> {
+        let found = match self {
+            Self::None => return None,
+            Self::Stops(task) => (task, Some(Demand::of(&task.spec))),
+            Self::Stays(task) => (task, None),
+        };
+        state.is_counted(found.0).then_some(found)
+    }
+}
+
+/// Chooses a node for a new task in a slot of a service.
 pub(crate) fn choose(
     round: &mut Round<'_>,
     key: &ServiceKey,
     service: &Service,
-    (slot, replaces): (u32, Option<TaskId>),
+    (slot, predecessor): (u32, Predecessor<'_>),
 ) -> Result<NodeId, WaitReason> {
     let mut pins = placement(round, key, service)
         .0
@@ -81,7 +98,7 @@ pub(crate) fn choose(
     if let Some(reason) = pins::blocker(round, &pins) {
         return Err(reason);
     }
-    let (state, old) = (round.state, replaced(round, replaces));
+    let (state, old) = (round.state, predecessor.counted(round.state));
     let (
         Placement {
             requirements,
@@ -92,18 +109,24 @@ pub(crate) fn choose(
         load,
     ) = placement(round, key, service);
     if let Some(need) = &requirements.needs.unanswered {
-        return Err(WaitReason::transient(format!(
-            "asking the nodes for {need}"
-        )));
+        let text = format!("asking the nodes for {need}");
+        return Err(WaitReason::transient(text));
     }
-    if let Some(old) = old {
-        ranking.count(load, old.node, &Demand::of(&old.spec), -1);
-    }
+    let was_staying = old.as_ref().is_some_and(|(task, freed)| {
+        (freed.iter()).for_each(|demand| ranking.reserve(load, task.node, demand, -1));
+        ranking.set_going(load, task, true)
+    });
     let only = service.slots.get(&slot).and_then(|slot| slot.node);
     let only = only.filter(|_| service.spec.is_global());
     let best = match only.or(pins.first().map(|pin| pin.node)) {
-        Some(node) => ranking.fits(load, node, requirements).then_some(node),
-        None => ranking.best(load, requirements),
+        Some(node) => ranking.admits(load, node, requirements).then_some(node),
+        None => ranking.best(load, requirements).map(|best| {
+            let is_as_good = |node: &NodeId| {
+                ranking.spreads_like(*node, best) && ranking.fits(load, *node, requirements)
+            };
+            let mut holders = standbys(state, predecessor, best);
+            holders.find(is_as_good).unwrap_or(best)
+        }),
     };
     let explain = |nodes: &mut dyn Iterator<Item = &cluster::Node>| {
         let reasons = nodes.filter_map(|node| ranking.check(load, node, requirements).err());
@@ -120,12 +143,46 @@ pub(crate) fn choose(
             .get_or_insert_with(|| explain(&mut state.nodes.values()))
             .clone(),
     });
-    if let Some(old) = old {
-        ranking.count(load, old.node, &Demand::of(&old.spec), 1);
+    if let Some((task, freed)) = &old {
+        (freed.iter()).for_each(|demand| ranking.reserve(load, task.node, demand, 1));
+        ranking.set_going(load, task, !was_staying);
     }
     result.map_err(|reason| match own {
         Some(pin) => pins::unfit(round, &pin, reason),
         None => reason,
+    })
+}
+
+/// Returns the nodes that have the image of a lost task, `first` before the others. They start its successor without a copy.
+fn standbys<'a>(
+    state: &'a State,
+    predecessor: Predecessor<'a>,
+    first: NodeId,
+) -> impl Iterator<Item = NodeId> {
+    let image = match predecessor {
+        Predecessor::Stops(task) if !state.is_up(task.node) => task.spec.image_id.as_deref(),
+        _ => None,
+    };
+    image.into_iter().flat_map(move |image| {
+        let nodes = [first].into_iter().chain(state.stores.keys().copied());
+        nodes.filter(move |node| state.has_image(*node, image))
+    })
+}
+
+/// Returns the emptiest node that could run a service if it had the service's data.
+pub(crate) fn other_node(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    is_excluded: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let (state, nothing) = (round.state, cluster::Usage::default());
+    let requirements = filter::Requirements::of(round, key, service).without_pins();
+    let mut nodes = state.nodes_by_load().iter().map(|(_, node)| *node);
+    nodes.find(|id| {
+        let usage = state.usage_of(*id).unwrap_or(&nothing);
+        let node = state.nodes.get(id).filter(|_| !is_excluded(*id));
+        node.is_some_and(|node| filter::check(state, node, usage, 0, &requirements).is_ok())
     })
 }
 
@@ -162,7 +219,7 @@ pub(crate) fn commit(
     round: &mut Round<'_>,
     key: &ServiceKey,
     service: &Service,
-    (node, replaces): (NodeId, Option<TaskId>),
+    (node, predecessor): (NodeId, Predecessor<'_>),
 ) {
     if round.allocations.placed(key).is_none() {
         let volumes = service.spec.volumes.values();
@@ -171,7 +228,7 @@ pub(crate) fn commit(
         placement(round, key, service).0.requirements =
             filter::Requirements::of(round, key, service);
     }
-    let old = replaced(round, replaces).filter(|old| old.node == node);
+    let old = predecessor.counted(round.state);
     let (
         Placement {
             requirements,
@@ -181,8 +238,11 @@ pub(crate) fn commit(
         },
         load,
     ) = placement(round, key, service);
-    if let Some(old) = old {
-        ranking.count(load, node, &Demand::of(&old.spec), -1);
+    if let Some((task, freed)) = old {
+        ranking.set_going(load, task, true);
+        if let Some(demand) = freed.filter(|_| task.node == node) {
+            ranking.reserve(load, node, &demand, -1);
+        }
     }
     ranking.count(load, node, &requirements.demand, 1);
     *no_node = None;

@@ -11,7 +11,7 @@ pub(crate) struct Needs {
     /// Each need, with the node that creates it because no node has it.
     list: Vec<(HostNeed, Option<NodeId>)>,
     /// A need that a ready node has not answered yet. Without waiting, all tasks would go to the fastest node.
-    pub(crate) unanswered: Option<HostNeed>,
+    pub(crate) unanswered: Option<String>,
 }
 
 impl Needs {
@@ -20,12 +20,15 @@ impl Needs {
         let Some(stack) = state.cluster.as_ref().and(state.stacks.get(&key.stack)) else {
             return;
         };
+        if crate::images::awaits_processor(state, &service.spec) {
+            self.unanswered = Some("the processor of its image".to_owned());
+        }
         for need in service.spec.host_needs() {
             let nodes = || state.nodes.values();
             let exists = nodes().any(|node| node.provides(&need) == Some(true));
             if nodes().any(|node| node.state == NodeState::Ready && node.provides(&need).is_none())
             {
-                self.unanswered = Some(need.clone());
+                self.unanswered = Some(need.to_string());
             }
             let creator = match &need {
                 // The service stays on its node, whose agent reports missing paths.

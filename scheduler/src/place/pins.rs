@@ -101,8 +101,8 @@ pub(crate) fn data_pins(round: &Round<'_>, key: &ServiceKey, service: &Service) 
     }
 }
 
-/// Returns whether a task must move to another node: its node is being drained or no longer meets its constraints, or the
-/// service's data is elsewhere.
+/// Returns whether a task must move to another node: its node is being drained, no longer meets its constraints or is too
+/// full to start it, or the service's data is elsewhere.
 pub(crate) fn must_leave(
     round: &Round<'_>,
     pins: &[Pin],
@@ -114,7 +114,12 @@ pub(crate) fn must_leave(
         node.member.availability == Availability::Drained || selector.unmet(node).is_some()
     };
     let stays = task.spec.is_global() || task.spec.one_off.is_some();
-    !stays && (node.is_some_and(is_unfit) || pins.iter().any(|pin| pin.node != task.node))
+    let is_stuck = round.state.is_full(task.node)
+        && pins.is_empty()
+        && !task.is_alive()
+        && (task.problem().is_some() || task.status.phase < cluster::Phase::Prepared);
+    !stays
+        && (is_stuck || node.is_some_and(is_unfit) || pins.iter().any(|pin| pin.node != task.node))
 }
 
 /// Returns the nodes that a group of services is bound to by its data.
@@ -241,7 +246,7 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
             _ => "the paths that it mounts are on a node that left the cluster; run `orc up` again"
                 .to_owned(),
         };
-        return Some(WaitReason::permanent(text + &first.cause.way_out()));
+        return Some(WaitReason::permanent(text + first.cause.way_out()));
     };
     let state = match (node.state, node.member.availability) {
         (NodeState::Down { .. }, _) => &format!("down{}", first.cause.way_out()),
@@ -268,15 +273,11 @@ impl Cause {
         }
     }
 
-    /// Returns the end of a message that says how to start without the data.
-    fn way_out(&self) -> String {
+    /// Returns the end of a message about a lost node.
+    fn way_out(&self) -> &'static str {
         match self {
-            Self::Volume(name) => format!("; `orc volume forget {name}` starts without it"),
-            Self::Home(place @ Place::Host(_)) => {
-                format!("; `orc volume forget {place}` and `orc up` start without it")
-            }
-            Self::Home(place) => format!("; `orc volume forget {place}` starts without it"),
-            _ => String::new(),
+            Self::Volume(_) | Self::Home(_) => "; `orc why` shows how to go on",
+            _ => "",
         }
     }
 

@@ -3,7 +3,7 @@
 use cluster::view::Move;
 use cluster::{Demand, NodeId, Service, ServiceKey, State, Task, Timestamp};
 
-use super::{choose, pins, placement};
+use super::{Predecessor, choose, pins, placement};
 use crate::decide::Round;
 
 /// Returns the moves that spread the tasks over the nodes again. Tasks that are bound to a node or to other services
@@ -11,23 +11,49 @@ use crate::decide::Round;
 #[must_use]
 pub fn rebalance(state: &State) -> Vec<Move> {
     let mut round = Round::new(state, Timestamp::default());
-    let mut moves = Vec::new();
-    for (key, service) in state.services() {
-        let spec = &service.spec;
-        let stays = spec.is_global() || spec.is_job() || spec.one_off.is_some();
-        // An exclusive task would have to stop before its successor starts.
-        if stays || state.is_exclusive(service) || pins::group(state, &key, service).len() > 1 {
-            continue;
-        }
-        let is_movable =
-            |task: &&Task| service.is_current(task) && task.is_ready() && state.is_up(task.node);
-        let mut tasks: Vec<&Task> = state.tasks_of(&key).filter(is_movable).collect();
-        // Each move changes which node is the fullest.
-        while let Some(fullest) = (0..tasks.len()).max_by_key(|index| {
-            let task = tasks[*index];
-            (load(&mut round, &key, service, task.node), task.slot)
-        }) {
-            moves.extend(plan_move(&mut round, service, tasks.swap_remove(fullest)));
+    let services = state.services();
+    let moves = services.flat_map(|(key, service)| moves_of(&mut round, &key, service, true));
+    moves.collect()
+}
+
+/// Returns the moves that spread a service's replicas again after it has shrunk. It loses its highest numbers, wherever
+/// they run.
+pub(crate) fn spread_again(state: &State, key: &ServiceKey, service: &Service) -> Vec<Move> {
+    moves_of(
+        &mut Round::new(state, Timestamp::default()),
+        key,
+        service,
+        false,
+    )
+}
+
+/// `evens_load` also moves a task to a node with fewer tasks of other services.
+fn moves_of(
+    round: &mut Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    evens_load: bool,
+) -> Vec<Move> {
+    let (state, spec, mut moves) = (round.state, &service.spec, Vec::new());
+    let stays = spec.is_global() || spec.is_job() || spec.one_off.is_some();
+    // An exclusive task would have to stop before its successor starts.
+    if stays || state.is_exclusive(service) || pins::group(state, key, service).len() > 1 {
+        return moves;
+    }
+    let is_movable =
+        |task: &&Task| service.is_current(task) && task.is_ready() && state.is_up(task.node);
+    let mut tasks: Vec<&Task> = state.tasks_of(key).filter(is_movable).collect();
+    // Each move changes which node is the fullest.
+    while let Some(fullest) = (0..tasks.len()).max_by_key(|index| {
+        let task = tasks[*index];
+        (load(round, key, service, task.node), task.slot)
+    }) {
+        let task = tasks.swap_remove(fullest);
+        match plan_move(round, service, task, evens_load) {
+            None if !evens_load && pins::slot_pin(round, key, service, task.slot).is_none() => {
+                break;
+            }
+            planned => moves.extend(planned),
         }
     }
     moves
@@ -45,16 +71,21 @@ fn load(
 }
 
 /// Plans to move a task, if its node has more work even without it than the best other node.
-fn plan_move(round: &mut Round<'_>, service: &Service, task: &Task) -> Option<Move> {
+fn plan_move(
+    round: &mut Round<'_>,
+    service: &Service,
+    task: &Task,
+    evens_load: bool,
+) -> Option<Move> {
     let key = &task.service;
-    let to = choose(round, key, service, (task.slot, Some(task.id))).ok()?;
+    let to = choose(round, key, service, (task.slot, Predecessor::Stops(task))).ok()?;
     let (here, there) = (
         load(round, key, service, task.node),
         load(round, key, service, to),
     );
     let (more, what, fewer) = if here.0 > there.0 + 1 {
         (here.0, format!("replicas of {}", key.service), there.0)
-    } else if here.0 > there.0 && here.1 > there.1 + 1 {
+    } else if evens_load && here.0 > there.0 && here.1 > there.1 + 1 {
         (here.1, "tasks".to_owned(), there.1)
     } else {
         return None;

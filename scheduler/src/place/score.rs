@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Bundle, Demand, Node, NodeId, Place, Service, ServiceKey, State};
+use cluster::{Bundle, Demand, Node, NodeId, Place, Service, ServiceKey, State, Task, TaskId};
 
 use super::filter::{self, Reason, Requirements, label};
 use super::load::{Load, Position};
@@ -14,6 +14,10 @@ pub(super) struct Ranking<'a> {
     state: &'a State,
     /// The number of the service's tasks on each node.
     replicas: BTreeMap<NodeId, usize>,
+    /// The number of those that stay. A task that is being replaced or removed does not count for the spread.
+    staying: BTreeMap<NodeId, usize>,
+    /// The tasks that are in `replicas`, and not in `staying`.
+    going: BTreeSet<TaskId>,
     /// For each placement preference: its label, and the service's tasks by the label's value.
     alike: Vec<(String, BTreeMap<Option<&'a str>, usize>)>,
     /// The node that comes first if it fits.
@@ -44,6 +48,8 @@ impl<'a> Ranking<'a> {
         let mut ranking = Self {
             state,
             replicas: BTreeMap::new(),
+            staying: BTreeMap::new(),
+            going: BTreeSet::new(),
             alike: preferences(service)
                 .map(|spread| (spread.to_owned(), BTreeMap::new()))
                 .collect(),
@@ -54,7 +60,16 @@ impl<'a> Ranking<'a> {
             last: None,
         };
         for task in state.tasks_of(key).filter(|task| state.is_counted(task)) {
-            ranking.count_replica(task.node, 1);
+            let is_successor = |other: &Task| other.is_wanted() && service.is_current(other);
+            let is_going = !task.is_wanted()
+                || !service.wants_slot(task.slot)
+                || !service.is_current(task)
+                    && state.tasks_in_slot(key, task.slot).any(is_successor);
+            *ranking.replicas.entry(task.node).or_default() += 1;
+            match is_going {
+                true => _ = ranking.going.insert(task.id),
+                false => ranking.count_staying(task.node, 1),
+            }
         }
         if let Some(node) = ranking.preferred {
             ranking.enter((load.of(node).tasks, node));
@@ -62,13 +77,52 @@ impl<'a> Ranking<'a> {
         ranking
     }
 
-    /// Returns the number of the service's tasks on a node.
+    /// Returns the number of the service's tasks that stay on a node.
     pub(super) fn replicas_on(&self, node: NodeId) -> usize {
-        self.replicas.get(&node).copied().unwrap_or(0)
+        self.staying.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Leaves a task out of the spread, or counts it again. It keeps its resources. Returns whether that is a change.
+    pub(super) fn set_going(&mut self, load: &Load<'_>, task: &Task, is_going: bool) -> bool {
+        let has_changed = match is_going {
+            true => self.going.insert(task.id),
+            false => self.going.remove(&task.id),
+        };
+        if has_changed {
+            let position = (load.of(task.node).tasks, task.node);
+            self.leave(self.rank(position));
+            self.count_staying(task.node, if is_going { -1 } else { 1 });
+            self.enter(position);
+        }
+        has_changed
+    }
+
+    /// Returns whether a node is as good for the spread as another one.
+    pub(super) fn spreads_like(&self, node: NodeId, other: NodeId) -> bool {
+        let spread = |node| {
+            let alike = self.tasks_alike(&self.values(node));
+            (alike, self.preferred != Some(node), self.replicas_on(node))
+        };
+        spread(node) <= spread(other)
     }
 
     /// Adds a task of the service to a node (`step` is 1), or removes one (-1).
     pub(super) fn count(
+        &mut self,
+        load: &mut Load<'_>,
+        node: NodeId,
+        demand: &Demand,
+        step: isize,
+    ) {
+        self.reserve(load, node, demand, step);
+        let position = (load.of(node).tasks, node);
+        self.leave(self.rank(position));
+        self.count_staying(node, step);
+        self.enter(position);
+    }
+
+    /// Does the same for the resources of a task that does not count for the spread.
+    pub(super) fn reserve(
         &mut self,
         load: &mut Load<'_>,
         node: NodeId,
@@ -80,7 +134,8 @@ impl<'a> Ranking<'a> {
             false => usage.remove(demand),
         });
         self.leave(self.rank((before, node)));
-        self.count_replica(node, step);
+        let count = self.replicas.entry(node).or_default();
+        *count = count.saturating_add_signed(step);
         self.enter((after, node));
     }
 
@@ -92,9 +147,10 @@ impl<'a> Ranking<'a> {
         requirements: &Requirements,
     ) -> Result<(), Reason> {
         filter::check(
+            self.state,
             node,
             load.of(node.id),
-            self.replicas_on(node.id),
+            self.replicas.get(&node.id).copied().unwrap_or(0),
             requirements,
         )
     }
@@ -103,6 +159,22 @@ impl<'a> Ranking<'a> {
     pub(super) fn fits(&self, load: &Load<'_>, node: NodeId, requirements: &Requirements) -> bool {
         let node = self.state.nodes.get(&node);
         node.is_some_and(|node| self.check(load, node, requirements).is_ok())
+    }
+
+    /// Does the same for the only node that a task can have. It may be nearly full.
+    pub(super) fn admits(
+        &self,
+        load: &Load<'_>,
+        node: NodeId,
+        requirements: &Requirements,
+    ) -> bool {
+        let node = self.state.nodes.get(&node);
+        node.is_some_and(|node| {
+            matches!(
+                self.check(load, node, requirements),
+                Ok(()) | Err(Reason::Full)
+            )
+        })
     }
 
     /// Returns the best node that fits.
@@ -152,9 +224,9 @@ impl<'a> Ranking<'a> {
             })
     }
 
-    fn count_replica(&mut self, node: NodeId, step: isize) {
+    fn count_staying(&mut self, node: NodeId, step: isize) {
         let add = |count: &mut usize| *count = count.saturating_add_signed(step);
-        add(self.replicas.entry(node).or_default());
+        add(self.staying.entry(node).or_default());
         for (value, (_, tasks)) in self.values(node).into_iter().zip(&mut self.alike) {
             add(tasks.entry(value).or_default());
         }

@@ -1,10 +1,10 @@
 //! Creates the task of a slot: allocates what it needs, and chooses its node.
 
-use cluster::{ChangeKind, Gate, NodeId, RunState, Task, TaskId};
+use cluster::{ChangeKind, Gate, NodeId, RunState, Task};
 
 use super::ServicePass;
 use crate::decide::Round;
-use crate::place;
+use crate::place::{self, Predecessor};
 use crate::wait::WaitReason;
 
 /// Why a slot gets a new task.
@@ -18,6 +18,16 @@ pub(super) enum Vacancy<'t> {
     Beside(&'t Task),
     /// Its task is removed when the new one is prepared, before the new one starts.
     Replacing(&'t Task),
+}
+
+impl<'t> Vacancy<'t> {
+    fn predecessor(self) -> Predecessor<'t> {
+        match self {
+            Self::Empty => Predecessor::None,
+            Self::Beside(task) => Predecessor::Stays(task),
+            Self::Lost(task) | Self::Replacing(task) => Predecessor::Stops(task),
+        }
+    }
 }
 
 impl ServicePass<'_> {
@@ -52,7 +62,7 @@ impl ServicePass<'_> {
             });
             let node = match wanted {
                 Some(node) => node,
-                None => self.choose_node(round, slot, vacancy, replaces)?,
+                None => self.choose_node(round, slot, vacancy)?,
             };
             self.check_discarded(round, node)?;
             Ok((node, allocations))
@@ -65,7 +75,7 @@ impl ServicePass<'_> {
             }
         };
         self.allocated.reserve(round, allocations);
-        place::commit(round, self.key, self.service, (node, replaces));
+        place::commit(round, self.key, self.service, (node, vacancy.predecessor()));
         let own = cluster::Templates::of_slot(self.key, &self.service.spec, slot);
         for (_, name) in own
             .volumes()
@@ -102,13 +112,14 @@ impl ServicePass<'_> {
         round: &mut Round<'_>,
         slot: u32,
         vacancy: Vacancy<'_>,
-        replaces: Option<TaskId>,
     ) -> Result<NodeId, WaitReason> {
-        place::choose(round, self.key, self.service, (slot, replaces)).or_else(|reason| {
-            let node = self.node_after_failed_move(round, slot);
-            node.filter(|_| matches!(vacancy, Vacancy::Empty))
-                .ok_or(reason)
-        })
+        place::choose(round, self.key, self.service, (slot, vacancy.predecessor())).or_else(
+            |reason| {
+                let node = self.node_after_failed_move(round, slot);
+                node.filter(|_| matches!(vacancy, Vacancy::Empty))
+                    .ok_or(reason)
+            },
+        )
     }
 
     /// Reports why a slot gets no new task.

@@ -53,6 +53,7 @@ pub(super) fn assign_slots(
         // A node that is down or cordoned keeps its task, but gets no new one.
         let takes_new = node.state == NodeState::Ready
             && node.member.availability == Availability::Active
+            && !state.is_full(node.id)
             && needs.check(node).is_ok();
         let is_drained = node.member.availability == Availability::Drained;
         let keeps = occupied.contains(&node.id) && (!is_drained || completed.contains(&node.id));

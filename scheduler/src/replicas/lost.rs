@@ -30,7 +30,13 @@ impl ServicePass<'_> {
             }
             if self.other_in_slot(round, task).is_none() {
                 if self.may_return(round, task)
-                    && place::choose(round, self.key, self.service, (task.slot, None)).is_ok()
+                    && place::choose(
+                        round,
+                        self.key,
+                        self.service,
+                        (task.slot, place::Predecessor::None),
+                    )
+                    .is_ok()
                 {
                     set_outdated(round, task, true);
                     return false;

@@ -73,27 +73,38 @@ pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {
         }
     }
     pass.finish(round);
-    let is_remembered = |slot: &cluster::Slot| slot.node.is_some() && service.spec.is_global();
-    let surplus = service
-        .slots
-        .iter()
-        .filter(|(_, slot)| !is_remembered(slot));
-    for slot in surplus
-        .map(|(slot, _)| slot)
-        .filter(|slot| !service.wants_slot(**slot))
-    {
-        let keeps_address = *service.run_of(*slot) == RunState::Absent;
-        if !occupied.contains(slot) && !service.removing && !keeps_address {
-            round
-                .changes
-                .push(ChangeKind::Forget(Forgotten::Slot(key.clone(), *slot)));
-        }
-    }
+    forget_surplus_slots(round, &key, service, &occupied);
     if service.removing && occupied.is_empty() {
         round
             .changes
             .push(ChangeKind::Forget(Forgotten::Service(key.clone())));
     }
+}
+
+/// Forgets the slots that a service no longer needs. With the last of them, the remaining replicas are spread again.
+fn forget_surplus_slots(
+    round: &mut Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    occupied: &BTreeSet<u32>,
+) {
+    let is_surplus = |(number, slot): &(&u32, &cluster::Slot)| {
+        let is_remembered = slot.node.is_some() && service.spec.is_global();
+        let keeps_address = *service.run_of(**number) == RunState::Absent;
+        !service.wants_slot(**number) && !is_remembered && !keeps_address && !service.removing
+    };
+    let surplus = service.slots.iter().filter(is_surplus);
+    let (busy, free): (Vec<u32>, Vec<u32>) = surplus
+        .map(|(number, _)| *number)
+        .partition(|number| occupied.contains(number));
+    if busy.is_empty() && !free.is_empty() && service.replicas > 1 {
+        let moves = crate::place::spread_again(round.state, key, service).into_iter();
+        let moves = Vec::from_iter(moves.map(|planned| (planned.task, Some(planned.to))));
+        let change = (!moves.is_empty()).then_some(cluster::MembershipAction::MoveTasks(moves));
+        round.changes.extend(change.map(ChangeKind::Membership));
+    }
+    let forget = |slot| ChangeKind::Forget(Forgotten::Slot(key.clone(), slot));
+    round.changes.extend(free.into_iter().map(forget));
 }
 
 /// One pass over the slots and tasks of a service.

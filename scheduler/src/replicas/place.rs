@@ -63,7 +63,12 @@ impl ServicePass<'_> {
 
     /// Returns whether another node can run a task, and adds a wait otherwise.
     fn can_leave_node(&self, round: &mut Round<'_>, task: &Task) -> bool {
-        let Err(reason) = place::choose(round, self.key, self.service, (task.slot, None)) else {
+        let Err(reason) = place::choose(
+            round,
+            self.key,
+            self.service,
+            (task.slot, place::Predecessor::None),
+        ) else {
             return true;
         };
         let node = round.name_of(task.node);

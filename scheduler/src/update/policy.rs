@@ -90,6 +90,9 @@ pub(crate) fn start_first_blocker(service: &Service) -> Option<&'static str> {
     if has_fixed_address(service) {
         return Some("its address is fixed");
     }
+    if spec.database_mount().is_some() {
+        return Some("a second container would corrupt its database");
+    }
     if spec
         .compose
         .ports

@@ -147,7 +147,11 @@ fn f19_a_backup_restores_the_cluster_on_another_machine() {
         .exits(0)
         .says("n4 leads")
         .says("orc join 10.0.0.14");
-    assert_eq!(listings(n4), before);
+    assert_eq!(listings(n4)[1], before[1]);
+    n4.run("-p site ps")
+        .exits(0)
+        .says("unknown")
+        .never_says("running");
     cluster.heal(3);
     cluster.on(3).orc(&["join", "10.0.0.14"]).ok();
     for lost in ["n1", "n2"] {

@@ -143,7 +143,7 @@ volumes: {{data: }}"
     assert!(!runs("a exec -T never") && !runs("b exec -T db"));
     n1.run("cluster status")
         .says("a/never runs 0 of 1")
-        .never_says("/db");
+        .never_says("/db runs");
     for stack in ["a", "b", "c", "d"] {
         n1.run(&format!("-p {stack} down -v")).ok();
     }

@@ -30,14 +30,10 @@ fn a_task_waits_for_the_node_with_its_data() {
     cluster.power_off(2);
 
     let n1 = cluster.on(1);
-    let reason = "the data of volume `shop_data` is on node `n2`, which is down; `orc volume forget shop_data` starts without it";
+    let reason = "the data of volume `shop_data` is on node `n2`, which is down; `orc why` shows how to go on";
     eventually("the task names the node", || {
         n1.container("store")["Detail"] == reason
     });
-    n1.orc(&["node", "rm", "n2"])
-        .exits(1)
-        .says("error: cannot remove node n2: node n2 has the data of volume `shop_data` of service `shop/store`")
-        .says("hint: `--lose-volumes` gives up this data");
 
     cluster.plug_in(2);
     cluster.on(2).orc(&["ls"]).ok();

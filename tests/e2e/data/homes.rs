@@ -98,7 +98,7 @@ fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
         .says("started without its data, because node n2 was unavailable")
         .says(&old);
     n1.run("why db")
-        .says("`orc volume forget shop_data` starts without it");
+        .says("to start empty: `orc volume forget shop_data`");
     n1.run("volume forget shop_data").ok();
     assert_eq!(files(n1, "db", "/d"), "");
     power_on(&cluster, 2);
@@ -106,8 +106,9 @@ fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
         cluster.on(2).run("ls -aq").code == 0 && cluster.on(2).pids_of("demo sleep").is_empty()
     });
     n1.run("volume export shop_data")
-        .exits(1)
-        .says("several nodes");
+        .exits(0)
+        .says("`--node n2` exports another one")
+        .never_says("./marker");
     for name in [&old, "shop_data"] {
         n1.run(&format!("volume export {name} --node n2"))
             .exits(0)

@@ -5,7 +5,9 @@
 #![allow(clippy::print_stdout, reason = "the test runner captures the output")]
 
 use super::{mount_srv, power_on, stack};
-use crate::support::{Cluster, GitServer, Outcome, eventually, eventually_some};
+use crate::support::{
+    Cluster, GitServer, Outcome, Random, eventually, eventually_some, number_from,
+};
 
 /// Each service of both stacks has one of these mounts at `/d`. `shop` comes from `up`, and `site` from a source.
 const MOUNTS: [(&str, &str); 5] = [
@@ -109,16 +111,12 @@ struct Scenario<'a> {
     server: GitServer<'a>,
     /// The working copy of the repository.
     source: std::path::PathBuf,
-    random: u64,
+    random: Random,
 }
 
 impl Scenario<'_> {
     fn choose(&mut self, count: usize) -> usize {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.random >> 33) as usize % count
+        self.random.below(count)
     }
 
     /// Runs `orc` on any manager.
@@ -134,12 +132,9 @@ impl Scenario<'_> {
     /// Returns a new version of a stack. It may have a further mount.
     fn file(&mut self, name: &str, more: &str) -> String {
         let added = ["", ", '/etc/passwd:/users'", ", '/srv:/host:ro'"][self.choose(3)];
-        let attributes = MOUNTS.map(|(_, mount)| {
-            format!(
-                "volumes: ['{mount}'{added}], labels: [v={}]{more}",
-                self.random
-            )
-        });
+        let version = self.choose(1 << 30);
+        let attributes = MOUNTS
+            .map(|(_, mount)| format!("volumes: ['{mount}'{added}], labels: [v={version}]{more}"));
         let services: Vec<_> = MOUNTS
             .iter()
             .zip(&attributes)
@@ -209,9 +204,6 @@ impl Scenario<'_> {
 
 #[test]
 fn markers_survive_random_steps() {
-    let number = |name, default| {
-        std::env::var(name).map_or(default, |text| text.parse::<u64>().expect("a number"))
-    };
     let mut cluster = Cluster::machines("data-steps", 4);
     let outside = cluster.take_last();
     cluster.create_with_managers(3, 0);
@@ -221,7 +213,7 @@ fn markers_survive_random_steps() {
         cluster,
         server,
         source: outside.work().join("source"),
-        random: number("ORC_DATA_SEED", 1),
+        random: Random::new(number_from("ORC_DATA_SEED").unwrap_or(1)),
     };
     scenario.up();
     scenario.push("");
@@ -229,7 +221,7 @@ fn markers_survive_random_steps() {
     scenario.pass_markers(0);
     // Each step happens once before any is repeated.
     let mut open = Vec::new();
-    for number in 1..=number("ORC_DATA_STEPS", STEPS.len() as u64) {
+    for number in 1..=number_from("ORC_DATA_STEPS").unwrap_or(STEPS.len() as u64) {
         if open.is_empty() {
             open.extend(STEPS);
         }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::support::Random;
+
 /// Each service can depend on the one before it.
 pub(super) const SERVICES: [&str; 3] = ["db", "web", "tool"];
 pub(super) const IMAGE: &str = "localhost/box";
@@ -217,21 +219,7 @@ const COMMANDS: [(&str, usize, &str); 13] = [
     ("edit", 10, ""),
 ];
 
-struct Random(u64);
-
 impl Random {
-    fn below(&mut self, count: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        ((self.0 ^ self.0 >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 33) as usize % count
-    }
-
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len())]
-    }
-
     fn edit(&mut self, file: &File) -> Step {
         let index = self.below(SERVICES.len());
         let old = file.0[index];
@@ -297,7 +285,7 @@ impl Random {
 
 /// Returns the steps of a seed. They do not depend on any result, so each part of them can run again.
 pub(super) fn random(seed: u64, length: u64) -> Vec<Step> {
-    let (mut random, mut file) = (Random(seed), File::new());
+    let (mut random, mut file) = (Random::new(seed), File::new());
     let weighted = COMMANDS.iter().flat_map(|it| std::iter::repeat_n(it, it.1));
     let weighted = Vec::from_iter(weighted);
     let step = |_| {

@@ -49,6 +49,7 @@ impl Kind {
             // The leader creates these itself.
             ChangeKind::PutNode { .. }
             | ChangeKind::Report { .. }
+            | ChangeKind::PutStore(..)
             | ChangeKind::PutNetwork(_)
             | ChangeKind::GrowNetwork(..)
             | ChangeKind::Allocate { .. }

@@ -118,12 +118,17 @@ impl LocalTask {
     }
 
     fn failed(&mut self, step: Step, mut failure: Failure, now: Timestamp) {
-        let is_built = self
-            .task
-            .as_ref()
-            .is_some_and(|task| task.spec.compose.build.is_some());
-        if is_built && matches!(step, Step::Pull) {
-            failure.message.push_str("; run `orc build` to build it");
+        if let Some(task) = self.task.as_ref().filter(|_| matches!(step, Step::Pull)) {
+            let id = task.spec.image_id.as_ref().filter(|id| !id.contains('@'));
+            if failure.kind == FailureKind::Gone
+                && id.is_some_and(|id| failure.message.contains(id))
+            {
+                failure.message =
+                    "no node that answers has its image; `orc up` pulls or builds it again"
+                        .to_owned();
+            } else if task.spec.compose.build.is_some() {
+                failure.message.push_str("; run `orc build` to build it");
+            }
         }
         match (&step, failure.kind) {
             (Step::Start, FailureKind::Command(code)) => {

@@ -4,6 +4,7 @@
 //! builds its images, and calls [`Up::resolve_images`].
 
 mod beside_docker;
+mod cautions;
 mod guarded;
 mod newer_images;
 mod orphans;
@@ -106,6 +107,7 @@ impl Up {
             beside_docker::mention_sockets(dirs, &request.put, output);
         }
         let before = watch.view().cloned();
+        cautions::warn(before.as_ref(), &request.put, output);
         if client.site.is_node() {
             several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)
                 .await?;
@@ -131,8 +133,11 @@ impl Up {
         } else if tags == MovedTags::Apply {
             newer_images::refresh(client, before, put, output).await?;
         }
-        if tags != MovedTags::Ignore && !put.no_recreate {
-            let moved = newer_images::outdated_services(client, before, put).await?;
+        if !put.no_recreate {
+            let moved = match tags {
+                MovedTags::Ignore => pin::with_replaced_image(before, put),
+                _ => newer_images::outdated_services(client, before, put).await?,
+            };
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
             put.force_recreate.extend(moved);
         }
@@ -183,11 +188,15 @@ impl Up {
 
     /// Waits for the condition. Reports ports that a node cannot publish, and jobs that have failed.
     pub async fn wait(&mut self, condition: &WaitCondition, output: &dyn Report) -> Outcome {
-        let watch = &mut self.watch;
+        let (watch, began) = (&mut self.watch, std::time::Instant::now());
         let result =
             wait::until_converged(watch, condition, output, "cannot start all services").await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
+        if let Some(view) = watch.view().filter(|_| condition.goal == Goal::Healthy) {
+            let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));
+            several_nodes::await_copies(&mut self.client, &view.name.0, left, output).await?;
+        }
         for name in &condition.names {
             let service = watch.view().and_then(|view| view.services.get(name));
             let tasks = service

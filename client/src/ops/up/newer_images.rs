@@ -56,6 +56,11 @@ pub(super) async fn outdated_services(
     for name in super::selected_services(put) {
         let mut used = used(before, &name);
         used.extend(former.and_then(|revision| revision.services.get(&name)?.image.as_deref()));
+        let old = before.and_then(|view| view.services.get(&name)?.spec.image_id.as_ref());
+        // Tasks whose image is lost have no containers.
+        if used.is_empty() {
+            used.extend(old.map(String::as_str));
+        }
         let image = put
             .spec
             .services
@@ -64,7 +69,6 @@ pub(super) async fn outdated_services(
         let Some(image) = image.filter(|_| !used.is_empty()) else {
             continue;
         };
-        let old = before.and_then(|view| view.services.get(&name)?.spec.image_id.as_ref());
         if old.is_some_and(|old| old.contains('@'))
             && old == put.spec.services[&name].image_id.as_ref()
         {

@@ -10,7 +10,6 @@ use cluster::{ApplyStack, ServiceSpec};
 use compose_spec::PullPolicy;
 
 use super::MovedTags;
-use super::newer_images::used;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::nodes::Nodes;
@@ -37,42 +36,87 @@ pub(super) async fn pin(
         let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
             continue;
         };
-        // No registry can provide an id, so a lost image is resolved again. Containers count as proof that an image exists,
-        // because listings hide a built image that has lost its name.
+        // No registry can provide an id, so a lost image is resolved again.
         if tags == MovedTags::Ignore
             && let Some(id) = current_image(before, name, spec, is_mixed)
-            && (id.contains('@')
-                || used(before, name).contains(id)
-                || find_anywhere(client, id).await?.is_some())
+            && exists(client, before, name, id).await?
         {
             Arc::make_mut(spec).image_id = Some(id.to_owned());
         } else {
-            specs.push((tag, spec));
+            specs.push((name, tag, spec));
         }
     }
     let mut pulls = BTreeMap::<String, bool>::new();
-    for (tag, spec) in &specs {
+    for (_, tag, spec) in &specs {
         if tags != MovedTags::Preview
             && let Some(always) = must_pull(spec, find(client, tag).await?.as_ref())
         {
             *pulls.entry(tag.clone()).or_default() |= always;
         }
     }
-    if !pulls.is_empty() {
-        let mut failures = transfer::pull_all(&Nodes::local(client), pulls, output).await;
+    let mut failures = match pulls.is_empty() {
+        true => BTreeMap::new(),
+        false => transfer::pull_all(&Nodes::local(client), pulls.clone(), output).await,
+    };
+    for (name, tag, spec) in specs {
+        let image = find_anywhere(client, &tag).await?;
+        let mut id = image.map(|image| exact_name(&tag, image, is_mixed));
+        // The only node that knew the name may be lost. Others have the image by its id.
+        let running = current_image(before, name, spec, is_mixed);
+        if let Some(running) = running.filter(|_| id.is_none() && pulls.get(&tag) != Some(&true))
+            && exists(client, before, name, running).await?
+        {
+            id = Some(running.to_owned());
         // An image may exist only for the processors of other nodes.
-        if let Some((_, failure)) = failures
-            .pop_first()
-            .filter(|_| !is_mixed && tags != MovedTags::Ignore)
+        } else if !is_mixed
+            && tags != MovedTags::Ignore
+            && let Some(failure) = failures.remove(&tag)
         {
             return Err(failure);
         }
-    }
-    for (tag, spec) in specs {
-        let image = find_anywhere(client, &tag).await?;
-        Arc::make_mut(spec).image_id = image.map(|image| exact_name(&tag, image, is_mixed));
+        Arc::make_mut(spec).image_id = id;
     }
     Ok(())
+}
+
+/// Returns whether the cluster still has an image that a service has run. A container on a node that is up is proof.
+async fn exists(
+    client: &mut Client,
+    before: Option<&StackView>,
+    name: &str,
+    id: &str,
+) -> Outcome<bool> {
+    let services = before
+        .into_iter()
+        .filter_map(|view| view.services.get(name));
+    let mut tasks = services.flat_map(|service| service.tasks.values());
+    let is_used = tasks.any(|view| {
+        !view.is_node_down
+            && view
+                .task
+                .container()
+                .is_some_and(|container| container.image == id)
+    });
+    Ok(is_used || id.contains('@') || find_anywhere(client, id).await?.is_some())
+}
+
+/// Returns the services that have got another image although nothing else has changed, because theirs was lost.
+pub(super) fn with_replaced_image(
+    before: Option<&StackView>,
+    put: &ApplyStack,
+) -> BTreeSet<String> {
+    let is_replaced = |name: &String| {
+        let old = &before?.services.get(name)?.spec;
+        let new = put
+            .spec
+            .services
+            .get(name)
+            .filter(|new| new.hash == old.hash)?;
+        Some(old.image_id.as_ref()? != new.image_id.as_ref()?)
+    };
+    let mut names = super::selected_services(put);
+    names.retain(|name| is_replaced(name) == Some(true));
+    names
 }
 
 /// Returns the image that a service runs, unless its new spec names another one.

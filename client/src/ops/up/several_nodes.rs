@@ -1,10 +1,15 @@
 //! Messages of `orc up` that only matter on a cluster.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use cluster::view::{PublishedPort, StackView};
 use cluster::{ApplyStack, ServiceKey};
+use tokio::time::timeout;
 
 use crate::Client;
 use crate::failure::Outcome;
+use crate::limits::COPIES_NOTICE;
 use crate::membership::port_problems;
 use crate::report::Report;
 
@@ -83,6 +88,33 @@ pub async fn warn_of_ports<'a>(
     if !ports.is_empty() && client.site().is_node() {
         let problems = port_problems(&client.cluster().await?, &ports);
         problems.iter().for_each(|problem| output.warning(problem));
+    }
+    Ok(())
+}
+
+/// Waits until a second node has each image of a stack, so that any machine may fail when the command has ended.
+pub(super) async fn await_copies(
+    client: &mut Client,
+    stack: &str,
+    limit: Option<Duration>,
+    output: &dyn Report,
+) -> Outcome {
+    if !client.site().is_node() {
+        return Ok(());
+    }
+    let mut copies = pin!(client.await_copies(stack));
+    let waiting = async {
+        if let Ok(problems) = timeout(COPIES_NOTICE, &mut copies).await {
+            return problems;
+        }
+        output.note("copying the images to a second node");
+        copies.await
+    };
+    match timeout(limit.unwrap_or(Duration::MAX), waiting).await {
+        Ok(problems) => problems?.iter().for_each(|text| output.warning(text)),
+        Err(_) => output.warning(
+            "the images are still being copied to a second node; see `orc cluster status`",
+        ),
     }
     Ok(())
 }

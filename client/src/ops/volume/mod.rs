@@ -7,7 +7,8 @@ use api::limits::CHUNK_BYTES;
 use api::node::{VolumePart, VolumePath, VolumeSendRequest};
 use cluster::view::{Resources, VolumeView};
 use cluster::{
-    ApplyStack, ClusterVersion, DataAction, NodeId, Place, ResourceAction, VolumeName, hidden_homes,
+    ApplyStack, ClusterVersion, DataAction, Node, NodeId, Place, ResourceAction, VolumeName,
+    hidden_homes,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -108,9 +109,10 @@ fn node_of(
         _ if volume.removing || volume.tracking.moving.is_some() => {
             refuse("is being removed or moved", "try again in a moment")
         }
-        (Some(node), 1..) if !volume.is_on(node) => {
-            refuse("is not on that node", "`orc volume ls` shows its nodes")
-        }
+        (Some(node), 1..) if !volume.is_on(node) => refuse(
+            "is not on that node",
+            "`orc volume ls` shows its nodes, and `orc volume move` changes them",
+        ),
         (None, 2..) => refuse(
             "has a copy on several nodes",
             &format!("choose one with `{flag}`; `orc volume ls` shows them"),
@@ -118,6 +120,29 @@ fn node_of(
         _ => Ok(volume
             .nodes()
             .find(|node| chosen.is_none_or(|chosen| chosen == *node))),
+    }
+}
+
+impl Client {
+    /// Returns a volume without its copies on nodes that `is_lost` selects. It gets `None` for a node that has left.
+    async fn without_lost_copies(
+        &mut self,
+        view: &VolumeView,
+        is_lost: impl Fn(Option<&Node>) -> bool,
+    ) -> Outcome<VolumeView> {
+        let mut view = view.clone();
+        if self.site.is_node() {
+            let nodes = self.cluster().await?.nodes;
+            let find = |id: NodeId| {
+                nodes
+                    .iter()
+                    .map(|view| &view.node)
+                    .find(|node| node.id == id)
+            };
+            view.volume.node.take_if(|id| is_lost(find(*id)));
+            view.volume.further_nodes.retain(|id| !is_lost(find(*id)));
+        }
+        Ok(view)
     }
 }
 
@@ -136,13 +161,31 @@ pub async fn export(
     output: &dyn Report,
 ) -> Outcome {
     let resources = client.resources().await?;
-    let node =
-        node_of(find(&resources, name)?, node, "--node")?.ok_or_else(|| without_data(name))?;
-    let users = client
-        .tasks(|task| {
-            task.node == node && task.is_alive() && task.volumes().any(|used| used.0 == name)
-        })
+    let mut view = find(&resources, name)?.clone();
+    let mut users = client
+        .tasks(|task| task.volumes().any(|used| used.0 == name))
         .await?;
+    if view.volume.nodes().count() > 1 && node.is_none() {
+        // Copies that a lost node has left behind must not stop a nightly backup.
+        let usable = client
+            .without_lost_copies(&view, |node| node.is_none())
+            .await?;
+        view.volume.further_nodes = usable.volume.further_nodes;
+        let is_used = |node: &NodeId| users.iter().any(|user| user.task.node == *node);
+        if view.volume.node.as_ref().is_some_and(is_used) {
+            let unused = view
+                .volume
+                .further_nodes
+                .extract_if(.., |node| !is_used(node));
+            for node in unused.filter_map(|node| resources.node_names.get(&node)) {
+                output.warning(&format!(
+                    "this is the copy in use; `--node {node}` exports another one"
+                ));
+            }
+        }
+    }
+    let node = node_of(&view, node, "--node")?.ok_or_else(|| without_data(name))?;
+    users.retain(|user| user.task.node == node && user.task.is_alive() && !user.is_node_down);
     if let Some(user) = users.first() {
         output.warning(&format!(
             "{} is running, so the archive may catch its files in the middle of a change",
@@ -174,6 +217,51 @@ pub async fn export(
         .map_err(|failure: Failure| failure.while_doing(&format!("cannot export volume `{name}`")))
 }
 
+/// Returns the node that gets an archive. A chosen one may take the place of a node that is down or has left.
+async fn import_target(
+    client: &mut Client,
+    resources: &Resources,
+    name: &str,
+    chosen: Option<NodeId>,
+) -> Outcome<NodeId> {
+    let version = match client.site.is_node() {
+        true => client.cluster().await?.version,
+        false => ClusterVersion::CURRENT,
+    };
+    let cannot = |reason: String| Failure::new(format!("cannot import volume `{name}`: {reason}"));
+    let needs = |version| cannot(format!("this needs orc {version} on all nodes"));
+    if version < ClusterVersion::DATA {
+        return Err(needs(ClusterVersion::DATA));
+    }
+    let mut known = None;
+    if let Ok(view) = find(resources, name) {
+        let is_lost = |node: Option<&Node>| node.is_none_or(|node| node.state.is_down());
+        let mut usable = client.without_lost_copies(view, is_lost).await?;
+        let is_new_place = view.volume.spec.is_working_directory()
+            && chosen.is_some_and(|node| !view.volume.is_on(node));
+        let mut homes = view
+            .volume
+            .nodes()
+            .filter(|node| is_new_place || view.volume.node == Some(*node));
+        if let Some(home) = homes.find(|home| !usable.volume.is_on(*home)) {
+            if chosen.is_none() {
+                let home = resources.node_names.get(&home).map_or("", String::as_str);
+                return Err(cannot(format!("its node {home} is lost"))
+                    .hint("`--node NODE` chooses the node that takes its place"));
+            } else if version < ClusterVersion::LOST_NODES {
+                return Err(needs(ClusterVersion::LOST_NODES));
+            }
+            usable.volume.node = None;
+            usable.volume.further_nodes.clear();
+        }
+        known = node_of(&usable, chosen, "--node")?;
+    }
+    match known.or(chosen) {
+        Some(node) => Ok(node),
+        None => client.node_id().await,
+    }
+}
+
 /// Fills a volume from a tar archive, and creates it if necessary. A failure changes nothing.
 pub async fn import(
     client: &mut Client,
@@ -183,15 +271,8 @@ pub async fn import(
     mut archive: impl AsyncRead + Unpin,
     output: &dyn Report,
 ) -> Outcome {
-    if client.site.is_node() && client.cluster().await?.version < ClusterVersion::DATA {
-        return Err(Failure::new(format!(
-            "cannot import volume `{name}`: this needs orc {} on all nodes",
-            ClusterVersion::DATA
-        )));
-    }
     let resources = client.resources().await?;
-    let known = find(&resources, name).map_or(Ok(None), |view| node_of(view, node, "--node"))?;
-    let node = known.or(node).unwrap_or(client.node_id().await?);
+    let node = import_target(client, &resources, name, node).await?;
     let board = Board::new(output.progress(), [name].into_iter());
     let (mut meter, target) = (
         Meter::new(&board, name),
@@ -224,6 +305,18 @@ pub async fn import(
             client
                 .change_data(DataAction::Add(VolumeName(name.to_owned()), node))
                 .await?;
+            let home = |resources: &Resources| find(resources, name).ok()?.volume.node;
+            let is_takeover = find(&resources, name).is_ok_and(|view| {
+                view.volume.spec.has_one_home()
+                    && view.volume.node.is_some()
+                    && !view.volume.is_on(node)
+            });
+            if is_takeover && home(&client.resources().await?).is_some_and(|home| home != node) {
+                return Err(Failure::new(
+                    "its old node has returned, and the services use the data there",
+                )
+                .hint("the archive is a further copy now; `orc volume ls` shows both"));
+            }
             meter.done("imported", "");
             Ok(())
         })

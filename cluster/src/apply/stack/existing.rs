@@ -48,6 +48,39 @@ impl Step<'_> {
         Some(kept)
     }
 
+    /// Takes back a forced replacement for the tasks that have the requested image already. A rollback finds such tasks if
+    /// the failed update has not reached them.
+    pub(super) fn keep_tasks_with_image(
+        &self,
+        key: &ServiceKey,
+        new: &mut Service,
+        request: &ApplyStack,
+    ) {
+        let is_for_image = request.newer_images.contains(&key.service) && self.knows_any_order();
+        let Some(image) = new.spec.image_id.as_ref().filter(|_| is_for_image) else {
+            return;
+        };
+        let has_image = |task: &Task| task.container().is_some_and(|own| own.image == *image);
+        let tasks = || {
+            let all = self.state.tasks_of(key);
+            all.filter(|task| task.is_wanted() && task.spec.hash == new.spec.hash)
+        };
+        let counts = tasks().filter(|task| has_image(task));
+        let count = counts.map(|task| task.force_update).max();
+        let is_clean = |count: &u64| tasks().all(|t| t.force_update != *count || has_image(t));
+        let Some(count) = count.filter(is_clean) else {
+            return;
+        };
+        new.force_update = count;
+        let spec = new.spec.clone();
+        let is_back = |former: &mut crate::Former| {
+            former.force_update == count && former.spec.hash == spec.hash
+        };
+        if let Some(former) = new.former.take_if(is_back) {
+            new.restore(crate::Former { spec, ..former });
+        }
+    }
+
     /// Keeps the containers that `create` adds or replaces from starting. `is_restored` means that the new spec is that of
     /// the containers which still run.
     pub(super) fn stop_new_slots(

@@ -285,8 +285,11 @@ fn data_is_given_up_only_on_request() {
         "node n2 is connected; run `orc leave` on n2; or stop its engine, and wait until `orc node ls` shows n2 as down"
     );
     disconnect(&mut state, 2);
+    let mut older = state.clone();
+    older.cluster_version = crate::ClusterVersion::DATA;
+    state.cluster_version = crate::ClusterVersion::LOST_NODES;
     assert_eq!(
-        text(change(&mut state, 2, remove(false, false))),
+        text(change(&mut older, 2, remove(false, false))),
         "node n2 has the data of volume `shop_data` of service `shop/web`; `--lose-volumes` gives up this data"
     );
     // Another machine with the same name does not have the data either.
@@ -296,9 +299,11 @@ fn data_is_given_up_only_on_request() {
         other.starts_with("node n2, which is down, has the data of volume `shop_data`"),
         "{other}"
     );
-    let mut left = state.clone();
-    change(&mut left, 3, remove(false, true)).unwrap();
-    assert_eq!(left.volumes[&data].node, Some(NodeId(2)));
+    for leaving in [false, true] {
+        let mut left = state.clone();
+        change(&mut left, 3, remove(false, leaving)).unwrap();
+        assert_eq!(left.volumes[&data].node, Some(NodeId(2)));
+    }
     change(&mut state, 3, remove(true, false)).unwrap();
     assert_eq!(state.volumes[&data].node, None);
     assert!(!state.is_member(NodeId(2)));

@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::limits::REJOIN_MS;
 use cluster::{
     ChangeKind, Heartbeat, Lease, MembershipAction, Node, NodeId, NodeState, Notice, State,
     Timestamp,
@@ -23,7 +24,7 @@ use super::ManagerCore;
 use super::io::{AssignmentsMessage, Output, SessionId};
 use crate::limits::{
     HEARTBEAT_MS, MAX_HEARTBEATS, MAX_PROBES, MISSED_HEARTBEATS, NODE_DOWN_AFTER_MS, PROBE_MS,
-    REJOIN_MS, STALL_MS,
+    STALL_MS,
 };
 
 /// The leader's knowledge of which nodes are alive.

@@ -3,6 +3,7 @@
 use client::Client;
 use client::api::node::ImagePruneRequest;
 use client::failure::Outcome;
+use client::nodes::Nodes;
 
 use super::super::images::bytes;
 use crate::output::Output;
@@ -10,7 +11,7 @@ use crate::output::Output;
 /// Flags of `orc image prune`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PruneArgs {
-    /// Also remove images with a name that no container uses
+    /// Also remove images with a name that no container, failover or rollback needs
     #[arg(short, long)]
     all: bool,
     /// Also remove the build cache
@@ -19,13 +20,38 @@ pub(crate) struct PruneArgs {
     /// Size of the build cache to keep, such as `2GB`; the steps that were used last stay
     #[arg(long, value_name = "SIZE", value_parser = units::parse_size, default_value = "0", requires = "cache")]
     keep: u64,
+    /// Prune on this node of the cluster, or on `all`
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     /// Accepted for compatibility: this command never asks
     #[arg(short, long, hide = true)]
     force: bool,
 }
 
-/// Removes cached build steps and images, unless a container uses them.
+/// Removes cached build steps and images, unless a container, a failover or a rollback needs them.
 pub(crate) async fn prune(args: &PruneArgs, client: &mut Client, output: &Output) -> Outcome {
+    let (nodes, mut failures) = (
+        Nodes::select(client, args.node.as_deref()).await?,
+        Vec::new(),
+    );
+    for (name, mut node) in nodes.clients() {
+        match prune_node(args, name, &mut node, output).await {
+            Err(failure) if args.node.is_some() => {
+                failures.push(failure.while_doing(&format!("cannot prune node {name}")))
+            }
+            result => result?,
+        }
+    }
+    failures.extend(nodes.failures("cannot prune"));
+    output.missing(&failures)
+}
+
+async fn prune_node(args: &PruneArgs, node: &str, client: &mut Client, output: &Output) -> Outcome {
+    let place = if node.is_empty() {
+        String::new()
+    } else {
+        format!("{node}: ")
+    };
     let request = ImagePruneRequest {
         cache: args.cache,
         all: args.all,
@@ -41,14 +67,14 @@ pub(crate) async fn prune(args: &PruneArgs, client: &mut Client, output: &Output
         removed += &format!(" and {}", count(pruned.steps, "cached build step"));
     }
     output.line(&format!(
-        "removed {removed}, freed {}",
+        "{place}removed {removed}, freed {}",
         bytes(pruned.freed_bytes)
     ));
     if !args.cache
         && let cached @ 1.. = client.build_cache().await?.bytes
     {
         output.note(&format!(
-            "`orc image prune --cache` frees another {}",
+            "{place}`orc image prune --cache` frees another {}",
             bytes(cached)
         ));
     }

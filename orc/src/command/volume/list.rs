@@ -57,7 +57,7 @@ pub(crate) fn list(
         table.row(
             [driver(view).to_owned(), view.volume.spec.name.0.clone()]
                 .into_iter()
-                .chain(has_nodes.then(|| nodes(view, resources))),
+                .chain(has_nodes.then(|| homes(view, resources))),
         );
     }
     format.listing(
@@ -129,6 +129,18 @@ fn nodes(view: &VolumeView, resources: &Resources) -> String {
         .filter_map(|node| resources.node_names.get(&node).cloned())
         .collect::<Vec<_>>()
         .join(",")
+}
+
+/// Does the same for people: `n2 (further copy on n4)`.
+fn homes(view: &VolumeView, resources: &Resources) -> String {
+    let nodes = nodes(view, resources);
+    let has_home = view.volume.spec.has_one_home()
+        && view.volume.node.is_some()
+        && view.volume.tracking.moving.is_none();
+    match nodes.split_once(',').filter(|_| has_home) {
+        Some((home, others)) => format!("{home} (further copy on {others})"),
+        None => nodes,
+    }
 }
 
 /// Returns the mounts of some stacks that hold data outside of ordinary volumes.

@@ -3,8 +3,7 @@
 use cluster::{ChangeKind, HostNeed, Lease, MembershipAction, NodeId, NodeState};
 use serde_json::{Value, json};
 
-use super::several_nodes::{found_cluster, lose, places};
-use crate::testing::{Bench, one, stack};
+use crate::testing::{Bench, found_cluster, lose, one, places, stack};
 
 fn cluster_with(nodes: u64, web: Value) -> Bench {
     let mut bench = Bench::with_nodes(nodes);

@@ -5,24 +5,7 @@ use std::collections::BTreeMap;
 use cluster::{Availability, ChangeKind, NodeId};
 use serde_json::json;
 
-use crate::testing::{Bench, check, one, stack};
-
-/// Returns the tasks and their nodes: `web-1 on a`.
-pub(super) fn places(bench: &Bench) -> Vec<String> {
-    let tasks = bench.state.tasks.values().map(|task| {
-        let node = bench.state.nodes[&task.node].name();
-        format!("{}-{} on {node}", task.service.service, task.slot)
-    });
-    let mut places: Vec<String> = tasks.collect();
-    places.sort();
-    places
-}
-
-pub(super) fn lose(bench: &mut Bench, id: u64) {
-    let node = NodeId(id);
-    let version = bench.state.nodes[&node].version;
-    bench.apply(ChangeKind::NodeDown { node, version }).unwrap();
-}
+use crate::testing::{Bench, check, found_cluster, lose, one, places, stack};
 
 #[test]
 fn a_global_service_has_one_task_on_each_matching_node() {
@@ -163,7 +146,7 @@ fn a_task_waits_for_the_node_with_its_volume() {
     assert_eq!(places(&bench), before);
     assert_eq!(
         bench.waits(),
-        "db-1: the data of volume `hello_data` is on node `a`, which is down; `orc volume forget hello_data` starts without it"
+        "db-1: the data of volume `hello_data` is on node `a`, which is down; `orc why` shows how to go on"
     );
     bench.node(1, |_| {});
     bench.converge();
@@ -241,25 +224,6 @@ fn a_service_with_relative_mounts_follows_the_user() {
     assert_eq!(bench.waits(), "");
 }
 
-/// Turns the nodes into a cluster, which remembers the names of those that leave.
-pub(super) fn found_cluster(bench: &mut Bench) {
-    let authority = cluster::Authority {
-        certificate: String::new(),
-        key: String::new(),
-    };
-    bench.state.cluster = Some(cluster::Cluster {
-        id: "7c1f".into(),
-        authority,
-        node_subnet: "10.255.0.0/18".parse().unwrap(),
-        pool: None,
-        tokens: BTreeMap::new(),
-        is_encrypted: false,
-        former_nodes: BTreeMap::new(),
-        managers: Default::default(),
-        created_at: bench.now,
-    });
-}
-
 fn leave(bench: &mut Bench, id: u64) {
     let action = cluster::MembershipAction::RemoveNode {
         node: NodeId(id),
@@ -283,7 +247,7 @@ fn a_task_waits_for_its_volume_on_a_node_that_left() {
     leave(&mut bench, 1);
     bench.converge();
     assert_eq!(places(&bench), [""; 0]);
-    let text = "db-1: the data of volume `hello_data` is on node `a`, which left the cluster; `orc volume forget hello_data` starts without it (permanent)";
+    let text = "db-1: the data of volume `hello_data` is on node `a`, which left the cluster; `orc why` shows how to go on (permanent)";
     assert_eq!(bench.waits(), text);
     // The node joins again.
     bench.state.cluster = None;

@@ -1,0 +1,108 @@
+//! Measures the disk of the data directory.
+
+use std::path::Path;
+
+use api::node::DiskUsageReply;
+use host_ops::file::disk_usage;
+use tonic::Status;
+
+use crate::NodeService;
+use crate::limits::{FULL_DISK, ROOMY_DISK, TIGHT_DISK};
+
+/// The size of a file system, and the part of it that is free. All are 0 if it cannot be read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Space {
+    /// Its size in bytes.
+    pub bytes: u64,
+    /// The bytes that ordinary users can still write.
+    pub free_bytes: u64,
+    /// The number of files that it can hold; 0 if there is no such limit.
+    pub inodes: u64,
+    /// The number of files that can still be created.
+    pub free_inodes: u64,
+}
+
+impl Space {
+    pub(crate) fn of(directory: &Path) -> Self {
+        rustix::fs::statvfs(directory).map_or_else(
+            |_| Self::default(),
+            |disk| Self {
+                bytes: disk.f_blocks * disk.f_frsize,
+                free_bytes: disk.f_bavail * disk.f_frsize,
+                inodes: disk.f_files,
+                free_inodes: disk.f_favail,
+            },
+        )
+    }
+
+    /// Returns whether less is free than both a percentage and a number of bytes. The percentage alone would be too
+    /// strict for a large disk. A file counts as 16 KiB.
+    fn is_below(self, (percent, bytes): (u64, u64)) -> bool {
+        self.free_bytes < (self.bytes / 100 * percent).min(bytes)
+            || self.free_inodes < (self.inodes / 100 * percent).min(bytes >> 14)
+    }
+
+    /// Returns whether the node should remove what it can get again.
+    pub(crate) fn is_tight(self) -> bool {
+        self.is_below(TIGHT_DISK)
+    }
+
+    /// Returns whether the disk is nearly full. One that `was_full` needs a margin, so that the state does not flicker.
+    #[must_use]
+    pub fn is_full(self, was_full: bool) -> bool {
+        self.is_below(if was_full { ROOMY_DISK } else { FULL_DISK })
+    }
+}
+
+/// Adds up the parts of the data directory. Blocking.
+pub(crate) fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
+    let (data, space) = (&node.data_dir, node.space());
+    let size = |name: &str| disk_usage(&data.join(name));
+    let caches = node.builder.usage()?.bytes;
+    let in_images = caches.saturating_sub(size("build/mounts"));
+    Ok(DiskUsageReply {
+        images: size("images").saturating_sub(in_images),
+        volumes: size("volumes"),
+        containers: size("snapshots"),
+        // The other files of a container are tiny.
+        logs: size("containers") + size("build/logs"),
+        caches: caches + size("build/received"),
+        free: space.free_bytes,
+        size: space.bytes,
+        is_full: space.is_full(false),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_fills_up_by_its_share_or_by_its_bytes_or_by_its_inodes() {
+        for (mib, free_mib, free_inodes, expect) in [
+            (1_000, 200, 900, "roomy"),
+            (1_000, 100, 900, "tight"),
+            (1_000, 60, 900, "tight, stays full"),
+            (1_000, 40, 900, "full"),
+            (1_000, 900, 10, "full"),
+            (1_000_000, 20_000, 900, "roomy"),
+            (1_000_000, 5_000, 900, "tight"),
+            (1_000_000, 1_000, 900, "full"),
+        ] {
+            let space = Space {
+                bytes: mib << 20,
+                free_bytes: free_mib << 20,
+                inodes: 1_000,
+                free_inodes,
+            };
+            let found = match (space.is_full(false), space.is_full(true), space.is_tight()) {
+                (true, ..) => "full",
+                (_, true, _) => "tight, stays full",
+                (.., true) => "tight",
+                _ => "roomy",
+            };
+            assert_eq!(found, expect, "{space:?}");
+        }
+        assert!(!Space::default().is_tight());
+    }
+}

@@ -1,0 +1,202 @@
+//! Looks after the disk: keeps and fetches the images that the leader orders, removes old ones, and reports the result.
+
+mod clean;
+mod fetch;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use cluster::{ImageOrders, Need, Presence, Store};
+use images::ImageStore;
+use tokio::sync::watch;
+
+use crate::NodeService;
+use crate::execute::Tools;
+use crate::peers::COPY;
+
+/// The side of the keeper that the session uses. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Keeper(Arc<Shared>);
+
+struct Shared {
+    node: NodeService,
+    tools: Arc<Tools>,
+    /// The file that protects the images until a leader answers; `None` on a single machine, whose manager answers at once.
+    file: Option<PathBuf>,
+    /// `None` until this process has got orders. Nothing is removed before that.
+    orders: watch::Sender<Option<ImageOrders>>,
+    /// The reason why each image cannot be fetched.
+    failures: watch::Sender<BTreeMap<String, String>>,
+    store: watch::Sender<Store>,
+    /// Whether an image may have become unused.
+    may_clean: AtomicBool,
+}
+
+impl Keeper {
+    pub(crate) fn new(node: NodeService, tools: Arc<Tools>, is_node: bool) -> Self {
+        let file = is_node.then(|| node.data_dir.join("images/kept.json"));
+        let stored = file.iter().flat_map(std::fs::read);
+        (stored.filter_map(|json| serde_json::from_slice(&json).ok()))
+            .for_each(|kept| node.images.keep(kept));
+        let store = Store {
+            is_full: node.space().is_full(false),
+            images: BTreeMap::new(),
+        };
+        Self(Arc::new(Shared {
+            node,
+            tools,
+            file,
+            orders: Default::default(),
+            failures: Default::default(),
+            store: watch::Sender::new(store),
+            may_clean: AtomicBool::default(),
+        }))
+    }
+
+    /// Takes new orders of the leader.
+    pub(crate) fn receive(&self, orders: ImageOrders) {
+        self.0.node.images.keep(kept(&orders));
+        self.0.orders.send_replace(Some(orders));
+        self.note_assignments();
+    }
+
+    /// Notes that tasks may have ended.
+    pub(crate) fn note_assignments(&self) {
+        self.0.may_clean.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the report for the leader, which follows the disk.
+    pub(crate) fn store(&self) -> watch::Receiver<Store> {
+        self.0.store.subscribe()
+    }
+
+    /// Runs until the agent stops.
+    pub(crate) async fn run(self, mut stopped: watch::Receiver<bool>) {
+        let keeper = &*self.0;
+        tokio::select! {
+            () = keeper.report() => {}
+            () = keeper.save() => {}
+            () = keeper.fetch() => {}
+            () = keeper.watch_disk() => {}
+            () = keeper.clean() => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+    }
+}
+
+fn kept(orders: &ImageOrders) -> Vec<String> {
+    let needed = orders
+        .needed
+        .iter()
+        .filter(|(_, need)| **need != Need::Idle);
+    needed.map(|(image, _)| image.clone()).collect()
+}
+
+impl Shared {
+    /// Keeps the report about images up to date. A single machine has no other node that could use it.
+    async fn report(&self) {
+        if self.file.is_none() {
+            return std::future::pending().await;
+        }
+        let images = &self.node.images;
+        let (mut orders, mut failures) = (self.orders.subscribe(), self.failures.subscribe());
+        let (mut changes, mut processors) = (images.changes(), BTreeMap::new());
+        loop {
+            let entries = images.entries();
+            processors.retain(|id, _| entries.contains_key(id));
+            let copies = entries
+                .iter()
+                .filter(|(_, entry)| entry.names.iter().any(|(name, _)| name.starts_with(COPY)));
+            let mut asked = Vec::from_iter(copies.map(|(id, _)| id.clone()));
+            match &*orders.borrow_and_update() {
+                Some(orders) => {
+                    let shared = orders
+                        .needed
+                        .iter()
+                        .filter(|(_, need)| **need >= Need::Shared);
+                    asked.extend(shared.map(|(image, _)| image.clone()));
+                }
+                None => asked.extend(images.kept()),
+            }
+            let failed = failures.borrow_and_update().clone();
+            let answer = |image: String| {
+                let presence = match images.id_of(&image) {
+                    None => failed
+                        .get(&image)
+                        .cloned()
+                        .map_or(Presence::Absent, Presence::Failed),
+                    Some(id) => Presence::Present {
+                        digest: entries.get(&id).and_then(|entry| {
+                            entry.names.iter().find_map(|(_, digest)| digest.clone())
+                        }),
+                        architecture: (processors
+                            .entry(id)
+                            .or_insert_with_key(|id| processor(images, id)))
+                        .clone(),
+                    },
+                };
+                (image, presence)
+            };
+            let found = BTreeMap::from_iter(asked.into_iter().map(answer));
+            (self.store).send_if_modified(|store| {
+                std::mem::replace(&mut store.images, found.clone()) != found
+            });
+            // The senders live as long as this function runs.
+            let _ = tokio::select! {
+                changed = orders.changed() => changed,
+                changed = failures.changed() => changed,
+                changed = changes.changed() => changed,
+            };
+        }
+    }
+
+    /// Saves the list of kept images whenever it changes.
+    async fn save(&self) {
+        let (mut orders, mut saved) = (self.orders.subscribe(), None);
+        orders.mark_changed();
+        while orders.changed().await.is_ok() {
+            let kept = orders.borrow_and_update().as_ref().map(kept);
+            if let Some(file) = self
+                .file
+                .clone()
+                .filter(|_| kept.is_some() && kept != saved)
+            {
+                let json = api::convert::to_json(&kept);
+                let written =
+                    tokio::task::spawn_blocking(move || host_ops::file::replace(&file, &json));
+                match written.await {
+                    Ok(Err(error)) => {
+                        tracing::warn!("cannot save the list of needed images: {error}")
+                    }
+                    _ => saved = kept,
+                }
+            }
+        }
+    }
+
+    fn disk_period(&self) -> std::time::Duration {
+        match self.file {
+            Some(_) => crate::limits::DISK_CHECK,
+            None => crate::limits::SINGLE_DISK_CHECK,
+        }
+    }
+
+    async fn watch_disk(&self) {
+        loop {
+            tokio::time::sleep(self.disk_period()).await;
+            let space = self.node.space();
+            self.store.send_if_modified(|store| {
+                let is_full = space.is_full(store.is_full);
+                std::mem::replace(&mut store.is_full, is_full) != is_full
+            });
+        }
+    }
+}
+
+/// Returns the processor that an image is for; empty if it names none.
+fn processor(images: &ImageStore, id: &str) -> String {
+    let config = images.raw_config(id).unwrap_or_default();
+    units::architecture(config["architecture"].as_str().unwrap_or_default()).to_owned()
+}

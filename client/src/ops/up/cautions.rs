@@ -1,0 +1,43 @@
+//! Warns about requests that are valid, but put data at risk.
+
+use std::path::Path;
+
+use cluster::view::StackView;
+use cluster::{ApplyStack, RevisionOrigin};
+
+use crate::ops::lifecycle::warn_of_writers;
+use crate::report::Report;
+
+/// `before` is the stack before the request.
+pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
+    if put.note.origin != RevisionOrigin::Up {
+        return;
+    }
+    for (name, size) in &put.scale {
+        let running = before.and_then(|view| view.services.get(name));
+        if let Some(spec) = put.spec.services.get(name) {
+            let sizes = (running.map_or(0, |service| service.replicas), *size);
+            warn_of_writers(name, spec, sizes, output);
+        }
+    }
+    let before = before.filter(|view| !view.removing && !view.services.is_empty());
+    let old = before.and_then(|view| directory(&view.config_files));
+    if let Some((old, new)) = old
+        .zip(directory(&put.config_files))
+        .filter(|(old, new)| old != new)
+    {
+        output.warning(&format!(
+            "stack `{}` was started from {}, and {} takes it over; if these are two projects, give one of them another `name:`",
+            put.spec.name,
+            old.display(),
+            new.display()
+        ));
+    }
+}
+
+/// Returns the directory of a project on a disk. The files of a followed stack have relative paths.
+fn directory(files: &[String]) -> Option<&Path> {
+    Path::new(files.first()?)
+        .parent()
+        .filter(|path| path.is_absolute())
+}

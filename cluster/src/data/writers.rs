@@ -1,0 +1,246 @@
+//! Finds the files that several containers of a service would write at once.
+
+use compose_spec::{Mount, MountKind};
+
+use crate::{PathKind, Refusal, ServiceSpec, has_template};
+
+/// The label in `deploy` that allows several containers on the files of a database.
+const LABEL: &str = "orc.many-writers";
+
+/// Directories in which only a database keeps its files, whatever the image is called.
+const DIRECTORIES: &str = "/var/lib/postgresql /var/lib/pgsql /home/postgres/pgdata /var/lib/mysql /data/db /var/lib/mongodb \
+    /var/lib/redis /var/opt/mssql /var/lib/cassandra /var/lib/scylla /var/lib/clickhouse /var/lib/influxdb /var/lib/influxdb2 \
+    /opt/couchdb/data /cockroach/cockroach-data /usr/share/elasticsearch/data /usr/share/opensearch/data /var/lib/etcd \
+    /bitnami/postgresql /bitnami/mysql /bitnami/mariadb /bitnami/mongodb /bitnami/redis /bitnami/valkey";
+
+/// Images of databases that keep their files in `/data`.
+const IMAGES: &str = "redis redis-stack redis-stack-server valkey keydb dragonfly neo4j";
+
+/// The programs of these databases.
+const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mongod redis-server valkey-server sqlservr";
+
+fn lists(list: &str, word: &str) -> bool {
+    list.split(' ').any(|known| known == word)
+}
+
+impl ServiceSpec {
+    /// Returns the writable mounts that all replicas share. A template gives each replica its own files.
+    fn shared_mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.compose.volumes.iter().filter(|mount| {
+            let source = mount.source.as_ref().filter(|_| !mount.read_only);
+            source.is_some_and(|source| match mount.kind {
+                MountKind::Volume => {
+                    (self.volumes.get(source)).is_some_and(|name| !has_template(&name.0))
+                }
+                MountKind::Bind => {
+                    matches!(self.path_kind(mount), PathKind::Data | PathKind::Shared)
+                        && !has_template(source)
+                }
+                _ => false,
+            })
+        })
+    }
+
+    /// Returns the mount with the files of a well-known database, unless the user allows several writers there.
+    #[must_use]
+    pub fn database_mount(&self) -> Option<&Mount> {
+        let labels = self.compose.deploy.as_ref().map(|deploy| &deploy.labels);
+        if labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true")) {
+            return None;
+        }
+        let image = self.compose.image.as_deref().unwrap_or_default();
+        let name = image
+            .split('@')
+            .next()
+            .and_then(|name| name.rsplit('/').next());
+        let name = name.and_then(|name| name.split(':').next());
+        let chosen = self
+            .compose
+            .environment
+            .get("PGDATA")
+            .and_then(Option::as_deref);
+        let mut mounts = self.shared_mounts();
+        mounts.find(|mount| {
+            let target = std::path::Path::new(&mount.target);
+            DIRECTORIES
+                .split(' ')
+                .any(|known| target.starts_with(known))
+                || chosen.is_some_and(|data| std::path::Path::new(data).starts_with(target))
+                || target == "/data" && name.is_some_and(|name| lists(IMAGES, name))
+        })
+    }
+
+    /// Returns the warning for a user who scales the service beyond one replica, if they all write the same files.
+    #[must_use]
+    pub fn warning_of_writers(&self, service: &str) -> Option<String> {
+        let is_meant = |mount: &&Mount| self.path_kind(mount) != PathKind::Shared;
+        let mounts = self.shared_mounts().filter(is_meant);
+        let names = Vec::from_iter(mounts.map(|mount| self.describe_source(mount)));
+        (!names.is_empty()).then(|| {
+            format!(
+                "all replicas of `{service}` write to {}; the program must allow several writers there",
+                names.join(" and ")
+            )
+        })
+    }
+
+    /// Checks that a number of containers can share the service's files.
+    ///
+    /// # Errors
+    /// They are those of a database, which a second server would corrupt.
+    pub fn check_writers(&self, service: &str, containers: u32) -> Result<(), Refusal> {
+        let mount = self.database_mount().filter(|_| containers > 1);
+        mount.map_or(Ok(()), |mount| {
+            Err(Refusal::Conflict {
+                message: format!(
+                    "service `{service}` keeps a database in {}, which a second container would corrupt",
+                    self.describe_source(mount)
+                ),
+                hint: Some(format!(
+                    "run one container; if the program allows more, add `{LABEL}: \"true\"` to `deploy.labels`"
+                )),
+            })
+        })
+    }
+
+    /// Returns whether a one-off with this spec would start the server of its service, and not a tool such as `psql`.
+    #[must_use]
+    pub fn runs_server_of(&self, other: &compose_spec::Service) -> bool {
+        let own = &self.compose;
+        let is_server = |word: &String| {
+            // The images pass flags on to their server.
+            word.starts_with('-')
+                || word
+                    .rsplit('/')
+                    .next()
+                    .is_some_and(|name| lists(SERVERS, name))
+        };
+        let has_same_entrypoint = own.entrypoint == other.entrypoint;
+        let words = own.entrypoint.iter().flatten();
+        let mut words = words
+            .filter(|_| !has_same_entrypoint)
+            .chain(own.command.iter().flatten());
+        has_same_entrypoint && own.command == other.command || words.next().is_some_and(is_server)
+    }
+
+    fn describe_source(&self, mount: &Mount) -> String {
+        let source = mount.source.as_deref().unwrap_or_default();
+        match (self.place_of(mount), self.volumes.get(source)) {
+            (None, Some(volume)) => format!("volume `{volume}`"),
+            (Some(place), _) => format!("`{place}`"),
+            (None, None) => format!("`{source}`"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::{FileDigests, ServiceSpec, StackSpec};
+
+    fn spec(image: &str, source: &str, target: &str, mut more: Value) -> ServiceSpec {
+        let kind = if source.starts_with('/') {
+            "bind"
+        } else {
+            "volume"
+        };
+        more["image"] = json!(image);
+        more["volumes"] = json!([{"type": kind, "source": source, "target": target, "read_only": image == "reader"}]);
+        let volumes = json!({"data": {"name": "shop_data"}, "own": {"name": "data{{.Task.Slot}}"}});
+        let project = json!({"name": "shop", "services": {"db": more}, "volumes": volumes});
+        let project = serde_json::from_value(project).unwrap();
+        let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+        (*stack.services["db"]).clone()
+    }
+
+    #[test]
+    fn only_shared_files_of_a_database_refuse_a_second_container() {
+        let allowed = json!({"deploy": {"labels": {"orc.many-writers": "true"}}});
+        let moved = json!({"environment": {"PGDATA": "/pg/18"}});
+        for (image, source, target, more, expect) in [
+            (
+                "postgres:18",
+                "data",
+                "/var/lib/postgresql",
+                json!({}),
+                "refused",
+            ),
+            (
+                "own/db",
+                "/srv/db",
+                "/var/lib/postgresql/data",
+                json!({}),
+                "refused",
+            ),
+            ("own/db", "data", "/pg", moved, "refused"),
+            (
+                "registry:5000/redis:8@sha256:0",
+                "data",
+                "/data",
+                json!({}),
+                "refused",
+            ),
+            (
+                "postgres:18",
+                "data",
+                "/var/lib/postgresql",
+                allowed,
+                "warned",
+            ),
+            ("shop/web", "data", "/data", json!({}), "warned"),
+            (
+                "shop/web",
+                "/srv/uploads",
+                "/var/lib/mysql-files",
+                json!({}),
+                "warned",
+            ),
+            (
+                "postgres:18",
+                "own",
+                "/var/lib/postgresql",
+                json!({}),
+                "silent",
+            ),
+            ("reader", "data", "/var/lib/mysql", json!({}), "silent"),
+            (
+                "shop/web",
+                "/run/app.sock",
+                "/app.sock",
+                json!({}),
+                "silent",
+            ),
+        ] {
+            let spec = spec(image, source, target, more);
+            let found = match (spec.check_writers("db", 2), spec.warning_of_writers("db")) {
+                (Err(_), _) => "refused",
+                (Ok(()), Some(_)) => "warned",
+                (Ok(()), None) => "silent",
+            };
+            assert_eq!(found, expect, "{image} {source}:{target}");
+            assert_eq!(spec.check_writers("db", 1), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_one_off_is_a_server_unless_it_runs_another_program() {
+        let with = |more| spec("postgres", "data", "/var/lib/postgresql", more);
+        for (one_off, expect) in [
+            (json!({}), true),
+            (json!({"command": ["/usr/bin/postgres", "--single"]}), true),
+            (json!({"command": ["-c", "fsync=off"]}), true),
+            (json!({"command": ["psql", "-h", "db"]}), false),
+            (
+                json!({"entrypoint": ["sh"], "command": ["-c", "ls"]}),
+                false,
+            ),
+        ] {
+            assert_eq!(
+                with(one_off.clone()).runs_server_of(&with(json!({})).compose),
+                expect,
+                "{one_off}"
+            );
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The disk of a node: the images that it has, and the images that the leader wants there.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, ServiceSpec, StackName, State};
+
+/// Separates the name of an image that a source builds from the hash in its tag.
+pub const SOURCE_TAG: &str = ":source-";
+
+/// Returns whether a name is that of an image which a source builds.
+#[must_use]
+pub fn has_source_tag(name: &str) -> bool {
+    let hash = name.rsplit_once(SOURCE_TAG).map_or("", |(_, hash)| hash);
+    hash.len() == 16 && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// An agent's report about its disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// Whether so little space is left that the node gets no new tasks.
+    pub is_full: bool,
+    /// The images that the leader has asked for, and the copies from other nodes. Each key is an id or a name.
+    pub images: BTreeMap<String, Presence>,
+}
+
+/// Whether a node has an image.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    /// The node does not have the image.
+    Absent,
+    /// The node cannot fetch the image for this reason, and keeps trying.
+    Failed(String),
+    /// The node has the image.
+    Present {
+        /// The processor that runs it.
+        architecture: String,
+        /// Its digest in the registry, if the node has pulled it.
+        digest: Option<String>,
+    },
+}
+
+/// The leader's orders for the images of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageOrders {
+    /// The images that must stay, by id or name.
+    pub needed: BTreeMap<String, Need>,
+    /// The ids of old releases. The node removes those that can be pulled or built again.
+    pub retired: Vec<String>,
+}
+
+/// The reason why an image stays on a node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Need {
+    /// Its stack is down. A prune may remove the image.
+    Idle,
+    /// A service or a rollback needs it. No other node gets it from this one.
+    Local,
+    /// The node also reports whether it has the image.
+    Shared,
+    /// The node also gets the image: from another node, or else from a registry by this name, if there is one.
+    Fetch(Option<String>),
+}
+
+impl ServiceSpec {
+    /// Returns whether a source builds the service's image from a commit.
+    #[must_use]
+    pub fn is_built_from_commit(&self) -> bool {
+        let image = self.compose.image.as_deref();
+        image.is_some_and(has_source_tag)
+    }
+}
+
+impl State {
+    /// Returns whether a node of a cluster is too full for new tasks. A single machine has no other place for them.
+    #[must_use]
+    pub fn is_full(&self, node: NodeId) -> bool {
+        self.cluster.is_some() && self.stores.get(&node).is_some_and(|store| store.is_full)
+    }
+
+    /// Returns a node's report about an image, or `None` if it has not answered.
+    #[must_use]
+    pub fn presence(&self, node: NodeId, image: &str) -> Option<&Presence> {
+        self.stores.get(&node)?.images.get(image)
+    }
+
+    /// Returns whether a node that is up has an image.
+    #[must_use]
+    pub fn has_image(&self, node: NodeId, image: &str) -> bool {
+        self.is_up(node) && matches!(self.presence(node, image), Some(Presence::Present { .. }))
+    }
+
+    /// Returns the managers that have a session. They get the list of all images.
+    pub fn ready_managers(&self) -> impl Iterator<Item = NodeId> {
+        let managers = self.managers().into_iter();
+        let nodes = managers.flat_map(|managers| managers.numbers.keys().copied());
+        nodes.filter(|id| {
+            self.nodes.get(id).is_some_and(|node| {
+                node.state == crate::NodeState::Ready && node.member.role == crate::Role::Manager
+            })
+        })
+    }
+
+    /// Returns whether a followed stack needs an image that was built for it, and that no node reports any longer.
+    /// With `has_searched`, a manager must also have asked all nodes in vain.
+    pub(crate) fn has_lost_build(&self, stack: &StackName, has_searched: bool) -> bool {
+        let is_lost = |image: &str| {
+            let mut answers = self
+                .ready_managers()
+                .filter_map(|node| self.presence(node, image));
+            answers.any(|answer| !has_searched || matches!(answer, Presence::Failed(_)))
+                && !self.stores.keys().any(|node| self.has_image(*node, image))
+        };
+        self.services_of_revision(stack).any(|(_, service)| {
+            let spec = &service.spec;
+            spec.is_built_from_commit() && spec.image_id.as_deref().is_some_and(is_lost)
+        })
+    }
+}

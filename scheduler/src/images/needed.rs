@@ -1,0 +1,146 @@
+//! Lists the images of all stacks, with the reason why each is needed.
+
+use std::collections::BTreeSet;
+
+use cluster::compose_spec::MountKind;
+use cluster::limits::KEPT_REVISIONS;
+use cluster::{History, Need, Presence, Rollout, ServiceKey, ServiceSpec, State};
+
+/// The use of an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Use {
+    /// A service runs it.
+    Runs,
+    /// A rollback may restore it.
+    Rollback,
+    /// Its stack is down.
+    Idle,
+    /// Only an old revision names it.
+    Retired,
+}
+
+/// An image of a service.
+pub(super) struct Wanted<'a> {
+    pub(super) key: ServiceKey,
+    pub(super) spec: &'a ServiceSpec,
+    /// An id or a name, as the service's tasks ask for it.
+    pub(super) image: &'a str,
+    pub(super) reason: Use,
+}
+
+impl Wanted<'_> {
+    /// Returns whether the image is named by a hash, so that every node can provide it.
+    pub(super) fn is_id(&self) -> bool {
+        self.image.starts_with("sha256:")
+    }
+
+    /// Returns why the image stays; `None` if it may go.
+    pub(super) fn need(&self, state: &State) -> Option<Need> {
+        match self.reason {
+            Use::Retired => None,
+            Use::Idle => Some(Need::Idle),
+            _ if is_built_in(self.spec) && (self.is_id() || self.image == DEMO) => {
+                Some(Need::Local)
+            }
+            _ if state.cluster.is_some() => Some(Need::Shared),
+            // A rollback has pinned an image that may be gone by now.
+            Use::Runs if self.is_id() => Some(Need::Fetch(self.source(state))),
+            Use::Runs | Use::Rollback => Some(Need::Local),
+        }
+    }
+
+    /// Returns the name under which a registry may have the image. For an id, that is its digest if a node has reported
+    /// one, or else its tag.
+    pub(super) fn source(&self, state: &State) -> Option<String> {
+        let compose = &self.spec.compose;
+        let may_pull = compose.pull_policy.as_deref() != Some("never");
+        let name = compose.image.as_deref().filter(|_| may_pull)?;
+        if !self.is_id() {
+            let is_built = self.image == name && compose.build.is_some();
+            return (!is_built).then(|| self.image.to_owned());
+        }
+        let digest =
+            state
+                .stores
+                .values()
+                .find_map(|store| match store.images.get(self.image)? {
+                    Presence::Present { digest, .. } => digest.as_ref(),
+                    _ => None,
+                });
+        match digest.filter(|_| !name.contains('@')) {
+            Some(digest) => Some(format!("{name}@{digest}")),
+            // The name of a built image may belong to a stranger in the registry.
+            None => compose.build.is_none().then(|| name.to_owned()),
+        }
+    }
+}
+
+/// The image that each node creates from its own program.
+const DEMO: &str = "orc/demo";
+
+pub(super) fn is_built_in(spec: &ServiceSpec) -> bool {
+    spec.compose.image.as_deref() == Some(DEMO)
+}
+
+/// Returns the images of all services and revisions.
+pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
+    let mut all = Vec::new();
+    for (key, service) in state.services() {
+        if service.removing || service.spec.one_off.is_some() {
+            continue;
+        }
+        let reasons = [Use::Runs, Use::Rollback, Use::Rollback];
+        for (spec, reason) in service.specs().zip(reasons) {
+            all.extend(images_of(spec).map(|image| Wanted {
+                key: key.clone(),
+                spec,
+                image,
+                reason,
+            }));
+        }
+    }
+    for (stack, history) in state.histories.iter() {
+        // On a laptop, old images are a cache for the next build or branch.
+        let retires = state.cluster.is_some() || state.owner_of(stack).is_some();
+        let (kept, mut seen) = (kept_revisions(history), BTreeSet::new());
+        for revision in &history.revisions {
+            let reason = match (kept.contains(&revision.number), history.removed_at) {
+                (true, None) => Use::Rollback,
+                (true, Some(_)) => Use::Idle,
+                (false, _) if retires => Use::Retired,
+                (false, _) => continue,
+            };
+            for (service, spec, image) in history.services(revision) {
+                let image = image.filter(|image| seen.insert((service, *image, reason as u8)));
+                all.extend(image.map(|image| Wanted {
+                    key: ServiceKey::new(stack, service),
+                    spec,
+                    image,
+                    reason,
+                }));
+            }
+        }
+    }
+    all
+}
+
+/// Returns the numbers of the revisions whose images stay.
+fn kept_revisions(history: &History) -> BTreeSet<u64> {
+    let newest_first = history.revisions.iter().rev();
+    let successful = newest_first.filter(|revision| revision.rollout == Rollout::Succeeded);
+    let kept = successful.take(KEPT_REVISIONS).chain(history.newest());
+    let kept = kept.chain(history.rollback_target());
+    kept.map(|revision| revision.number).collect()
+}
+
+/// Returns the images that a task of a service asks for.
+fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let compose = &spec.compose;
+    let own = spec.image_id.as_ref().or(compose.image.as_ref());
+    let steps = compose.pre_start.iter().flat_map(|step| &step.image);
+    let mounts = compose.volumes.iter();
+    let mounts = mounts.filter(|mount| mount.kind == MountKind::Image);
+    let others = steps.chain(mounts.flat_map(|mount| &mount.source));
+    let others = others.filter(|image| *image != DEMO);
+    own.into_iter().chain(others).map(String::as_str)
+}

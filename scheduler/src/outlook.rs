@@ -1,0 +1,158 @@
+//! Says what the loss of each node would cost, and how to go on after it.
+
+use std::collections::BTreeSet;
+
+use cluster::view::Outlook;
+use cluster::{NodeId, Place, Service, ServiceKey, State, Task, Timestamp};
+
+use crate::decide::Round;
+use crate::images::Images;
+use crate::place::{Cause, Pin, data_pins, other_node, slot_pin};
+
+/// Judges a cluster.
+#[must_use]
+pub fn outlook(state: &State) -> Outlook {
+    let (round, images) = (Round::new(state, Timestamp::default()), Images::of(state));
+    let mut outlook = Outlook::default();
+    for node in state.nodes.values() {
+        if state.is_full(node.id) && state.is_up(node.id) {
+            outlook.problems.push(format!(
+                "{0} has a nearly full disk, and gets no new tasks; see `orc df`, and run `orc image prune --all --cache --node {0}`",
+                node.name()
+            ));
+        }
+    }
+    outlook.problems.extend(images.problems());
+    let mut add_loss = |node, key: &ServiceKey, effect: &str| {
+        let losses = outlook.losses.entry(round.name_of(node).to_owned());
+        let (losses, text) = (losses.or_default(), format!("`{key}` {effect}"));
+        if !losses.contains(&text) {
+            losses.push(text);
+        }
+    };
+    for (key, service) in state.services() {
+        let spec = &service.spec;
+        if spec.is_global() || spec.one_off.is_some() {
+            continue;
+        }
+        let pins = data_pins(&round, &key, service);
+        let is_at_work = |task: &&Task| service.is_current(task) && !task.is_at_rest();
+        let tasks = Vec::from_iter(state.tasks_of(&key).filter(is_at_work));
+        let nodes = BTreeSet::from_iter(tasks.iter().map(|task| task.node));
+        for task in tasks.iter().filter(|task| state.is_up(task.node)) {
+            let own = slot_pin(&round, &key, service, task.slot);
+            let pin = pins.iter().chain(&own).find(|pin| pin.node == task.node);
+            let effect = match pin {
+                Some(pin) => pin.cause.effect(),
+                None if nodes.len() > 1 => continue,
+                None if other_node(&round, &key, service, |node| node == task.node).is_none() => {
+                    "fits on no other node".to_owned()
+                }
+                None if task.exclusive => "waits half a minute for its lease".to_owned(),
+                None => continue,
+            };
+            add_loss(task.node, &key, &effect);
+        }
+        let slots = service.started_slots();
+        let own = slots.filter_map(|slot| slot_pin(&round, &key, service, slot));
+        let mut lost = Vec::from_iter(pins.into_iter().chain(own));
+        lost.retain(|pin| round.is_lost(pin.node) && service.started_slots().next().is_some());
+        if let Some(ways) = ways(&round, &key, service, &lost) {
+            outlook.ways.insert(key, ways);
+        }
+    }
+    for (key, node) in images.single_copies() {
+        add_loss(node, key, "has no other copy of its image");
+    }
+    outlook
+}
+
+impl Cause {
+    /// Returns what a service does when the node of this pin is lost.
+    fn effect(&self) -> String {
+        match self {
+            Self::Volume(_) => "waits for its volume".to_owned(),
+            Self::Anonymous(_) => "starts without its anonymous volumes".to_owned(),
+            Self::Home(place) => format!("waits for its files in `{place}`"),
+            Self::Paths => "waits for the files that it mounts".to_owned(),
+            Self::Container(name) | Self::Service(name) => format!("waits for `{name}`"),
+        }
+    }
+}
+
+/// Returns the choices for a service whose data is on a lost node.
+fn ways(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    pins: &[Pin],
+) -> Option<Vec<String>> {
+    let places = BTreeSet::from_iter(pins.iter().filter_map(|pin| match &pin.cause {
+        Cause::Volume(name) => Some(Place::Volume(name.clone())),
+        Cause::Home(place) => Some(place.clone()),
+        _ => None,
+    }));
+    let lost = pins.first().filter(|_| !places.is_empty())?.node;
+    let name = round.name_of(lost);
+    let target = backup_node(round, key, service, lost);
+    // An import would replace the working directory that the node has.
+    let is_free = |volume: &cluster::VolumeName| {
+        let own = round.state.volumes.get(volume).zip(target);
+        own.is_none_or(|(volume, node)| !volume.spec.is_working_directory() || !volume.is_on(node))
+    };
+    let target = target.map_or("NODE", |node| round.name_of(node));
+    let wait = match round.state.nodes.contains_key(&lost) {
+        true => format!("to keep the data: start {name} again; the service returns by itself"),
+        false => {
+            format!(
+                "to keep the data: run `orc leave --force` on {name}, and there the command that `orc cluster token worker` prints"
+            )
+        }
+    };
+    let forget = |place: &Place| match place {
+        Place::Host(_) => format!("`orc volume forget {place}`, and `orc up -d` on {target}"),
+        _ => format!("`orc volume forget {place}`"),
+    };
+    let restore = |place: &Place| match place {
+        Place::Volume(volume) | Place::Checkout(volume, _) if is_free(volume) => {
+            format!("`orc volume import {volume} BACKUP.tar --node {target}`")
+        }
+        _ => format!(
+            "copy the files to `{place}` on {target}, run {}",
+            forget(place)
+        ),
+    };
+    let all = |step: &dyn Fn(&Place) -> String| {
+        let mut steps = Vec::from_iter(places.iter().map(step));
+        steps.dedup();
+        steps.join("; then ")
+    };
+    Some(vec![
+        wait,
+        format!("to use a backup: {}", all(&restore)),
+        format!("to start empty: {}", all(&forget)),
+    ])
+}
+
+/// Returns the node for a backup: the one that has the rest of the service's data, or else one that fits.
+fn backup_node(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+    lost: NodeId,
+) -> Option<NodeId> {
+    let mut nodes = data_pins(round, key, service)
+        .into_iter()
+        .map(|pin| pin.node);
+    let with_data = nodes.find(|node| !round.is_lost(*node));
+    // An import must not replace a further copy, which may be newer than the backup.
+    let has_copy = |node| {
+        let mut volumes = service
+            .spec
+            .volumes
+            .values()
+            .filter_map(|name| round.state.volumes.get(name));
+        node == lost || volumes.any(|volume| volume.is_on(node))
+    };
+    with_data.or_else(|| other_node(round, key, service, has_copy))
+}
