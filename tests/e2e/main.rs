@@ -8,6 +8,7 @@ mod addresses;
 mod any_order;
 mod attributes;
 mod audit;
+mod bad_days;
 mod building;
 mod checking;
 mod cluster;

@@ -13,7 +13,7 @@ pub(super) const README: &str = include_str!("../../../README.md");
 pub(super) struct Line {
     pub(super) heading: &'static str,
     /// The name before `$`, or an empty one.
-    prompt: &'static str,
+    pub(super) prompt: &'static str,
     /// The rest, with its comment.
     text: &'static str,
     kind: Kind,
@@ -67,8 +67,13 @@ pub(super) struct Section(VecDeque<Line>);
 
 impl Section {
     pub(super) fn new(heading: &str) -> Self {
+        Self::of(README, heading)
+    }
+
+    /// Does the same for another page.
+    pub(super) fn of(page: &'static str, heading: &str) -> Self {
         Self(
-            lines(README)
+            lines(page)
                 .into_iter()
                 .filter(|line| line.heading == heading)
                 .collect(),

@@ -1,5 +1,6 @@
 //! Runs the blocks of README.md as they are written, and checks their results.
 
+mod bad_days;
 mod blocks;
 mod cluster;
 mod machine;

@@ -1,0 +1,115 @@
+//! Ordinary commands and mistakes put no data at risk.
+
+use super::with_demo;
+use crate::data::{demo, stack};
+use crate::support::{Machine, eventually};
+
+#[test]
+fn a_database_gets_no_second_container_unless_a_label_allows_it() {
+    let machine = Machine::new("second-writer");
+    let with = |more: &str| {
+        let db = format!("volumes: ['data:/var/lib/postgresql/data'], {more}");
+        machine.compose(&stack(&[
+            ("db", &db),
+            ("web", "volumes: ['more:/uploads']"),
+        ]))
+    };
+    with("").run("up -d").ok();
+    let running = machine.run("ps -aq").ok().to_owned();
+    for (more, command, hint) in [
+        ("", "scale db=2", "orc.many-writers"),
+        ("", "-p shop scale db=2", "orc.many-writers"),
+        ("", "up -d --scale db=2", "orc.many-writers"),
+        ("scale: 2", "up -d", "orc.many-writers"),
+        (
+            "deploy: {x-autoscale: {min: 1, max: 2, metric: cpu, target: 50%}}",
+            "up -d",
+            "orc.many-writers",
+        ),
+        ("", "run -d db", "`orc stop db` first"),
+    ] {
+        with(more)
+            .run(command)
+            .exits(1)
+            .says("volume `shop_data`")
+            .says(hint);
+        assert_eq!(machine.run("ps -aq").ok(), running, "{more} {command}");
+    }
+    for command in ["run --rm db demo exit 0", "stop db", "run -d db"] {
+        machine.run(command).ok();
+    }
+    for command in ["run -d db", "start db", "restart", "up -d"] {
+        machine.run(command).exits(1).says("of `orc run` first");
+    }
+    machine.run("down --remove-orphans").ok();
+    machine.run("up -d").ok();
+    with("labels: [v=2], deploy: {update_config: {order: start-first}}")
+        .run("up -d")
+        .exits(0)
+        .says("stop");
+    machine
+        .run("scale web=2")
+        .exits(0)
+        .says("all replicas of `web` write to volume `shop_more`");
+    with("deploy: {labels: {orc.many-writers: 'true'}}")
+        .run("up -d --scale db=2")
+        .ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
+    let mut machine = Machine::new("renamed-project");
+    machine.file(
+        "old/compose.yaml",
+        &stack(&[("db", "volumes: ['./data:/data']")]),
+    );
+    machine.run("-f old/compose.yaml up -d").ok();
+    demo(&machine, "db", "write /data/row kept").ok();
+    machine.shell("mv old new").ok();
+    machine.run("-p shop restart").exits(1).says("has vanished");
+    machine
+        .run("-p shop cp db:/data/row .")
+        .exits(1)
+        .says("has vanished");
+    machine.reboot();
+    eventually("the service says why it waits", || {
+        machine
+            .run("-p shop why")
+            .stdout
+            .contains("old/data`, which was mounted on `/data`, has vanished")
+    });
+    assert!(!machine.work().join("old").exists());
+    machine
+        .run("-f new/compose.yaml up -d")
+        .exits(0)
+        .says("/old, and ")
+        .says("/new takes it over");
+    assert_eq!(demo(&machine, "db", "cat /data/row").ok(), "kept");
+    machine.compose(&stack(&[("db", "")]));
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_build_that_copies_live_data_says_so() {
+    let machine = Machine::new("live-data");
+    let app = format!("  app: {{build: ., {}}}", with_demo("sleep"));
+    machine
+        .file("Dockerfile", "FROM scratch\nCOPY . /src\n")
+        .compose(&(stack(&[("db", "volumes: ['./pgdata:/var/lib/postgresql/data']")]) + &app));
+    machine.run("up -d").exits(0).never_says("pgdata");
+    demo(&machine, "db", "write /var/lib/postgresql/data/row x").ok();
+    machine.run("up -d").exits(0).never_says("--build");
+    for command in ["build", "up -d --build"] {
+        machine
+            .run(command)
+            .exits(0)
+            .says("add the line `pgdata` to `.dockerignore`");
+    }
+    machine
+        .file(".dockerignore", "pgdata\n")
+        .run("up -d --build")
+        .exits(0)
+        .never_says("pgdata");
+    machine.leaves_nothing();
+}

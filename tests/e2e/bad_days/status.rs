@@ -1,0 +1,107 @@
+//! Closed firewalls and full disks show in the status, in `why`, in metrics and in notifications, until they end.
+
+use super::{has_no_problem, has_problem, nodes_of};
+use crate::support::{Cluster, Receiver, eventually};
+
+const SHOP: &str = "name: shop
+services: {web: {image: orc/demo, command: demo serve, ports: ['8080:80'], deploy: {replicas: 2}}}";
+
+fn receiver(cluster: &Cluster) -> Receiver {
+    let receiver = Receiver::new(cluster.on(1).listen("127.0.0.1:7000"), 0);
+    cluster.on(1).run("notify add http://127.0.0.1:7000/").ok();
+    receiver
+}
+
+#[test]
+fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
+    skip::unless_installed(&["nft"]);
+    let cluster = Cluster::new("closed-firewall", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    n1.compose(SHOP).run("up -d --wait").ok();
+    let nft = |rules: &str| _ = n2.shell(&format!("nft '{rules}'")).ok();
+    nft("add table inet own; add chain inet own in { type filter hook input priority 0; }");
+    nft("add rule inet own in udp dport 4790 drop");
+    let receiver = receiver(&cluster);
+    let text = "n1 cannot reach n2 on UDP port 4790";
+    n1.run("why").says(text).never_says("everything is running");
+    assert!(receiver.gets(&["node_unreachable n1,n2"]).contains(text));
+    eventually("all requests go to the other replica", || {
+        (0..10).all(|_| n1.get("10.0.0.11:8080", "/").is_ok())
+    });
+    nft("add rule inet own in tcp dport 4790 tcp flags syn drop");
+    n1.run("cluster status")
+        .says("n2 sends heartbeats, but n1 cannot reach it; open TCP port 4790");
+
+    nft("delete table inet own");
+    has_no_problem(&cluster);
+    let mut answers = std::collections::BTreeSet::new();
+    eventually("both replicas answer again", || {
+        answers.extend(
+            n1.get("10.0.0.11:8080", "/")
+                .map(|answer| answer.body.lines().next().map(str::to_owned)),
+        );
+        answers.len() == 2
+    });
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn a_nearly_full_node_gets_no_new_tasks_until_it_has_room() {
+    let cluster = Cluster::machines("full-worker", 2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    crate::survive::disk::mount_disk(n2, 700, "");
+    cluster.create_with_managers(1, 1);
+    let receiver = receiver(&cluster);
+    n1.run("engine metrics 127.0.0.1:9323").ok();
+    let has_metric = |line: &str| {
+        eventually(line, || {
+            n1.get("127.0.0.1:9323", "/metrics")
+                .is_ok_and(|page| page.body.contains(line))
+        });
+    };
+    has_metric("orc_node_disk_free_bytes ");
+    super::random::fill_disk(n2, 10);
+    has_problem(&cluster, "n2 has a nearly full disk");
+    receiver.gets(&["disk_low n2"]);
+    has_metric("orc_node_disk_low{node=\"n2\"} 1");
+    let disks = n1.run("df --format json").json();
+    assert_eq!(
+        Vec::from_iter(disks.iter().map(|disk| &disk["NearlyFull"])),
+        [false, true]
+    );
+    n1.compose(SHOP).run("up -d --wait").ok();
+    assert_eq!(nodes_of(&cluster, 1, "web"), ["n1", "n1"]);
+
+    super::random::free_disk(n2);
+    has_no_problem(&cluster);
+    receiver.gets(&["disk_ok n2"]);
+    n1.run("scale web=3").ok();
+    assert_eq!(nodes_of(&cluster, 1, "web"), ["n1", "n1", "n2"]);
+    n1.run("scale web=2").ok();
+    eventually("the remaining replicas are spread", || {
+        nodes_of(&cluster, 1, "web") == ["n1", "n2"]
+    });
+    let usage = n1.run("df --node n2 --format {{.ImageBytes}}");
+    assert!(usage.ok().parse::<u64>().is_ok_and(|bytes| bytes > 0));
+}
+
+#[test]
+fn a_rollback_gives_up_while_a_dependency_is_on_a_lost_node() {
+    let mut cluster = Cluster::new("lost-dependency", 1);
+    let db = "volumes: ['data:/data'], deploy: {placement: {constraints: [node.hostname == n2]}}";
+    for version in 1..=2 {
+        let web = format!("depends_on: [db], labels: [v={version}]");
+        let file = crate::data::stack(&[("db", db), ("web", &web)]);
+        cluster.on(1).compose(&file).run("up -d --wait").ok();
+    }
+    cluster.power_off(2);
+    eventually("the node is down", || {
+        cluster.on(1).run("node ls").stdout.contains("down")
+    });
+    let n1 = cluster.on(1);
+    n1.run("cluster status").never_says("all services continue");
+    n1.run("why db")
+        .says("to start empty")
+        .never_says("`orc why` shows");
+    n1.run("rollback").exits(1).says("down");
+}
