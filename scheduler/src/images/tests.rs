@@ -163,6 +163,14 @@ fn a_full_node_keeps_its_tasks_and_gets_no_new_ones() {
 }
 
 #[test]
+fn the_only_node_takes_tasks_although_it_is_full() {
+    let mut bench = cluster(1);
+    change_store(&mut bench, 1, |store| store.is_full = true);
+    release(&mut bench, 1, &json!({}));
+    assert!(bench.task("web", 1).is_running());
+}
+
+#[test]
 fn a_task_with_data_starts_on_its_full_node() {
     let mut bench = cluster(2);
     let up = |version: &str| {

@@ -114,10 +114,20 @@ pub(crate) fn must_leave(
         node.member.availability == Availability::Drained || selector.unmet(node).is_some()
     };
     let stays = task.spec.is_global() || task.spec.one_off.is_some();
+    let has_other_place = |service: &Service| {
+        let key = &task.service;
+        pins.is_empty()
+            && group(round.state, key, service).len() < 2
+            && slot_pin(round, key, service, task.slot).is_none()
+            && super::other_node(round, key, service, |node| node == task.node).is_some()
+    };
     let is_stuck = round.state.is_full(task.node)
-        && pins.is_empty()
         && !task.is_alive()
-        && (task.problem().is_some() || task.status.phase < cluster::Phase::Prepared);
+        && (task.problem().is_some() || task.status.phase < cluster::Phase::Prepared)
+        && round
+            .state
+            .service(&task.service)
+            .is_some_and(has_other_place);
     !stays
         && (is_stuck || node.is_some_and(is_unfit) || pins.iter().any(|pin| pin.node != task.node))
 }

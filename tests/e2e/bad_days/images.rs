@@ -96,10 +96,10 @@ fn a_build_finds_its_base_on_another_manager() {
     cluster.dissolves();
 }
 
-/// `ORC_RELEASES=200` takes more releases.
+/// `ORC_RELEASE_COUNT=200` takes more releases.
 #[test]
 fn releases_stay_spread_and_leave_no_more_on_the_disks_than_the_first_five() {
-    let releases = crate::support::number_from("ORC_RELEASES").unwrap_or(8);
+    let releases = crate::support::number_from("ORC_RELEASE_COUNT").unwrap_or(8);
     let cluster = Cluster::new("many-releases", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
     n1.file("Dockerfile", "FROM scratch\nCOPY Dockerfile /\n")

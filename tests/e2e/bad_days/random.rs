@@ -149,7 +149,11 @@ impl Scenario {
     fn break_machine(&mut self, node: usize, fault: Step) {
         println!("  {fault:?} of n{node}");
         match fault {
-            PowerCut => self.cluster.power_off(node),
+            PowerCut => {
+                // The kernel may keep the network of the machine alive for a while, and answer probes.
+                self.cluster.cut(node);
+                self.cluster.power_off(node);
+            }
             Partition => self.cluster.cut(node),
             _ => fill_disk(self.cluster.on(node), 1),
         }
@@ -336,8 +340,7 @@ fn services_and_rows_survive_random_bad_days() {
     ];
     let steps = number_from("ORC_BAD_STEPS");
     let (alone, mut scenario, mut open) = (steps.map(|_| alone()), start(), Vec::new());
-    // This ends the registry, too, whose socket would keep the network of the machine alive.
-    scenario.cluster.cut(1);
+    // This ends the registry, too.
     scenario.break_machine(1, PowerCut);
     for number in 1..=steps.unwrap_or(STEPS.len() as u64) {
         // Each step happens once before any is repeated.

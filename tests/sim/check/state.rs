@@ -90,7 +90,12 @@ fn check_addresses_and_ports(state: &State) -> Result<(), Violation> {
 
 /// Checks that tasks run on the node that has their volumes. A move leaves stopped tasks behind until the next decision.
 fn check_volumes(state: &State) -> Result<(), Violation> {
-    let may_run = |task: &&cluster::Task| task.is_wanted() && !task.is_at_rest();
+    let may_run = |task: &&cluster::Task| {
+        // The markers show if such a task starts after all.
+        let is_called_off =
+            matches!(task.desired, cluster::DesiredState::Stop(_)) && task.container().is_none();
+        task.is_wanted() && !task.is_at_rest() && !is_called_off
+    };
     for task in state.tasks.values().filter(may_run) {
         for name in task.spec.volumes.values() {
             let node = state.volumes.get(name).and_then(|volume| volume.node);
