@@ -21,6 +21,9 @@ pub const EPOCH_HEADER: &str = "orc-epoch";
 /// The header of an answer that a manager gives without a leader. It contains a warning for users.
 pub const STALE_HEADER: &str = "orc-stale";
 
+/// The message of a call that may or may not have reached the leader.
+pub const LOST: &str = "lost the connection to the leader";
+
 /// Sends a request over a channel. The call fails as soon as `outdated` is done, even in the middle of a stream.
 ///
 /// # Errors
@@ -30,7 +33,7 @@ pub async fn send(
     request: Request,
     outdated: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response, Status> {
-    let lost = || Status::unavailable("lost the connection to the leader");
+    let lost = || Status::unavailable(LOST);
     let mut outdated = Box::pin(outdated);
     let response = tokio::select! {
         response = send_plain(channel, request) => response.map_err(|_| lost())?,

@@ -3,7 +3,7 @@
 use api::dispatch::LeaveRequest;
 use api::membership::LeaveReply;
 use cluster::{MembershipAction, Role};
-use tonic::Response;
+use tonic::{Response, Status};
 
 use super::{MembershipService, Refused};
 use crate::forward::cluster_view;
@@ -35,11 +35,7 @@ impl MembershipService {
                 let _ = tokio::time::timeout(FORCED_LEAVE, leave).await;
                 Vec::new()
             }
-            Role::Worker => {
-                let mut dispatch = api::dispatch_client(self.manager.clone());
-                let left = dispatch.leave(LeaveRequest { force }).await?;
-                left.into_inner().volumes
-            }
+            Role::Worker => self.ask_to_leave().await?,
         };
         if role == Role::Worker {
             self.remove_manager()?;
@@ -54,6 +50,22 @@ impl MembershipService {
             cluster: file.cluster().to_owned(),
             name: file.name.clone(),
         }))
+    }
+
+    /// Returns the volumes that stay on this node. The leader ends the connections of a node that it has removed, which can
+    /// overtake its answer.
+    async fn ask_to_leave(&self) -> Result<Vec<String>, Status> {
+        let (mut dispatch, mut repeats) = (api::dispatch_client(self.manager.clone()), 0);
+        let removed = api::refusal::not_a_member();
+        loop {
+            match dispatch.leave(LeaveRequest { force: false }).await {
+                Err(status) if status.message() == api::relay::LOST && repeats < 2 => repeats += 1,
+                Err(status) if repeats > 0 && status.message() == removed.message() => {
+                    return Ok(Vec::new());
+                }
+                left => return Ok(left?.into_inner().volumes),
+            }
+        }
     }
 
     /// Ends the cluster, if this is its last node. The stacks keep running. Returns no volumes, because they stay in use.
