@@ -1,6 +1,7 @@
 //! Decides whether a stack has reached the goal that a command waits for, and describes each service's progress.
 //! Pure: the time is an argument.
 
+mod stalled;
 pub(crate) mod task;
 
 use std::collections::BTreeSet;
@@ -10,6 +11,7 @@ use crate::{DesiredState, Health, RunState, Timestamp, UpdateState};
 use compose_spec::Condition;
 
 use crate::step::{Status, Step};
+pub use stalled::is_stalled;
 use task::{TaskProgress, is_looping};
 
 /// Number of nodes that the line of a service names.
@@ -331,52 +333,6 @@ pub fn convergence(
         (false, true) => Convergence::Reached,
         (false, false) => Convergence::Failed,
     }
-}
-
-/// Returns whether one of these services needs a node that is down or has no room, and no container of the stack is starting
-/// or stopping, which could change that.
-#[must_use]
-pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> bool {
-    let needs_node = |wait: &crate::view::Wait| wait.needs_node && goal != Goal::Stopped;
-    let is_stuck = |view: &TaskView| match &view.waits {
-        _ if view.is_node_down && view.task.spec.is_global() && goal != Goal::Stopped => false,
-        Some(wait) if goal != Goal::Stopped => needs_node(wait),
-        _ => task::is_unknown(view, goal),
-    };
-    let is_busy = |TaskView {
-                       task, is_node_down, ..
-                   }: &TaskView| {
-        let is_changing = match task.desired {
-            DesiredState::Run if task.is_running() => task
-                .container()
-                .is_some_and(|c| c.health == Health::Starting),
-            DesiredState::Run => {
-                task.is_alive()
-                    || task.status.phase < crate::Phase::Prepared && task.problem().is_none()
-            }
-            DesiredState::Stop(_) | DesiredState::Remove(_) => task.is_alive(),
-        };
-        is_changing && !is_node_down
-    };
-    // A service that waits may do so for a dependency.
-    let (mut selected, mut next) = (std::collections::BTreeMap::new(), Vec::from_iter(names));
-    while let Some(name) = next.pop() {
-        let Some(service) = view.services.get(name) else {
-            continue;
-        };
-        let waits =
-            !service.pending.is_empty() || service.tasks.values().any(|view| view.waits.is_some());
-        if selected.insert(name, service).is_none() && waits && goal != Goal::Stopped {
-            next.extend(service.spec.compose.depends_on.keys());
-        }
-    }
-    selected.values().any(|service| {
-        service.pending.values().any(needs_node) || service.tasks.values().any(is_stuck)
-    }) && !view
-        .services
-        .values()
-        .flat_map(|service| service.tasks.values())
-        .any(is_busy)
 }
 
 fn depends_on_failure(view: &StackView, name: &str, failed: &BTreeSet<&str>) -> bool {

@@ -4,6 +4,7 @@
 //! cannot join a network namespace by its path, so a second container, the *holder*, provides one that orc takes over.
 
 mod config;
+mod errors;
 pub(crate) mod images;
 mod state;
 mod streams;
@@ -28,6 +29,7 @@ use runtime::{
 use serde_json::Value;
 use tokio::sync::watch;
 
+use self::errors::{failed, or_gone};
 use self::state::found_state;
 use super::{Attached, Backend, Command, ExitFuture, Files, Lines, lacks};
 use crate::limits::{DOCKER_RETRY_MS, DOCKER_SILENCE_SECONDS};
@@ -52,33 +54,6 @@ pub(crate) fn connect(socket: &Path) -> Result<bollard::Docker> {
         bollard::API_DEFAULT_VERSION,
     )
     .map_err(failed(""))
-}
-
-/// Converts an error of a request about a container.
-fn failed(id: &str) -> impl Fn(DockerError) -> Error {
-    move |error| match error {
-        DockerError::DockerResponseServerError {
-            status_code: 404, ..
-        } => Error::NotFound { id: id.to_owned() },
-        DockerError::DockerResponseServerError {
-            status_code: 409, ..
-        } => Error::NotRunning { id: id.to_owned() },
-        DockerError::DockerResponseServerError { message, .. }
-        | DockerError::DockerStreamError { error: message } => Error::Host {
-            reason: format!("Docker: {message}"),
-        },
-        other => Error::Host {
-            reason: format!("cannot reach Docker: {}", crate::chain(&other)),
-        },
-    }
-}
-
-/// Accepts that a container does not exist or does not run.
-fn or_gone(result: Result<()>) -> Result<()> {
-    match result {
-        Err(Error::NotFound { .. } | Error::NotRunning { .. }) => Ok(()),
-        other => other,
-    }
 }
 
 impl Docker {
