@@ -117,8 +117,8 @@ impl Machine {
     /// Kills everything on the machine at once, as a power failure does, and boots it again. Only
     /// files on disk remain.
     pub(crate) fn reboot(&mut self) {
+        let engine = self.engine_id();
         self.holder.end();
-        let engine = fs::read_to_string(self.data().join("engine.id")).unwrap_or_default();
         leftovers::remove_cgroups(engine.trim());
         // Usually this directory is on a tmpfs.
         let _ = fs::remove_dir_all(self.data().join("run"));
@@ -491,7 +491,7 @@ impl Drop for Machine {
         if std::thread::panicking() {
             self.keep_artifacts();
         }
-        let engine = fs::read_to_string(self.data().join("engine.id")).unwrap_or_default();
+        let engine = self.engine_id();
         leftovers::thaw(engine.trim());
         self.holder.end();
         leftovers::remove_cgroups(engine.trim());
@@ -499,6 +499,14 @@ impl Drop for Machine {
 }
 
 impl Machine {
+    /// Reads the id as the machine sees it, because the data directory may be on a disk that only the machine has mounted.
+    fn engine_id(&self) -> String {
+        let path = self.data().join("engine.id");
+        let inside = format!("/proc/{}/root{}", self.holder.pid, path.display());
+        let id = fs::read_to_string(inside).or_else(|_| fs::read_to_string(path));
+        id.unwrap_or_default()
+    }
+
     /// Saves files that explain a failure in the target directory.
     fn keep_artifacts(&self) {
         let target = Path::new(env!("CARGO_TARGET_TMPDIR"))
