@@ -215,13 +215,16 @@ fn a_checkout_restarts_rebuilds_and_runs_a_command_once() {
     machine.compose(&format!(
         "x-base: &base {{command: demo sleep, stop_grace_period: 0s}}
 services:
-  seed: {{image: orc/demo, command: demo exit 0}}
+  seed: {{image: orc/demo, command: demo cat /etc/hostname}}
   built: {{<<: *base, build: ., depends_on: {{seed: {{condition: service_completed_successfully}}}}, develop: {{watch: [{{action: rebuild, path: ., include: [src/f1, src/f2000, Dockerfile]}}, {{action: sync, path: src, target: /src}}]}}}}
   plain: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: restart, path: src}}]}}}}
   again: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+restart, path: src, target: /src}}]}}}}
   told: {{<<: *base, image: orc/demo, develop: {{watch: [{{action: sync+exec, path: src, target: /src, exec: {exec}}}]}}}}"
     ));
     let watch = Watch::start(&machine, "up --watch");
+    let runs_of_job = || machine.run("logs -t seed").ok().to_owned();
+    let first_run = runs_of_job();
+    assert_eq!(first_run.lines().count(), 1);
     machine
         .shell("cd src; setpriv --reuid $(stat -c %u .) sh -c 'for n in $(seq 2000); do echo new >f$n; done'")
         .ok();
@@ -231,10 +234,9 @@ services:
         .for_each(|(text, times)| watch.says(text, *times));
     machine.run("exec built demo cat /built").says("new");
     machine.run("exec again demo cat /src/f2000").says("new");
-    let events = machine.run("events --since 1h --until 0s --json seed");
     assert_eq!(
-        events.ok().matches("\"start\"").count(),
-        1,
+        runs_of_job(),
+        first_run,
         "the finished job does not run again"
     );
 
