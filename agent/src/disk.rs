@@ -47,7 +47,7 @@ impl Space {
         self.is_below(TIGHT_DISK)
     }
 
-    /// Returns whether the disk is nearly full. One that `was_full` needs a margin, so that the state does not flicker.
+    /// Returns whether the disk is nearly full. A disk that `was_full` needs a margin, so that the state does not flicker.
     #[must_use]
     pub fn is_full(self, was_full: bool) -> bool {
         self.is_below(if was_full { ROOMY_DISK } else { FULL_DISK })

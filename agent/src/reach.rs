@@ -131,6 +131,7 @@ fn next_batch(
 async fn probe_ports(peers: &Peers, silent: &Nodes) {
     let (mut found, mut queue) = (BTreeSet::new(), Vec::new());
     loop {
+        // These probes replace the heartbeats, which no leader reads now.
         sleep(Duration::from_millis(HEARTBEAT_MS / 2)).await;
         let next = next_batch(&mut queue, peers);
         let answers = join_all(next.iter().map(|(_, node)| port_answers(node.control))).await;
@@ -150,6 +151,7 @@ async fn probe_paths(peers: &Peers, net: &Net, blocked: &Nodes) {
     let (mut failing, mut queue) = (BTreeSet::new(), Vec::new());
     loop {
         if failing.is_empty() {
+            // A firewall closes without an event.
             sleep(Duration::from_millis(PATH_CHECK_MS)).await;
         }
         let mut next = next_batch(&mut queue, peers);

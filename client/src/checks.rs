@@ -95,6 +95,7 @@ impl Client {
                 // The next leader goes on.
                 Err(status) if status.code() != tonic::Code::PermissionDenied => {
                     self.check_quorum(&doing).await?;
+                    // The request fails at once until the election has ended.
                     tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
                         .await;
                 }

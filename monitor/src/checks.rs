@@ -22,6 +22,7 @@ impl Monitor {
             let size = |state: &State| (!receivers(state).is_empty()).then_some(state.nodes.len());
             let Some(nodes @ 2..) = self.state.read(size).await? else {
                 changes.changed().await.map_err(|_| crate::stopped())?;
+                // This joins a burst of changes into one look.
                 sleep(CHECK_AGAIN).await;
                 continue;
             };
@@ -36,7 +37,7 @@ impl Monitor {
                 });
                 last = found;
             }
-            // Each check connects to all nodes.
+            // Firewalls and clocks change without an event. Each check connects to all nodes, so large clusters wait longer.
             let rounds = u32::try_from(nodes.div_ceil(100)).unwrap_or(u32::MAX);
             sleep(if last == *lasting.borrow() {
                 CHECK_PAUSE * rounds

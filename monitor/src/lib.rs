@@ -85,6 +85,7 @@ impl api::control::monitor_server::Monitor for Monitor {
             if let Some(problems) = self.state.read(look).await? {
                 return Ok(Response::new(AwaitCopiesReply { problems }));
             }
+            // Each look reads all revisions, so it must not follow every change.
             tokio::time::sleep(limits::COPIES_PAUSE).await;
             changes.changed().await.map_err(|_| stopped())?;
         }

@@ -1,4 +1,4 @@
-//! Removes the images that this node no longer needs. One with a name from a user stays, unless its registry has it.
+//! Removes the images that this node no longer needs. An image with a name from a user stays, unless its registry has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -54,6 +54,7 @@ impl Shared {
         loop {
             tokio::select! {
                 _ = orders.changed() => {}
+                // A disk fills up without an event.
                 () = tokio::time::sleep(self.disk_period()) => {}
             }
             let Some(orders) = orders.borrow_and_update().clone() else {

@@ -42,6 +42,7 @@ impl Shared {
             let delay = backoff_ms(RETRY_FIRST_MS, RETRY_LONGEST_MS, attempts);
             attempts = tokio::select! {
                 _ = orders.changed() => 0,
+                // A node or a registry may return without new orders.
                 () = tokio::time::sleep(Duration::from_millis(delay)), if has_failed => attempts.saturating_add(1),
             };
         }

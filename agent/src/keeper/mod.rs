@@ -185,6 +185,7 @@ impl Shared {
 
     async fn watch_disk(&self) {
         loop {
+            // The kernel has no event for free space.
             tokio::time::sleep(self.disk_period()).await;
             let space = self.node.space();
             self.store.send_if_modified(|store| {
