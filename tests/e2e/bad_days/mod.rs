@@ -7,13 +7,13 @@ mod random;
 mod status;
 mod writer;
 
-use crate::support::{Cluster, eventually, program};
+use crate::support::{Cluster, eventually, mountable_program};
 
 /// Returns the attributes of a service that brings the program `demo`, so that its image can be tiny.
 pub(crate) fn with_demo(tool: &str) -> String {
     format!(
         "entrypoint: [/bin/demo], command: {tool}, volumes: ['{}:/bin/demo:ro']",
-        program()
+        mountable_program()
     )
 }
 

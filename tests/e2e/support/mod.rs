@@ -35,6 +35,7 @@ pub(crate) use receiver::Receiver;
 pub(crate) use registry::Registry;
 pub(crate) use turns::alone;
 pub(crate) use uploads::Uploads;
+pub(crate) use user::mountable_program;
 pub(crate) use wait::{eventually, eventually_some};
 
 /// Returns the path of the program under test: `ORC_TESTS_PROGRAM`, or the one that Cargo has built with the tests.

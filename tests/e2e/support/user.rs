@@ -69,6 +69,14 @@ pub(super) fn is_default() -> bool {
     is_default
 }
 
+/// Returns a path of the program that the engine can mount, also if the user cannot enter the target directory.
+pub(crate) fn mountable_program() -> &'static str {
+    match is_default() {
+        true => "/run/programs/orc",
+        false => super::program(),
+    }
+}
+
 impl Machine {
     /// Creates a machine whose user runs `orc`.
     pub(crate) fn for_user(name: &str) -> Self {
@@ -110,7 +118,7 @@ impl Machine {
         chown(self.path(""), Some(USER), Some(USER)).expect("give the home away");
         // The user may be unable to reach the program, and in a user namespace, the host's setuid programs have no owner.
         self.shell(&format!(
-            "set -e; cd {home}; mkdir bin /run/setuid; mount --bind '{programs}' bin
+            "set -e; cd {home}; mkdir bin /run/setuid; mount --bind '{programs}' bin; ln -s {home}bin /run/programs
              printf '[safe]\\ndirectory = *\\n' >.gitconfig
              install -m 4755 $(command -v newuidmap) $(command -v newgidmap) /run/setuid
              {{ grep -v ':x:{USER}:' /etc/passwd; echo tester:x:{USER}:{USER}::{home}:/bin/sh; }} >passwd; : >subids
