@@ -247,16 +247,13 @@ impl Runtime {
             }
             let (inner, name) = (runtime.inner.clone(), id.clone());
             let parent = blocking(move || create::remove(&inner, &name)).await?;
-            let last = {
-                let mut containers = runtime.inner.containers();
-                containers.remove(&id);
-                containers.is_empty()
-            };
+            runtime.inner.containers().remove(&id);
             drop(guard);
             if let Some(parent) = parent {
                 runtime.remove_parent_cgroup(&parent).await;
             }
-            if last {
+            // The removal that ends last must do this, because a `cgroup_parent` may be inside.
+            if runtime.inner.containers().is_empty() {
                 runtime.remove_own_cgroup().await;
             }
             Ok(())
