@@ -125,3 +125,5 @@ pub(crate) const STORE_CACHE_BYTES: usize = 1024 * 1024;
 pub(crate) const MAX_RENEWAL_BYTES: usize = 1_024;
 /// After a plan for the images, the leader rests one millisecond for so many nodes and stacks.
 pub(crate) const PLANNED_PER_MS: u64 = 10;
+/// Milliseconds for which a rollout runs before spare copies of its images begin, unless it ends earlier.
+pub(crate) const HEAD_START_MS: u64 = 1_000;
