@@ -102,7 +102,7 @@ impl Explainer<'_> {
             .service
             .tasks
             .values()
-            .filter(|task| task.current)
+            .filter(|task| task.current || self.blocks_its_slot(task))
             .collect();
         tasks.sort_by_key(|task| task.task.slot);
         let pending = self.service.pending.iter().map(|(slot, wait)| {
@@ -136,6 +136,15 @@ impl Explainer<'_> {
             found.push(service_only(requested));
         }
         found
+    }
+
+    /// Returns whether an outdated task on a lost node is all that its slot has.
+    fn blocks_its_slot(&self, view: &TaskView) -> bool {
+        let (slot, mut all) = (view.task.slot, self.service.tasks.values());
+        view.is_node_down
+            && view.waits.is_some()
+            && !self.service.pending.contains_key(&slot)
+            && !all.any(|other| other.current && other.task.slot == slot)
     }
 
     fn wait_stage(&self, name: &'static str, wait: &Wait) -> Stage {

@@ -194,3 +194,16 @@ fn dependencies_come_before_the_service_that_waits_for_them() {
         ]
     );
 }
+
+#[test]
+fn a_changed_service_still_says_that_its_node_is_down() {
+    let mut old = container(ContainerState::Running, |_| {});
+    (old.current, old.is_node_down) = (false, true);
+    old.waits = Some(Wait {
+        reason: "its data is on n3, which is down".into(),
+        permanent: false,
+        needs_node: true,
+        since: NOW,
+    });
+    assert!(explained_task(old)[0].starts_with("web-1 ?placed: its data is on n3"));
+}
