@@ -2,10 +2,12 @@
 //! take the other's objects for its own. Two data directories have the same id if one is a copy of the other, for
 //! example after cloning a disk.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
+
+use rustix::net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use crate::limits;
 use client::failure::{Context, Failure, Outcome};
@@ -18,15 +20,15 @@ pub(crate) struct IdLock(
 );
 
 impl IdLock {
-    /// Takes the lock. Returns `None` if a process of another user holds the name, because the two engines cannot
-    /// interfere.
+    /// Takes the lock. Returns `None` unless the holder of the name proves to be an engine of root or of this user: any user
+    /// can take an abstract name.
     ///
     /// # Errors
     /// Another engine of this user has the same id.
     pub(crate) fn take(engine_id: &str, data: &Path) -> Outcome<Option<Self>> {
         let action = || "cannot check whether another engine has the same id".to_owned();
-        let address =
-            SocketAddr::from_abstract_name(format!("orc-engine-{engine_id}")).doing(action)?;
+        let name = format!("orc-engine-{engine_id}");
+        let address = SocketAddr::from_abstract_name(&name).doing(action)?;
         let start = std::time::Instant::now();
         loop {
             match UnixListener::bind_addr(&address) {
@@ -34,12 +36,12 @@ impl IdLock {
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {}
                 Err(error) => return Err(Failure::new(action()).because(&error)),
             }
-            if !is_ours(&address).doing(action)? {
-                return Ok(None);
-            }
             // The kernel releases the locks and names of a killed engine one after the other, so this may take a
             // moment.
             if start.elapsed() > limits::NAME_WAIT {
+                if !is_ours(&name) {
+                    return Ok(None);
+                }
                 let message = format!(
                     "an engine with the id {engine_id} is already running; `{}` seems to be a copy of its data directory",
                     data.display()
@@ -52,12 +54,17 @@ impl IdLock {
     }
 }
 
-/// Returns whether the name belongs to a process of root or of this user, or to one that has just exited.
-fn is_ours(address: &SocketAddr) -> io::Result<bool> {
-    let stream = match UnixStream::connect_addr(address) {
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(true),
-        result => result?,
+/// Returns whether a process of root or of this user listens on the name.
+fn is_ours(name: &str) -> bool {
+    let listener = || {
+        // A full queue would block the connection for ever.
+        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+        let socket = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        net::connect(
+            &socket,
+            &SocketAddrUnix::new_abstract_name(name.as_bytes())?,
+        )?;
+        net::sockopt::socket_peercred(&socket)
     };
-    let uid = rustix::net::sockopt::socket_peercred(&stream)?.uid;
-    Ok(uid.is_root() || uid == rustix::process::geteuid())
+    listener().is_ok_and(|peer| peer.uid.is_root() || peer.uid == rustix::process::geteuid())
 }

@@ -15,6 +15,28 @@ fn with_idle(machine: &Machine, seconds: &str, args: &[&str]) -> Outcome {
 }
 
 #[test]
+fn another_user_cannot_keep_the_engine_from_starting() {
+    skip::unless_installed(&["python3"]);
+    let machine = Machine::new("engine-name-taken");
+    machine.run("image ls").ok();
+    machine.run("engine stop").ok();
+    // The first socket refuses connections, and the second one has a full queue.
+    let script = "import os, socket, subprocess, sys
+name = '\\0orc-engine-' + open(os.environ['ORC_DATA_DIR'] + '/engine.id').read().strip()
+held, filler = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+held.bind(name)
+def start():
+    for words in ('image', 'ls'), ('engine', 'stop'):
+        subprocess.run([sys.argv[1], *words], check=True, timeout=60)
+start(); held.listen(0); filler.connect(name); start()";
+    machine
+        .file("hold.py", script)
+        .shell(&format!("python3 hold.py {}", machine.orc_path()))
+        .ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
 fn an_engine_exits_only_when_idle() {
     let machine = Machine::new("idle-engine");
     machine.compose(
