@@ -12,6 +12,12 @@ pub(crate) const NODES: usize = 1_000_000;
 pub(crate) const ALIASED: usize = 100_000;
 /// Values that aliases inside anchors expand to. Such aliases multiply, so that a few lines could become gigabytes.
 pub(crate) const ALIASED_AGAIN: usize = 10_000;
+/// Bytes of a project after aliases, `extends` and environment files have copied its values. See `Node::weight`.
+pub(crate) const EXPANDED_BYTES: usize = 48 * 1024 * 1024;
+/// Documents of one file, and mappings after one `<<`. Each is merged into all before it.
+pub(crate) const MERGED: usize = 100;
+/// Assignments of one environment file.
+pub(crate) const VARIABLES: usize = 500_000;
 /// Maximum nesting of lists and mappings.
 pub(crate) const DEPTH: usize = 100;
 /// Maximum nesting of `${A:-${B:-...}}`.

@@ -199,10 +199,14 @@ struct Window {
 /// the right text. A mark that does not fit is shortened.
 fn window(text: &str, span: Span, width: usize) -> Window {
     let first = (span.column.max(1) - 1) as usize;
+    // A line can have millions of characters. Some have no width, so more than `width` of them can be shown.
+    let (near, length) = (4 * width, text.chars().count());
+    let skipped = first.min(length).saturating_sub(near);
+    let first = first - skipped;
     let last = first + (span.length as usize).max(1);
     let mut cells: Vec<(String, usize)> = Vec::new();
     let mut column = 0;
-    for c in text.chars() {
+    for c in text.chars().skip(skipped).take(2 * near) {
         let (shown, wide) = match c {
             '\t' => (" ".repeat(TAB - column % TAB), TAB - column % TAB),
             c => (

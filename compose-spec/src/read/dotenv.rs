@@ -85,13 +85,24 @@ pub(crate) fn parse_raw(text: &str, file: FileId) -> Result<Vec<Assignment>, Dia
             return Err(Diagnostic::error(Code::Dotenv, span, message)
                 .hint("expected `NAME=value` without spaces around the name"));
         }
-        found.push(Assignment {
-            name: name.to_owned(),
-            value,
-            span,
-        });
+        add(&mut found, name, value, span)?;
     }
     Ok(found)
+}
+
+fn add(
+    found: &mut Vec<Assignment>,
+    name: &str,
+    value: Option<String>,
+    span: Span,
+) -> Result<(), Diagnostic> {
+    if found.len() == limits::VARIABLES {
+        let message = format!("the file sets more than {} variables", limits::VARIABLES);
+        return Err(Diagnostic::error(Code::Limit, span, message));
+    }
+    let name = name.to_owned();
+    found.push(Assignment { name, value, span });
+    Ok(())
 }
 
 struct Parser<'a> {
@@ -215,12 +226,7 @@ impl<'a> Parser<'a> {
             return Err(Diagnostic::error(Code::Limit, span, message));
         }
         self.known.insert(name.to_owned(), self.found.len());
-        self.found.push(Assignment {
-            name: name.to_owned(),
-            value,
-            span,
-        });
-        Ok(())
+        add(&mut self.found, name, value, span)
     }
 
     fn check_name(&self, name: &str, spaces: bool, span: Span) -> Result<(), Diagnostic> {

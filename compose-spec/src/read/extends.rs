@@ -74,12 +74,14 @@ impl Loader<'_> {
         scope: &Scope,
         chain: &mut Vec<Step>,
     ) -> Option<Node> {
-        let mut service = services.get(name)?.node.clone();
+        let original = &services.get(name)?.node;
+        let place = chain.first().map_or(original.span, |first| first.span);
+        self.spend(|| original.weight(), place)?;
+        let mut service = original.clone();
         let Some(extends) = service.take("extends").filter(|extends| !extends.is_null()) else {
             return Some(service);
         };
         let target = read_target(&extends);
-        let unresolved = services.get(name)?.node.clone();
         if self.is_cycle(path, name, target.span, chain) {
             return None;
         }
@@ -91,7 +93,7 @@ impl Loader<'_> {
         let base = match &target.file {
             None => {
                 if !self.is_base_defined(services, name, &target, path)? {
-                    return Some(unresolved);
+                    return Some(original.clone());
                 }
                 self.resolve_service(services, path, &target.service, scope, chain)?
             }
@@ -99,7 +101,7 @@ impl Loader<'_> {
                 let file = paths::absolute(&scope.base, Path::new(file));
                 let others = self.extended_file(&file, *span, &scope.environment)?;
                 if !self.is_base_defined(&others, name, &target, &file)? {
-                    return Some(unresolved);
+                    return Some(original.clone());
                 }
                 let inner = Scope {
                     base: paths::parent(&file),
@@ -128,7 +130,7 @@ impl Loader<'_> {
         path: &Path,
         at: Span,
         environment: &Rc<Environment>,
-    ) -> Option<Map> {
+    ) -> Option<Rc<Map>> {
         if let Some(services) = self.extended.get(path) {
             return Some(services.clone());
         }
@@ -159,7 +161,7 @@ impl Loader<'_> {
             let message = format!("{} defines no services to extend", self.display_path(path));
             self.report.error(Code::Reference, at, message);
         }
-        let services = services?;
+        let services = Rc::new(services?);
         self.extended.insert(path.to_owned(), services.clone());
         Some(services)
     }

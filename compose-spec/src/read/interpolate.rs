@@ -78,6 +78,9 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     fn replace(&mut self, text: &str, span: Span, place: &AttributePath<'_>) -> Option<String> {
+        if self.uses.bytes > limits::INTERPOLATED_TOTAL {
+            return None;
+        }
         let mut lookup = Recorder {
             environment: self.environment,
             uses: self.uses,
@@ -92,7 +95,8 @@ impl Context<'_> {
             let message = format!("variable `{name}` is not set; using an empty string");
             let finding =
                 Diagnostic::warning(Code::Interpolation, part(span, text, &range), message);
-            self.report.add(match self.environment.similar(&name) {
+            let similar = (!self.report.is_full()).then(|| self.environment.similar(&name));
+            self.report.add(match similar.flatten() {
                 Some((near, origin)) => finding
                     .related(origin, "this similar variable is set")
                     .hint(format!("did you mean `{near}`?")),

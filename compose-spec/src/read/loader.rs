@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use crate::diagnostic::report::Report;
 use crate::diagnostic::source::{FileId, Sources, Span};
@@ -34,13 +35,15 @@ pub(crate) struct Loader<'a> {
     /// For extended and included files: the location of the reference, and its label.
     pub(crate) included_from: BTreeMap<FileId, (Span, &'static str)>,
     /// Services of extended files, each read once.
-    pub(crate) extended: BTreeMap<PathBuf, Map>,
+    pub(crate) extended: BTreeMap<PathBuf, Rc<Map>>,
     /// Services that extend each other in a cycle that was reported.
     pub(crate) cycles: BTreeSet<(PathBuf, String)>,
     /// See `Project::relative_sources`.
     pub(crate) relative_sources: BTreeSet<String>,
     bytes: usize,
     reads: usize,
+    /// See [`limits::EXPANDED_BYTES`].
+    expanded: usize,
 }
 
 impl<'a> Loader<'a> {
@@ -58,6 +61,7 @@ impl<'a> Loader<'a> {
             relative_sources: BTreeSet::new(),
             bytes: 0,
             reads: 0,
+            expanded: 0,
         }
     }
 
@@ -111,6 +115,20 @@ impl<'a> Loader<'a> {
         decode(bytes)
     }
 
+    /// Counts bytes that the project gains at a place. Reports the first excess, and returns `None` from then on.
+    pub(crate) fn spend(&mut self, bytes: impl FnOnce() -> usize, at: Span) -> Option<()> {
+        let is_within = |loader: &Self| loader.expanded <= limits::EXPANDED_BYTES;
+        is_within(self).then(|| self.expanded += bytes())?;
+        if !is_within(self) {
+            let limit = limits::EXPANDED_BYTES >> 20;
+            let message = format!("the project expands to more than {limit} MiB");
+            let hint = "each use of an alias, `extends`, `include` or `env_file` counts as a copy";
+            self.report
+                .add(Diagnostic::error(Code::Limit, at, message).hint(hint));
+        }
+        is_within(self).then_some(())
+    }
+
     /// Returns a path for messages: relative to the working directory if it is below.
     pub(crate) fn display_path(&self, path: &Path) -> String {
         if path.as_os_str() == "-" {
@@ -145,6 +163,7 @@ impl<'a> Loader<'a> {
         let documents = yaml::parse(self.sources.text(file), file, &mut self.report)?;
         let mut kept = Vec::with_capacity(documents.len());
         for document in documents {
+            self.spend(|| document.weight(), document.span)?;
             match document.value {
                 Value::Map(_) => kept.push(document),
                 _ => {

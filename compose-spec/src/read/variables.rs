@@ -47,22 +47,12 @@ impl Loader<'_> {
         let mut folded = Map::new();
         let own = service.get("environment").cloned();
         for file in files.as_seq().unwrap_or_default() {
-            for assignment in self
-                .read_env_file(file, own.as_ref(), &folded)
-                .unwrap_or_default()
+            let found = self.read_env_file(file, own.as_ref(), &folded);
+            if self
+                .fold(&mut folded, found.unwrap_or_default(), file.span)
+                .is_none()
             {
-                let value = match assignment.value {
-                    Some(value) => Value::String(value),
-                    None => continue,
-                };
-                let node = Node::new(value, assignment.span);
-                folded.insert(
-                    assignment.name,
-                    Entry {
-                        key: assignment.span,
-                        node,
-                    },
-                );
+                break;
             }
         }
         let Some(map) = service.as_map_mut() else {
@@ -85,6 +75,27 @@ impl Loader<'_> {
         }
     }
 
+    /// Adds the values of the file that is named at `at`. Later ones take precedence.
+    fn fold(&mut self, folded: &mut Map, found: Vec<Assignment>, at: Span) -> Option<()> {
+        let entries = found
+            .into_iter()
+            .filter_map(|Assignment { name, value, span }| {
+                Some((
+                    name.into(),
+                    Entry {
+                        key: span,
+                        node: Node::text(value?, span),
+                    },
+                ))
+            });
+        let new = Node::new(Value::Map(Map::from_pairs(entries.collect())), at);
+        self.spend(|| new.weight(), at)?;
+        if let Value::Map(new) = new.value {
+            folded.merge(new, |_, _, new| new);
+        }
+        Some(())
+    }
+
     /// Returns the variables of one `env_file` entry.
     fn read_env_file(
         &mut self,
@@ -94,6 +105,11 @@ impl Loader<'_> {
     ) -> Option<Vec<Assignment>> {
         let path = entry.get("path")?;
         let span = path.span;
+        // The variables of the earlier files are copied for each file.
+        self.spend(
+            || folded.iter().map(|(_, entry)| entry.node.weight()).sum(),
+            span,
+        )?;
         let text = path.as_str()?.to_owned();
         let path = Path::new(&text);
         let path = crate::read::paths::absolute(&self.request.working_dir, path);
@@ -151,21 +167,12 @@ impl Loader<'_> {
             let path = crate::read::paths::absolute(&self.request.working_dir, Path::new(text));
             // Labels do not use variables of the environment.
             let none = Environment::default();
-            for assignment in self
-                .environment_file(&path, &none, &none, Some(file.span))
-                .unwrap_or_default()
+            let found = self.environment_file(&path, &none, &none, Some(file.span));
+            if self
+                .fold(&mut folded, found.unwrap_or_default(), file.span)
+                .is_none()
             {
-                let Some(value) = assignment.value else {
-                    continue;
-                };
-                let node = Node::text(value, assignment.span);
-                folded.insert(
-                    assignment.name,
-                    Entry {
-                        key: assignment.span,
-                        node,
-                    },
-                );
+                break;
             }
         }
         if let Some(own) = service.take("labels")
@@ -192,8 +199,10 @@ fn with_inherited_values(
     outside: &Environment,
     earlier: &Environment,
 ) -> Vec<Assignment> {
-    for assignment in &mut found {
-        if assignment.value.is_none() {
+    // Only the last line of a name counts, and each other one would copy the value.
+    let mut seen = std::collections::BTreeSet::new();
+    for assignment in found.iter_mut().rev() {
+        if assignment.value.is_none() && seen.insert(assignment.name.clone()) {
             let value = outside
                 .get(&assignment.name)
                 .or_else(|| earlier.get(&assignment.name));

@@ -1,5 +1,6 @@
 //! YAML: from text to a tree in which every value knows its line and column, and back to text.
 
+mod anchors;
 pub(crate) mod document;
 mod indent;
 mod map;

@@ -66,6 +66,21 @@ impl Node {
         Self::new(Value::Map(Map::new()), span)
     }
 
+    /// Returns about how many bytes a copy takes.
+    pub(crate) fn weight(&self) -> usize {
+        const OF_EACH_VALUE: usize = 32;
+        OF_EACH_VALUE
+            + match &self.value {
+                Value::String(text) => text.len(),
+                Value::Seq(items) => items.iter().map(Self::weight).sum(),
+                Value::Map(map) => map
+                    .iter()
+                    .map(|(key, entry)| key.len() + entry.node.weight())
+                    .sum(),
+                _ => 0,
+            }
+    }
+
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
     }

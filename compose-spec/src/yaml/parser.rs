@@ -2,7 +2,6 @@
 //! number of values that aliases can expand to.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag as YamlTag};
 
@@ -10,6 +9,7 @@ use crate::diagnostic::report::Report;
 use crate::diagnostic::source::{FileId, Span};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::limits;
+use crate::yaml::anchors::Anchors;
 use crate::yaml::indent::{BadIndent, Indents};
 use crate::yaml::node::{Entry, Key, Map, Node, Tag, Value};
 use crate::yaml::scalar::{OpenEnd, resolve_plain, resolve_tagged};
@@ -53,16 +53,9 @@ struct Builder<'a> {
     findings: Vec<Diagnostic>,
     /// The location of an indentation error.
     failed_at: Option<BadIndent>,
-    /// Nodes by anchor, with the number of nodes that each expands to.
-    anchors: BTreeMap<usize, (Node, usize)>,
+    anchors: Anchors,
     /// Number of nodes so far.
     nodes: usize,
-    /// Number of nodes that aliases expanded to.
-    aliased: usize,
-    /// Number of these nodes that are inside an anchor, and can be multiplied by further aliases.
-    aliased_again: usize,
-    /// Number of open lists and mappings that have an anchor.
-    open_anchors: usize,
     /// The key whose value is being parsed. Shown with syntax errors.
     last_key: Option<Span>,
     open_end: Option<OpenEnd<'a>>,
@@ -75,11 +68,8 @@ impl<'a> Builder<'a> {
             indents,
             findings: Vec::new(),
             failed_at: None,
-            anchors: BTreeMap::new(),
+            anchors: Anchors::default(),
             nodes: 0,
-            aliased: 0,
-            aliased_again: 0,
-            open_anchors: 0,
             last_key: None,
             open_end,
         }
@@ -97,6 +87,10 @@ impl<'a> Builder<'a> {
                     | Event::Nothing,
                     _,
                 ) => {}
+                (_, span) if documents.len() == limits::MERGED => {
+                    let message = format!("the file has more than {} documents", limits::MERGED);
+                    return Err(Diagnostic::error(Code::Limit, self.span(span), message));
+                }
                 (event, span) => documents.push(self.node(event, span, events, 0)?),
             }
         }
@@ -149,15 +143,15 @@ impl<'a> Builder<'a> {
                 )
             }
             Event::SequenceStart(anchor, tag) => {
-                self.open_anchors += usize::from(anchor > 0);
+                self.anchors.open += usize::from(anchor > 0);
                 let value = self.sequence(events, depth)?;
-                self.open_anchors -= usize::from(anchor > 0);
+                self.anchors.open -= usize::from(anchor > 0);
                 (anchor, compose_tag(tag.as_ref()), value)
             }
             Event::MappingStart(anchor, tag) => {
-                self.open_anchors += usize::from(anchor > 0);
+                self.anchors.open += usize::from(anchor > 0);
                 let value = self.mapping(events, depth)?;
-                self.open_anchors -= usize::from(anchor > 0);
+                self.anchors.open -= usize::from(anchor > 0);
                 (anchor, compose_tag(tag.as_ref()), value)
             }
             Event::Alias(anchor) => return self.alias(anchor, place),
@@ -170,7 +164,7 @@ impl<'a> Builder<'a> {
         };
         if anchor > 0 {
             self.anchors
-                .insert(anchor, (node.clone(), self.nodes - before + 1));
+                .define(anchor, &node, self.nodes - before + 1)?;
         }
         Ok(node)
     }
@@ -293,6 +287,12 @@ impl<'a> Builder<'a> {
             Value::Seq(items) => items,
             _ => vec![node],
         };
+        if sources.len() > limits::MERGED {
+            let message = format!("`<<` takes at most {} mappings", limits::MERGED);
+            return self
+                .findings
+                .push(Diagnostic::error(Code::Limit, key, message));
+        }
         for source in sources {
             if let Value::Map(entries) = source.value {
                 map.merge(entries, |_, own, merged| {
@@ -322,30 +322,7 @@ impl<'a> Builder<'a> {
     }
 
     fn alias(&mut self, anchor: usize, span: Span) -> Result<Node, Diagnostic> {
-        let Some((node, size)) = self.anchors.get(&anchor) else {
-            return Err(Diagnostic::error(
-                Code::Yaml,
-                span,
-                "an alias refers to a value that contains it",
-            ));
-        };
-        let size = *size;
-        self.aliased += size;
-        if self.aliased > limits::ALIASED {
-            let message = format!("aliases expand to more than {} values", limits::ALIASED);
-            return Err(Diagnostic::error(Code::Limit, span, message));
-        }
-        if self.open_anchors > 0 {
-            self.aliased_again += size;
-        }
-        if self.aliased_again > limits::ALIASED_AGAIN {
-            let message = format!(
-                "aliases inside anchors expand to more than {} values",
-                limits::ALIASED_AGAIN
-            );
-            return Err(Diagnostic::error(Code::Limit, span, message));
-        }
-        let node = node.clone();
+        let (node, size) = self.anchors.expand(anchor, span)?;
         self.count(size, span)?;
         Ok(node)
     }

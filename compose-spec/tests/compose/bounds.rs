@@ -218,3 +218,70 @@ fn cycles_and_long_chains_are_refused() {
     );
     check("include", "include: [compose.yaml]\n", "cycle in `include`");
 }
+
+#[test]
+fn copies_of_long_text_count_in_bytes() {
+    let long = "x".repeat(200_000);
+    let aliases = vec!["*t"; 20_000].join(",");
+    check(
+        "aliases",
+        &format!("x-a: &t {long}\nx-b: [{aliases}]"),
+        "expand to more than 48 MiB",
+    );
+    let anchors = format!(
+        "x-a: {}{}{}",
+        "&a [".repeat(90),
+        long.repeat(40),
+        "]".repeat(90)
+    );
+    check("anchors", &anchors, "expand to more than 48 MiB");
+    let users = |attribute: &str| {
+        let each = (0..5_000).map(|index| format!("  s{index}: {{image: a, {attribute}}}\n"));
+        format!("services:\n{}", String::from_iter(each))
+    };
+    let base = format!("  base: {{labels: {{a: {long}}}}}\n");
+    check(
+        "extends",
+        &(users("extends: base") + &base),
+        "expands to more than 48 MiB",
+    );
+    let variables = format!(
+        "A={long}\n{}",
+        String::from_iter((0..4).map(|n| format!("B{n}=$A\n")))
+    );
+    let files = [
+        ("compose.yaml", &*users("env_file: a.env")),
+        ("a.env", &variables),
+    ];
+    check_files("env-files", &files, "expands to more than 48 MiB");
+}
+
+#[test]
+fn merges_take_no_quadratic_time() {
+    let files = [
+        (
+            "compose.yaml",
+            "services: {web: {image: a, env_file: a.env}}",
+        ),
+        ("a.env", &"a=\n".repeat(4_000_000)),
+    ];
+    check_files("lines", &files, "more than 500000 variables");
+    let each = |line: fn(u32) -> String| String::from_iter((0..200_000).rev().map(line));
+    let sources = each(|index| format!("{{k{index}: 1}},"));
+    check(
+        "merge",
+        &format!("x-a: {{<<: [{sources}]}}"),
+        "at most 100 mappings",
+    );
+    check(
+        "documents",
+        &each(|index| format!("---\nx-{index}: 1\n")),
+        "more than 100 documents",
+    );
+    let compose = "services: {web: {image: a, env_file: a.env, depends_on: [db]}}";
+    let files = [
+        ("compose.yaml", compose),
+        ("a.env", &each(|index| format!("V{index}=1\n"))),
+    ];
+    check_files("many-variables", &files, "`db`, which is not defined");
+}
