@@ -119,6 +119,13 @@ pub(crate) const SQUASHFS_RATIO: u64 = 250;
 pub(crate) const SQUASHFS_RATIO_FROM: u64 = 256 << 20;
 /// The bytes of small files that stay in memory while a squashfs is read.
 pub(crate) const SQUASHFS_CACHE_BYTES: usize = 128 << 20;
+/// How many times larger than a squashfs its tree of files may be in memory, within [`SQUASHFS_TREE_BYTES`].
+pub(crate) const SQUASHFS_TREE_RATIO: usize = 8;
+pub(crate) const SQUASHFS_TREE_BYTES: std::ops::RangeInclusive<usize> = 64 << 20..=1 << 30;
+/// Levels of directories in a squashfs or a bundle, as in a layer.
+pub(crate) const PATH_DEPTH: usize = 255;
+/// The sum of the levels of all paths in a bundle.
+pub(crate) const BUNDLE_LEVELS: usize = 10 * SENT_FILES;
 /// The descriptors of a SIF.
 pub(crate) const SIF_DESCRIPTORS: u64 = 4096;
 /// The bytes of a file that describes an image or a bundle.

@@ -50,7 +50,9 @@ fn each_compression_gives_the_same_files_and_bad_files_give_errors() {
     machine
         .shell("truncate -s 1G root/zeros && mksquashfs root bomb -quiet")
         .ok();
+    machine.shell("rm root/zeros; mkdir -p root/$(printf 'd/%.0s' $(seq 300)); mksquashfs root deep -quiet").ok();
     for (file, message) in [
+        ("deep", "more than 255 levels"),
         ("short", "truncated"),
         ("damaged", "damaged"),
         ("bomb", "exceed 256.0 MiB"),

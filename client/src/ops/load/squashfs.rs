@@ -1,5 +1,8 @@
 //! Turns a squashfs into an image archive with one layer. It is unpacked, because only root could mount it.
 
+mod tree;
+
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, Write};
@@ -9,8 +12,8 @@ use std::path::Path;
 use backhand::compression::{CompressionAction, Compressor, DefaultCompressor};
 use backhand::kind::Kind;
 use backhand::{
-    BackhandError, FilesystemCompressor, FilesystemReader, InnerNode, Node, SquashfsFileReader,
-    SuperBlock,
+    BackhandError, FilesystemCompressor, FilesystemReader, InnerNode, Node, Squashfs,
+    SquashfsFileReader, SuperBlock,
 };
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -20,10 +23,16 @@ use super::launch;
 use crate::bundle::{Content, append};
 use crate::limits::{
     DESCRIPTION_BYTES, SQUASHFS_BYTES, SQUASHFS_CACHE_BYTES, SQUASHFS_RATIO, SQUASHFS_RATIO_FROM,
+    SQUASHFS_TREE_BYTES, SQUASHFS_TREE_RATIO,
 };
 
 /// The largest block that the format allows.
 const BLOCK_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// The bytes that may still be inflated, while the tables of a squashfs are read. The reader gives its decoder no context.
+    static TABLE_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
+}
 
 /// A squashfs in a file, and what the rest of the file says about it.
 #[derive(Default)]
@@ -105,12 +114,20 @@ impl Source {
             return Err(io::Error::other("the file is truncated"));
         }
         file.seek(io::SeekFrom::Start(self.offset))?;
-        FilesystemReader::from_reader_with_offset_and_kind(
-            BufReader::new(file),
-            self.offset,
-            Kind::new_v4(&Decoders),
-        )
-        .map_err(damaged)
+        let limit = (u64::from_le_bytes(used) as usize).saturating_mul(SQUASHFS_TREE_RATIO);
+        let limit = limit.clamp(*SQUASHFS_TREE_BYTES.start(), *SQUASHFS_TREE_BYTES.end());
+        // An inode is several times larger in memory than in its table.
+        TABLE_BYTES.set(Some(limit / 4));
+        let (file, kind) = (BufReader::new(file), Kind::new_v4(&Decoders));
+        let image = Squashfs::from_reader_with_offset_and_kind(file, self.offset, kind);
+        if TABLE_BYTES.take() == Some(0) {
+            return Err(io::Error::other(
+                "its tables are too large for a file of its size",
+            ));
+        }
+        let image = image.map_err(damaged)?;
+        tree::check(&image, limit)?;
+        image.into_filesystem_reader().map_err(damaged)
     }
 
     fn config_of(
@@ -265,14 +282,8 @@ impl Write for Hashed<'_> {
 /// The reader's own decoders need a C library, the GPL, or another back end for all uses of gzip.
 struct Decoders;
 
-impl CompressionAction for Decoders {
-    type Error = BackhandError;
-    type Compressor = Compressor;
-    type FilesystemCompressor = FilesystemCompressor;
-    type SuperBlock = SuperBlock;
-
-    fn decompress(
-        &self,
+impl Decoders {
+    fn inflate(
         bytes: &[u8],
         out: &mut Vec<u8>,
         compressor: Compressor,
@@ -294,6 +305,28 @@ impl CompressionAction for Decoders {
             .read_to_end(out)
             .map(drop)
             .map_err(|_| BackhandError::CorruptedOrInvalidSquashfs)
+    }
+}
+
+impl CompressionAction for Decoders {
+    type Error = BackhandError;
+    type Compressor = Compressor;
+    type FilesystemCompressor = FilesystemCompressor;
+    type SuperBlock = SuperBlock;
+
+    fn decompress(
+        &self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        compressor: Compressor,
+    ) -> Result<(), BackhandError> {
+        let before = out.len();
+        Self::inflate(bytes, out, compressor)?;
+        let left = (TABLE_BYTES.get()).map(|left| left.saturating_sub(out.len() - before));
+        TABLE_BYTES.set(left);
+        (left != Some(0))
+            .then_some(())
+            .ok_or(BackhandError::CorruptedOrInvalidSquashfs)
     }
 
     fn compress(

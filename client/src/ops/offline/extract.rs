@@ -13,7 +13,7 @@ use super::{CHECKED_FROM, CHECKSUM, FILES, INDEX, Index, Shown, VERSION};
 use crate::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::read_at_most;
-use crate::limits::DESCRIPTION_BYTES;
+use crate::limits::{BUNDLE_LEVELS, DESCRIPTION_BYTES, PATH_DEPTH};
 use crate::progress::{Board, Status};
 use crate::remote::files;
 use crate::report::Report;
@@ -124,11 +124,33 @@ fn unpack(mut file: &File, partial: &Path) -> io::Result<(Index, u64)> {
     }
     let files = next(&mut entries, FILES)?;
     let end = files.raw_file_position() + files.size().next_multiple_of(512);
+    let (start, size) = (files.raw_file_position(), files.size());
+    check_paths(files)?;
     let _ = fs::remove_dir_all(partial);
     fs::create_dir_all(partial)?;
+    file.seek(io::SeekFrom::Start(start))?;
     // It creates nothing outside the directory, no devices, and no set-id bits.
-    tar::Archive::new(files).unpack(partial)?;
+    tar::Archive::new(file.take(size)).unpack(partial)?;
     Ok((serde_json::from_value(index)?, end))
+}
+
+/// Refuses what would cost far more than its bytes: deep paths, whose levels are each resolved from the top, and sparse files.
+fn check_paths(files: impl Read) -> io::Result<()> {
+    let mut levels = 0;
+    for entry in tar::Archive::new(files).entries()? {
+        let entry = entry?;
+        let depth = entry.path()?.components().count();
+        levels += depth;
+        if depth > PATH_DEPTH
+            || levels > BUNDLE_LEVELS
+            || entry.header().entry_type().is_gnu_sparse()
+        {
+            return Err(io::Error::other(format!(
+                "it has a sparse file, too many files, or more than {PATH_DEPTH} levels of directories"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the paths to move. A directory that is new moves as a whole.
@@ -176,4 +198,24 @@ fn identity(path: &Path, found: &Metadata) -> io::Result<(Option<PathBuf>, Vec<u
         io::copy(&mut File::open(path)?, &mut hash)?;
     }
     Ok((path.read_link().ok(), hash.finalize().to_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deep_paths_are_refused_before_anything_is_unpacked() {
+        for (depth, is_allowed) in [(PATH_DEPTH, true), (PATH_DEPTH + 1, false)] {
+            let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+            header.set_size(0);
+            archive
+                .append_data(&mut header, vec!["d"; depth].join("/"), io::empty())
+                .unwrap();
+            assert_eq!(
+                check_paths(&*archive.into_inner().unwrap()).is_ok(),
+                is_allowed
+            );
+        }
+    }
 }
