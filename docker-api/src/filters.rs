@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use cluster::Timestamp;
-use regex::{Regex, RegexBuilder};
+use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 
 use crate::error::{Error, Result};
-use crate::limits::PATTERN_BYTES;
+use crate::limits::{FILTER_VALUES, PATTERN_LENGTH, PATTERNS_BYTES};
 
 #[derive(Debug, Default)]
 pub(crate) struct Filters(BTreeMap<String, Vec<String>>);
@@ -23,12 +23,21 @@ impl Filters {
     pub(crate) fn parse(text: &str, known: &[&str]) -> Result<Self> {
         let parsed: Option<BTreeMap<String, Values>> =
             serde_json::from_str(text).map_err(|_| Error::invalid("invalid filter"))?;
-        let filter = |(name, values): (String, Values)| match values {
-            _ if !known.contains(&name.as_str()) => {
+        let filter = |(name, values): (String, Values)| {
+            let values = match values {
+                Values::Set(set) => set.into_keys().collect(),
+                Values::List(list) => list,
+            };
+            let is_long = |value: &String| name == "name" && value.len() > PATTERN_LENGTH;
+            if !known.contains(&name.as_str()) {
                 Err(Error::invalid(format!("invalid filter '{name}'")))
+            } else if values.len() > FILTER_VALUES || values.iter().any(is_long) {
+                Err(Error::invalid(format!(
+                    "invalid filter '{name}': the limits are {FILTER_VALUES} values, and {PATTERN_LENGTH} bytes for a name"
+                )))
+            } else {
+                Ok((name, values))
             }
-            Values::Set(set) => Ok((name, set.into_keys().collect())),
-            Values::List(list) => Ok((name, list)),
         };
         parsed
             .into_iter()
@@ -83,9 +92,13 @@ impl Filters {
 
     /// Returns a test for a filter whose values are regular expressions. An invalid one matches nothing.
     pub(crate) fn pattern(&self, name: &str) -> impl Fn(&str) -> bool + use<> {
+        let share = PATTERNS_BYTES / self.values(name).len().max(16);
         let compile = |text: &String| {
+            // As in Docker, `\w` means only ASCII. It is far smaller then.
             RegexBuilder::new(text)
-                .size_limit(PATTERN_BYTES)
+                .unicode(false)
+                .size_limit(share)
+                .dfa_size_limit(share)
                 .build()
                 .ok()
         };
@@ -95,7 +108,7 @@ impl Filters {
                 || patterns
                     .iter()
                     .flatten()
-                    .any(|pattern| pattern.is_match(text))
+                    .any(|pattern| pattern.is_match(text.as_bytes()))
         }
     }
 
@@ -183,6 +196,24 @@ mod tests {
             Filters::parse(r#"{"x": []}"#, &[]).unwrap_err().message,
             "invalid filter 'x'"
         );
+    }
+
+    #[test]
+    fn patterns_have_limits() {
+        let parse = |values: Vec<String>| {
+            Filters::parse(&serde_json::json!({"name": values}).to_string(), &["name"])
+        };
+        let many = |count| {
+            parse(
+                (0..count)
+                    .map(|number| format!(r"^\w{{4}}-{number}$"))
+                    .collect(),
+            )
+        };
+        let matches = many(FILTER_VALUES).unwrap().pattern("name");
+        assert!(matches("shop-17") && !matches("shops-17"));
+        assert!(many(FILTER_VALUES + 1).is_err());
+        assert!(parse(vec!["a".repeat(PATTERN_LENGTH + 1)]).is_err());
     }
 
     #[test]

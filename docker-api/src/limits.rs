@@ -15,8 +15,12 @@ pub(crate) const HEAD_BYTES: usize = 128 << 10;
 pub(crate) const JSON_BYTES: usize = 1 << 20;
 /// Bytes of a build context or a root file system, as it is sent.
 pub(crate) const CONTEXT_BYTES: u64 = 32 << 30;
-/// Bytes of a compiled pattern in a filter.
-pub(crate) const PATTERN_BYTES: usize = 256 << 10;
+/// Values of one filter.
+pub(crate) const FILTER_VALUES: usize = 1_000;
+/// Bytes of a pattern in a filter.
+pub(crate) const PATTERN_LENGTH: usize = 512;
+/// Bytes of all compiled patterns of a filter.
+pub(crate) const PATTERNS_BYTES: usize = 4 << 20;
 /// Characters in the name of a container, network or volume.
 pub(crate) const NAME_LENGTH: usize = 200;
 /// Past events that are kept. A reader that falls further behind is disconnected.
