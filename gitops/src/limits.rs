@@ -37,6 +37,12 @@ pub(crate) const QUIET_WAIT: Duration = Duration::from_secs(20);
 pub(crate) const HASHED_FILE_BYTES: u64 = 256 << 10;
 /// Files and directories of a followed directory.
 pub(crate) const DIRECTORY_ENTRIES: usize = 100_000;
+/// Files and directories of a commit.
+pub(crate) const COMMIT_ENTRIES: usize = 250_000;
+/// Levels of directories in a commit.
+pub(crate) const PATH_DEPTH: usize = 100;
+/// The numbers of commits that are fetched, one after the other, to find the last accepted commit before a signed one.
+pub(crate) const HISTORY_DEPTHS: [u32; 3] = [2, 64, 10_000];
 /// Symbolic links that are followed for one path.
 pub(crate) const MAX_LINKS: usize = 16;
 /// Bytes of a symbolic link's target.

@@ -94,13 +94,23 @@ impl Fetcher {
             }
             old => self.fetch(access, url, &target, old.as_ref()).await?,
         };
-        if let Some(digest) = &settings.credentials.signers {
-            let signers = self
+        if let (Some(digest), Store::Repository(copy)) = (&settings.credentials.signers, &store) {
+            let failed = |status: tonic::Status| CheckError::new(status.message());
+            let signers = self.sources.blob(digest).await.map_err(failed)?;
+            signers::check(copy, (settings, &target), &commit, &signers).await?;
+            let source = name.to_owned();
+            let read = self
                 .sources
-                .blob(digest)
-                .await
-                .map_err(|status| CheckError::new(status.message()))?;
-            signers::check(&store, &target, &commit, &signers).await?;
+                .read(move |state| state.sources.get(&source)?.commit.clone());
+            let read = read.await.map_err(failed)?;
+            if let Some(last) = kept
+                .newest
+                .as_ref()
+                .map(|old| &old.commit)
+                .or(read.as_ref())
+            {
+                signers::check_order((copy, access), settings, &target, (last, &commit)).await?;
+            }
         }
         Ok(Snapshot {
             commit,

@@ -8,6 +8,7 @@ use semver::{Version, VersionReq};
 use super::error::CheckError;
 
 const BRANCHES: &str = "refs/heads/";
+pub(super) const SEMVER: &str = "semver:";
 pub(super) const TAGS: &str = "refs/tags/";
 
 /// A commit on the server.
@@ -65,7 +66,7 @@ pub(super) fn select(listing: &str, wanted: Option<&str>) -> Result<Target, Chec
             commit,
         });
     }
-    if let Some(range) = wanted.strip_prefix("semver:") {
+    if let Some(range) = wanted.strip_prefix(SEMVER) {
         let tag = highest(range, names(TAGS))?.and_then(|tag| find(&format!("{TAGS}{tag}")));
         return tag.ok_or_else(|| CheckError::new(format!("no tag matches `{range}`")));
     }
@@ -90,7 +91,7 @@ fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the tag with the highest version in a range. Tags may begin with `v`, and may lack the last number.
+/// Returns the tag with the highest version in a range.
 fn highest<'a>(
     range: &str,
     tags: impl Iterator<Item = &'a str>,
@@ -99,12 +100,15 @@ fn highest<'a>(
         CheckError::new(format!("`{range}` is not a range of versions: {error}"))
             .hint("write it like `semver:>=1.2, <2`")
     })?;
-    let versions = tags.filter_map(|tag| {
-        let text = tag.strip_prefix('v').unwrap_or(tag);
-        let version = Version::parse(text).or_else(|_| Version::parse(&format!("{text}.0")));
-        Some((version.ok().filter(|version| range.matches(version))?, tag))
-    });
+    let versions =
+        tags.filter_map(|tag| Some((version_of(tag).filter(|own| range.matches(own))?, tag)));
     Ok(versions.max().map(|(_, tag)| tag))
+}
+
+/// Returns the version in the name of a tag. It may begin with `v`, and may lack the last number.
+pub(super) fn version_of(tag: &str) -> Option<Version> {
+    let text = tag.strip_prefix('v').unwrap_or(tag);
+    (Version::parse(text).or_else(|_| Version::parse(&format!("{text}.0")))).ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The local copy of a repository. It has no history, and only grows, so a fetched commit stays readable. A copy that is
+//! The local copy of a repository. It has only the history that signatures need, and only grows, so a fetched commit stays readable. A copy that is
 //! too large or damaged is replaced by a new one, and removed with its last snapshot.
 
 use std::ffi::OsStr;
@@ -16,7 +16,7 @@ use super::error::CheckError;
 use super::program::{git, printable};
 use super::refs::Target;
 use crate::files::{Consumer, Contents, Entry, Kind, Tree};
-use crate::limits::{COPY_SLACK_BYTES, FETCH_TIMEOUT};
+use crate::limits::{COMMIT_ENTRIES, COPY_SLACK_BYTES, FETCH_TIMEOUT, HISTORY_DEPTHS, PATH_DEPTH};
 use crate::snapshot::temporary_directory;
 
 /// The ref of the last fetched commit. With it, the server sends only the files that have changed.
@@ -118,6 +118,31 @@ impl Repository {
         })
     }
 
+    /// Fetches more and more history of some refs or commits, until a command of `git` succeeds. Returns whether it has.
+    pub(super) async fn ask_history(
+        &self,
+        access: &Access,
+        url: &str,
+        tips: &[&str],
+        question: &[&str],
+    ) -> bool {
+        for depth in HISTORY_DEPTHS {
+            for tip in tips {
+                let depth = format!("--depth={depth}");
+                // Without this part of the history, the answer is no.
+                let _ = (self.run(
+                    access,
+                    &["fetch", "-q", &depth, "--no-tags", "--", url, tip],
+                ))
+                .await;
+            }
+            if self.run(access, question).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
     async fn run(&self, access: &Access, args: &[&str]) -> Result<String, CheckError> {
         access.run(self.directory.path(), args, FETCH_TIMEOUT).await
     }
@@ -188,6 +213,14 @@ fn parse_tree(listing: impl BufRead) -> io::Result<Tree> {
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     for line in listing.split(0) {
         let line = line?;
+        // A few objects can repeat their subtrees without end.
+        if tree.len() > COMMIT_ENTRIES
+            || line.iter().filter(|byte| **byte == b'/').count() > PATH_DEPTH
+        {
+            return Err(io::Error::other(format!(
+                "the commit has more than {COMMIT_ENTRIES} files, or more than {PATH_DEPTH} levels of directories"
+            )));
+        }
         hash.update(&line);
         let is_valid = |(path, _): &(&Path, Entry)| {
             let parent = path.parent().and_then(|parent| tree.get(parent));
@@ -287,6 +320,11 @@ mod tests {
         };
         check("040000 tree 1 -\ta|100755 blob 2 7\ta/b\tc\n|", true);
         check("040000 tree 1 -\t..|", false);
+        let wide = (0..=COMMIT_ENTRIES).map(|name| format!("040000 tree 1 -\t{name}|"));
+        check(&String::from_iter(wide), false);
+        let deep = (1..PATH_DEPTH + 3)
+            .map(|depth| format!("040000 tree 1 -\t{}|", vec!["d"; depth].join("/")));
+        check(&String::from_iter(deep), false);
         check("100644 blob 1 1\t/etc/passwd|", false);
         check("120000 blob 1 1\ta|100644 blob 2 1\ta/b|", false);
         check("040000 tree 1 -\ta|120000 blob 2 1\ta|", false);

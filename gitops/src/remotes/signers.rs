@@ -1,15 +1,16 @@
-//! Checks the ssh signature of a fetched commit, or of the tag that leads to it.
+//! Checks the ssh signature of a fetched commit, or of the tag that leads to it, and its place in the history.
 
 use std::path::Path;
 
-use cluster::{Commit, short_commit};
+use cluster::{Commit, SourceSettings, short_commit};
+use semver::VersionReq;
 
+use super::access::Access;
 use super::error::{CheckError, SET};
 use super::program::{self, git, printable};
-use super::refs::{TAGS, Target};
-use super::repository::NEWEST;
+use super::refs::{SEMVER, TAGS, Target, version_of};
+use super::repository::{NEWEST, Repository};
 use crate::limits::FETCH_TIMEOUT;
-use crate::snapshot::Store;
 
 /// Only keys for ssh count. The others would be looked up in the key rings of the engine's user.
 const SETTINGS: [&str; 8] = [
@@ -23,16 +24,68 @@ const SETTINGS: [&str; 8] = [
     "gpg.minTrustLevel=fully",
 ];
 
-/// Fails unless one of the signers has signed the commit or its tag.
-pub(super) async fn check(
-    store: &Store,
+/// Fails unless a commit comes after the last one that was accepted. A signature stays valid for ever, and names neither a
+/// branch nor a repository.
+pub(super) async fn check_order(
+    (copy, access): (&Repository, &Access),
+    settings: &SourceSettings,
     target: &Target,
+    (last, commit): (&Commit, &Commit),
+) -> Result<(), CheckError> {
+    let wanted = settings.reference.as_deref();
+    let versions = wanted
+        .and_then(|wanted| wanted.strip_prefix(SEMVER))
+        .map(|range| {
+            let old = version_of(&last.reference);
+            let old =
+                old.filter(|old| VersionReq::parse(range).is_ok_and(|range| range.matches(old)));
+            (old, version_of(&commit.reference))
+        });
+    // Only a command on a manager changes `--ref`.
+    let has_other_ref = match &versions {
+        Some((old, _)) => old.is_none(),
+        None => wanted.is_some() && last.reference != commit.reference,
+    };
+    if has_other_ref || last.id == commit.id {
+        return Ok(());
+    }
+    let (old, new) = (last.id.as_str(), commit.id.as_str());
+    let is_newer = match versions {
+        Some((old, new)) if new < old => false,
+        // Releases can be on branches of their own.
+        Some((old_version, new_version)) if new_version > old_version => {
+            let question = ["merge-base", old, new];
+            copy.ask_history(access, &settings.url, &[&target.name, old], &question)
+                .await
+        }
+        _ => {
+            let question = ["merge-base", "--is-ancestor", old, new];
+            copy.ask_history(access, &settings.url, &[&target.name], &question)
+                .await
+        }
+    };
+    let message = format!(
+        "commit {} is signed, but does not follow the last commit {}",
+        short_commit(new),
+        short_commit(old)
+    );
+    let back = wanted.unwrap_or(&commit.reference);
+    // A source may sign only its tags.
+    let is_tag = target.name.starts_with(TAGS) && back != commit.reference;
+    let pin = if is_tag { &commit.reference } else { new };
+    let hint = format!("to accept it, run `{SET} --ref '{pin}'`, and then `{SET} --ref '{back}'`");
+    is_newer
+        .then_some(())
+        .ok_or(CheckError::new(message).hint(hint))
+}
+
+/// Fails unless one of the signers has signed the commit or its tag. If the name of a tag chooses the commit, only that tag counts.
+pub(super) async fn check(
+    copy: &Repository,
+    (settings, target): (&SourceSettings, &Target),
     commit: &Commit,
     signers: &[u8],
 ) -> Result<(), CheckError> {
-    let Store::Repository(copy) = store else {
-        return Err(CheckError::new("a plain directory has no signatures"));
-    };
     std::fs::write(copy.path().join("signers"), signers)?;
     let mut candidates = vec![(
         "verify-commit",
@@ -50,6 +103,20 @@ pub(super) async fn check(
             0,
             ("verify-tag", NEWEST, format!("tag `{}`", printable(name))),
         );
+    }
+    if settings
+        .reference
+        .iter()
+        .any(|wanted| wanted.starts_with(SEMVER))
+    {
+        candidates.pop();
+        if candidates.is_empty() {
+            let name = printable(target.short_name());
+            return Err(
+                CheckError::new(format!("tag `{name}` has no signature for this name"))
+                    .hint("with `semver:`, sign the tags: `git tag -s`"),
+            );
+        }
     }
     let mut problem = None;
     for (verb, object, subject) in &candidates {

@@ -208,7 +208,7 @@ fn only_what_a_listed_key_has_signed_is_applied() {
     machine
         .run("git sync")
         .exits(1)
-        .says("has no valid ssh signature");
+        .says("has no signature for this name");
     runs("4");
     machine.orc(&["git", "set", "infra", "--signers", ""]).ok();
     runs("3");
