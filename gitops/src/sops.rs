@@ -106,18 +106,25 @@ pub(crate) struct Hidden {
 }
 
 impl Hidden {
-    /// Adds the value of each line, or the whole line if it has no key.
+    /// Adds the value of each line, or the whole line if it has no key. A parser changes the text around escapes, quotes and
+    /// variables, so the pieces between them are added, too.
     pub(crate) fn add(&mut self, path: &Path, plain: &[u8]) {
         self.paths.insert(path.display().to_string());
         for line in String::from_utf8_lossy(plain).lines() {
-            let value = line.split_once(['=', ':']).map_or(line, |(_, value)| value);
-            let value = value
-                .split(" #")
-                .next()
-                .unwrap_or(value)
-                .trim_matches([' ', '\t', '"', '\'', ',']);
-            self.values
-                .extend((!value.is_empty()).then(|| value.to_owned()));
+            let whole = line.split_once(['=', ':']).map_or(line, |(_, value)| value);
+            let value = whole.split(" #").next().unwrap_or(whole);
+            let pieces = whole.split(['\\', '"', '\'', '$', '{', '}']);
+            let after_escapes = whole
+                .split('\\')
+                .skip(1)
+                .filter_map(|rest| rest.get(1..)?.split(['"', '\'', '$', '{', '}']).next());
+            let pieces = pieces
+                .chain(after_escapes)
+                .filter(|piece| piece.len() >= HIDDEN_BYTES);
+            let unescaped = value.replace('\\', "");
+            let all = [value, &unescaped].into_iter().chain(pieces);
+            let all = all.map(|text| text.trim_matches([' ', '\t', '"', '\'', ',']));
+            (self.values).extend(all.filter(|text| !text.is_empty()).map(str::to_owned));
         }
         self.values
             .sort_by_key(|value| std::cmp::Reverse(value.len()));
@@ -171,7 +178,10 @@ mod tests {
             b"A=swordfish\nB=\"two words\" # why\nC=1\nD=swordfish-2\n",
         );
         hidden.add("token".as_ref(), b"open-sesame");
+        hidden.add("a.env".as_ref(), br#"E="gold\"fish\nrainbow # trout""#);
         for (message, expect) in [
+            ("`gold\"fish` is not a size", "`***` is not a size"),
+            ("cannot read rainbow # trout", "cannot read ***"),
             (
                 "compose.yaml:1:9: `swordfish-2` is not a port",
                 "compose.yaml:1:9: `***` is not a port",
