@@ -423,6 +423,26 @@ fn paths(page: &str) -> Vec<&str> {
 }
 
 #[test]
+fn the_tests_that_the_security_page_names_exist() {
+    let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
+    let links = page
+        .split('[')
+        .filter_map(|rest| rest.split_once(".rs)")?.0.split_once("](../"));
+    let links = Vec::from_iter(links);
+    assert!(links.len() > 10, "the links were not found");
+    let missing = links.into_iter().filter(|(name, path)| {
+        let text = fs::read_to_string(root().join(format!("{path}.rs")));
+        !text.is_ok_and(|text| text.contains(&format!("fn {name}(")))
+    });
+    assert_empty(
+        "tests",
+        missing
+            .map(|(name, path)| format!("{path}.rs: {name}"))
+            .collect(),
+    );
+}
+
+#[test]
 fn paths_on_the_architecture_page_exist() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     let paths = paths(&page);

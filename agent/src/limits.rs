@@ -186,3 +186,5 @@ pub(crate) const MAKE_ROOM_MS: u64 = 10 * 60 * 1_000;
 pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
 /// The pause between two checks of the paths to other nodes, while all work.
 pub(crate) const PATH_CHECK_MS: u64 = 2_000;
+/// Bytes of a secret whose lines are masked in the output of checks and hooks.
+pub const MASKED_SECRET_BYTES: usize = 16 << 10;

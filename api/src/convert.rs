@@ -134,6 +134,34 @@ impl WatchUpdate {
         }
     }
 
+    /// Returns the part about the services that a worker has brought, and about its own objects.
+    #[must_use]
+    pub fn brought_by(&self, node: cluster::NodeId) -> Option<Self> {
+        let is_own = |spec: &cluster::ServiceSpec| spec.brought_by() == Some(node);
+        let mut update = self.clone();
+        match &mut update {
+            Self::Stack(view) => {
+                view.services.retain(|_, service| is_own(&service.spec));
+                if view.services.is_empty() {
+                    return Some(Self::StackGone(view.name.clone()));
+                }
+            }
+            Self::Service { view, .. } => _ = view.take_if(|view| !is_own(&view.spec)),
+            Self::Task {
+                view: Some(view), ..
+            } if !is_own(&view.task.spec) => return None,
+            Self::Objects(objects) => objects.retain(|object| match object {
+                Object::Network(_, Some(network)) => network.nodes.contains(&node),
+                Object::Volume(_, Some(volume)) => volume.is_on(node),
+                Object::Node(id, _) => *id == node,
+                Object::Network(..) | Object::Volume(..) => true,
+            }),
+            Self::Task { .. } | Self::StackGone(_) | Self::Synced => {}
+        }
+        update.reduce();
+        Some(update)
+    }
+
     /// Creates the message for this update. `version` is the version of the state.
     #[must_use]
     pub fn to_event(&self, version: Version) -> WatchEvent {

@@ -42,6 +42,8 @@ pub struct Client {
     pub(crate) site: Site,
     /// The `config.json` with the logins for builds, if it is not the user's.
     pub(crate) logins: Option<String>,
+    /// Set if builds are those of a restricted source.
+    pub(crate) restriction: Option<api::node::Restriction>,
 }
 
 impl Client {
@@ -70,6 +72,7 @@ impl Client {
             membership: api::membership_client(channel),
             target: None,
             logins: None,
+            restriction: None,
             site,
         }
     }

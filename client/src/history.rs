@@ -145,19 +145,17 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
             .and_then(|container| container.exit.as_ref());
         view.current && !view.task.is_ready() && exit.is_some_and(|exit| exit.code != 0)
     });
-    let id = failed.next()?.task.id;
+    let failed = &failed.next()?.task;
     let query = Query {
         tail: Some(1),
         ..Query::default()
     };
     let mut lines = Lines::new(client.clone(), query);
-    lines.add_tasks(view, |_, task| task.id == id);
+    lines.add_tasks(view, |_, task| task.id == failed.id);
     let line = lines.next().await.ok()??.line;
-    let text: String = String::from_utf8_lossy(&line)
-        .trim()
-        .chars()
-        .take(REASON_CHARS)
-        .collect();
+    let mut text = String::from_utf8_lossy(&line).into_owned();
+    failed.spec.mask(&mut text, &[]);
+    let text: String = text.trim().chars().take(REASON_CHARS).collect();
     Some(text).filter(|text| !text.is_empty())
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod nodes;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{GetClusterRequest, SetMembershipRequest};
@@ -180,6 +181,17 @@ impl Client {
 
     /// Creates a token that admits `uses` nodes within `ttl`. The cluster gets only the hash of its secret.
     pub async fn add_token(&mut self, role: Role, ttl: Duration, uses: u32) -> Outcome<JoinToken> {
+        self.add_token_with(role, ttl, uses, BTreeMap::new()).await
+    }
+
+    /// Does the same for a token that gives labels to its nodes.
+    pub async fn add_token_with(
+        &mut self,
+        role: Role,
+        ttl: Duration,
+        uses: u32,
+        labels: BTreeMap<String, String>,
+    ) -> Outcome<JoinToken> {
         let doing = "cannot create a token";
         let cluster = self.cluster().await?;
         let authority = hex::decode(&cluster.authority).ok_or_else(|| {
@@ -190,14 +202,23 @@ impl Client {
         let token = JoinToken::generate(role, &authority).doing(|| doing.to_owned())?;
         let now = now_ms();
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let action = MembershipAction::AddToken {
-            id: token.id(),
-            token: Token {
+        let (id, stored) = (
+            token.id(),
+            Token {
                 role,
                 secret_hash: token.secret_hash(),
                 created_at: Timestamp(now),
                 expires_at: Timestamp(now.saturating_add(ttl_ms)),
                 uses,
+            },
+        );
+        // The plain action also works during an upgrade.
+        let action = match labels.is_empty() {
+            true => MembershipAction::AddToken { id, token: stored },
+            false => MembershipAction::AddLabelledToken {
+                id,
+                token: stored,
+                labels,
             },
         };
         self.set_membership(&action, doing).await?;

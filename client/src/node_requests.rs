@@ -1,18 +1,18 @@
 //! Requests about one node: containers, logs, images and host ports.
 
 use api::node::{
-    BuildProgress, CheckPortsReply, CheckPortsRequest, CommitRequest, CopyPart, CopyRequest,
-    ExecInput, ExecOutput, Image, ImageBuildRequest, ImageBytes, ImageListRequest, ImageProgress,
-    ImagePullRequest, ImageRemoveRequest, ImageResolveRequest, ImageSaveRequest, LogLine,
-    LogsRequest, PauseRequest, Port, Process, RunningPulls, SignalRequest, StatsReply,
-    StatsRequest, TaskRequest, WatchPullsRequest,
+    BuildProgress, CheckImageRequest, CheckPortsReply, CheckPortsRequest, CommitRequest, CopyPart,
+    CopyRequest, ExecInput, ExecOutput, Image, ImageBuildRequest, ImageBytes, ImageListRequest,
+    ImageProgress, ImagePullRequest, ImageRemoveRequest, ImageResolveRequest, ImageSaveRequest,
+    LogLine, LogsRequest, PauseRequest, Port, Process, RestrictedBuildRequest, Restriction,
+    RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, WatchPullsRequest,
 };
 use tokio_stream::Stream;
 use tonic::{Request, Streaming};
 
 use crate::Reply;
 use crate::client::{Client, refusal};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::pulls::Pulls;
 use crate::remote;
 
@@ -180,8 +180,35 @@ impl Client {
             &mut request.environment,
         )
         .await;
-        let reply = self.node.image_build(self.request(request)).await;
+        let reply = match self.restriction.clone() {
+            None => self.node.image_build(self.request(request)).await,
+            restriction => {
+                // The address of this host's proxy may contain a password.
+                let is_login = |name: &str, url: &str| {
+                    name.to_lowercase().ends_with("_proxy") && url.contains('@')
+                };
+                request.args.retain(|name, value| !is_login(name, value));
+                let build = Some(request);
+                let request = self.request(RestrictedBuildRequest { restriction, build });
+                self.node.restricted_build(request).await
+            }
+        };
         reply.or_refused("cannot build the image")
+    }
+
+    /// Makes all further builds those of a restricted source. Fails unless it may use these images.
+    pub async fn restrict(&mut self, restriction: Restriction, images: &[&str]) -> Outcome {
+        self.restriction = Some(restriction);
+        for image in images {
+            let (restriction, reference) = (self.restriction.clone(), (*image).to_owned());
+            let request = self.request(CheckImageRequest {
+                restriction,
+                reference,
+            });
+            let reply = self.node.check_image(request).await;
+            reply.map_err(|status| Failure::new(status.message()))?;
+        }
+        Ok(())
     }
 
     /// Pulls an image.

@@ -173,6 +173,8 @@ impl ServiceSpec {
         let texts = placement
             .into_iter()
             .flat_map(|placement| &placement.constraints);
+        let own_machine = self.brought_by().map(|node| format!("node.id=={node}"));
+        let texts = texts.chain(&own_machine);
         texts.map(|text| Constraint::parse(text)).collect()
     }
 

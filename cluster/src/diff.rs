@@ -49,6 +49,8 @@ pub struct Difference {
 /// Returns the differences between two specs of a service; none if they mean the same.
 #[must_use]
 pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
+    let concealed = old.is_concealed().then(|| new.concealed());
+    let new = concealed.as_ref().unwrap_or(new);
     let (before, after) = (attributes(old), attributes(new));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let mut found = Vec::new();
@@ -71,18 +73,13 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         }));
     }
     found.extend(changed_files(old, new));
-    // A spec from a file has not looked up its external secrets yet.
-    let hash = |spec: &ServiceSpec| {
-        spec.external
-            .as_ref()
-            .map_or(&spec.hash, |own| &own.hash)
-            .clone()
-    };
-    if found.is_empty() && hash(old) != hash(new) {
-        found.push(Difference {
-            attribute: "networks".to_owned(),
-            text: "definition changed".to_owned(),
-        });
+    if found.is_empty() && old.hash_of_file() != new.hash_of_file() {
+        let (attribute, text) = match concealed {
+            Some(_) => ("settings", "a value changed that this key cannot see"),
+            None => ("networks", "definition changed"),
+        };
+        let (attribute, text) = (attribute.to_owned(), text.to_owned());
+        found.push(Difference { attribute, text });
     }
     found
 }

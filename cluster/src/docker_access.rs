@@ -6,12 +6,15 @@ use compose_spec::{Mount, MountKind};
 use serde::{Deserialize, Serialize};
 
 use crate::view::{ServiceView, TaskView};
-use crate::{Health, OneOff, ServiceKey, ServiceSpec, StackName, Standalone, State, Volume};
+use crate::{OneOff, ServiceKey, ServiceSpec, StackName, Standalone, State, Volume};
 
 /// The paths at which a mount means Docker's socket if the node has one, and otherwise that of orc.
 pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// The path at which a mount always means the socket of orc.
 pub const OWN_SOCKET: &str = "/run/orc/docker.sock";
+
+/// Stands for a message that a reader must not see.
+pub const HIDDEN_TEXT: &str = "see `orc why`";
 
 /// The rights of a client of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +86,7 @@ impl ServiceSpec {
             network_mode: own.network_mode,
             ports: own.ports,
             privileged: own.privileged,
+            profiles: own.profiles,
             read_only: own.read_only,
             restart: own.restart,
             stdin_open: own.stdin_open,
@@ -125,9 +129,15 @@ impl TaskView {
         self.task.spec = self.task.spec.for_readers().into();
         if let Some(container) = &mut self.task.status.container {
             container.image.clear();
-            if let Health::Unhealthy { output, .. } = &mut container.health {
-                output.clear();
-            }
+        }
+        self.hide_texts();
+    }
+
+    /// Replaces the texts of errors and checks. They can quote anything that a container or its settings contain.
+    pub fn hide_texts(&mut self) {
+        let reason = self.waits.iter_mut().map(|wait| &mut wait.reason);
+        for text in self.task.status.texts_mut().chain(reason) {
+            HIDDEN_TEXT.clone_into(text);
         }
     }
 }
@@ -137,6 +147,7 @@ impl ServiceView {
     pub fn reduce(&mut self) {
         self.spec = self.spec.for_readers().into();
         self.tasks.values_mut().for_each(TaskView::reduce);
+        self.pending.clear();
     }
 }
 

@@ -113,7 +113,7 @@ impl Import {
             .stacks
             .values()
             .flat_map(|stack| stack.services.values());
-        let specs = services.map(|service| &service.spec);
+        let specs = services.flat_map(crate::Service::specs);
         let specs = specs.chain(self.tasks.values().map(|task| &task.spec));
         let specs = specs.chain(
             self.histories

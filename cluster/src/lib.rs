@@ -11,6 +11,8 @@
 
 mod apply;
 mod apply_stack;
+pub mod attributes;
+mod brought;
 mod bundle;
 mod certificates;
 mod change;
@@ -38,9 +40,11 @@ mod node;
 mod options;
 mod pools;
 mod probe;
+mod readers;
 mod refusal;
 mod rollout;
 pub mod rows;
+mod secrecy;
 mod source;
 mod specs;
 mod stack;
@@ -67,7 +71,7 @@ pub use data::*;
 pub use deploy::Constraint;
 pub use devices::device_names;
 pub use docker_access::{
-    Access, ApiUse, DOCKER_SOCKETS, OWN_SOCKET, is_api_socket, mounts_api_socket,
+    Access, ApiUse, DOCKER_SOCKETS, HIDDEN_TEXT, OWN_SOCKET, is_api_socket, mounts_api_socket,
 };
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
@@ -90,6 +94,7 @@ pub use node::{
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice};
 pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
+pub use readers::Conceal;
 pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep};
 pub use source::*;
 pub use specs::SpecId;

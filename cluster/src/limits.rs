@@ -70,3 +70,7 @@ pub const KEPT_REVISIONS: usize = 3;
 pub const REBUILD_AFTER_MS: u64 = 3_000;
 /// Milliseconds that nodes get to join again after the managers have moved. Then their tasks are replaced.
 pub const REJOIN_MS: u64 = 10 * 60 * 1_000;
+/// Processes and threads of a container whose service sets no limit.
+pub const DEFAULT_PIDS: i64 = 4_096;
+/// Permits of one source.
+pub const PERMITS: usize = 1_000;

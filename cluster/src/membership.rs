@@ -85,8 +85,11 @@ pub struct Member {
     pub key: String,
     /// The node's address in the overlay network.
     pub overlay: Option<Ipv4Addr>,
-    /// Labels for placement that were set with `orc node set` or `orc join`. They take precedence over the agent's.
+    /// Labels for placement that a manager has set, also through a token. They take precedence over the agent's.
     pub labels: BTreeMap<String, String>,
+    /// The labels that a worker has chosen itself when it joined. See [`crate::Node::claimed_label`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub claimed_labels: BTreeMap<String, String>,
     /// Generic resources (`gpu=2`), for `generic_resources`.
     pub resources: BTreeMap<String, String>,
     /// Whether the node gets new tasks.
@@ -141,6 +144,15 @@ pub enum MembershipAction {
         id: String,
         /// The token.
         token: Token,
+    },
+    /// `orc cluster token --label`: adds a token whose nodes get these labels.
+    AddLabelledToken {
+        /// The token's id.
+        id: String,
+        /// The token.
+        token: Token,
+        /// The labels.
+        labels: BTreeMap<String, String>,
     },
     /// `orc cluster token revoke`: removes one token, or all tokens.
     RevokeToken(Option<String>),

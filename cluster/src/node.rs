@@ -7,7 +7,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    HostNeed, Lease, Member, NetworkName, NetworkSpec, NodeId, StackName, Timestamp, Version,
+    HostNeed, Lease, Member, NetworkName, NetworkSpec, NodeId, Role, StackName, Timestamp, Version,
     VolumeName,
 };
 
@@ -160,12 +160,27 @@ impl Node {
         }
     }
 
-    /// Returns the value of a label.
+    /// Returns the value of a label, unless only a worker itself says that it has the label.
     #[must_use]
     pub fn label(&self, name: &str) -> Option<&str> {
-        let own = self.member.labels.get(name);
-        own.or_else(|| self.description.labels.get(name))
-            .map(String::as_str)
+        let own = self.description.labels.get(name);
+        let own = own.filter(|_| self.member.role == Role::Manager);
+        self.member.labels.get(name).or(own).map(String::as_str)
+    }
+
+    /// Returns the value of a label, whoever has set it. It can keep services away, but must attract none.
+    #[must_use]
+    pub fn claimed_label(&self, name: &str) -> Option<&str> {
+        let own = self.member.claimed_labels.get(name);
+        let own = own.or_else(|| self.description.labels.get(name));
+        self.label(name).or(own.map(String::as_str))
+    }
+
+    /// Returns the labels that wait for a manager's word.
+    #[must_use]
+    pub fn unconfirmed_labels(&self) -> BTreeMap<&String, &String> {
+        let all = (self.description.labels.iter()).chain(&self.member.claimed_labels);
+        all.filter(|(name, _)| self.label(name).is_none()).collect()
     }
 }
 

@@ -26,6 +26,13 @@ impl fmt::Display for Refusal {
 impl std::error::Error for Refusal {}
 
 impl Refusal {
+    /// Returns the message, followed by the hint.
+    #[must_use]
+    pub fn with_hint(&self) -> String {
+        let hint = self.hint().map(|hint| format!("; {hint}"));
+        format!("{self}{}", hint.unwrap_or_default())
+    }
+
     /// Returns what the user can do about the refusal.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! The state of the cluster as one value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::index::Index;
 use crate::rows::Table;
@@ -32,6 +32,8 @@ pub struct State {
     pub tasks: Table<TaskId, Task>,
     /// The cluster; `None` on a single machine.
     pub cluster: Option<Cluster>,
+    /// The labels that tokens give to their nodes, by the id of the token.
+    pub token_labels: Table<String, BTreeMap<String, String>>,
     /// The nodes of the cluster.
     pub nodes: Table<NodeId, Node>,
     /// The disks of the nodes that have something to report.
@@ -81,6 +83,7 @@ impl PartialEq for State {
             && self.sources == other.sources
             && self.tasks == other.tasks
             && self.cluster == other.cluster
+            && self.token_labels == other.token_labels
             && self.nodes == other.nodes
             && self.stores == other.stores
             && self.networks == other.networks

@@ -8,7 +8,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ChangeKind, ManagersAction, MembershipAction, Node, Refusal, ResourceAction, State};
+use crate::{
+    ChangeKind, ManagersAction, MembershipAction, Node, Refusal, ResourceAction, SourceAction,
+    State,
+};
 
 /// The first two numbers of a release. Releases that differ only in the third one have the same formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,6 +42,8 @@ impl ClusterVersion {
     pub const LOST_NODES: Self = Self(0, 3);
     /// Refuses a second server on the files of a database.
     pub const ONE_WRITER: Self = Self(0, 3);
+    /// Confines what workers bring and what restricted sources use. Adds the labels of tokens.
+    pub const BOUNDARIES: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -148,6 +153,12 @@ impl ChangeKind {
             {
                 ClusterVersion::DOCKER_API
             }
+            Self::Membership(MembershipAction::AddLabelledToken { .. }) => {
+                ClusterVersion::BOUNDARIES
+            }
+            Self::SetSource { action, .. } if matches!(**action, SourceAction::Permit(..)) => {
+                ClusterVersion::BOUNDARIES
+            }
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
             Self::CreateOneOff { spec, .. } if spec.follows_load() => ClusterVersion::LOAD,
@@ -180,6 +191,11 @@ impl State {
             Some(lowest.min(release)).filter(|lowest| *lowest > self.cluster_version)
         });
         lowest.filter(|_| !self.nodes.is_empty())
+    }
+
+    /// Returns whether the rules of [`ClusterVersion::BOUNDARIES`] apply.
+    pub(crate) fn has_boundaries(&self) -> bool {
+        self.cluster_version >= ClusterVersion::BOUNDARIES
     }
 
     /// Checks that all managers can read a change.

@@ -218,7 +218,11 @@ fn desired_state(task: &Task) -> &'static str {
 }
 
 fn describe_task(call: &Call, view: &View, found: &TaskView) -> Value {
-    let task = &found.task;
+    let mut found = found.clone();
+    if call.access == Access::Read {
+        found.hide_texts();
+    }
+    let (found, task) = (&found, &found.task);
     let attachments = task.endpoints.iter().map(|endpoint| {
         let name = &endpoint.network;
         let addresses = Vec::from_iter(endpoint.addresses().each().map(|address| with_prefix(view, name, address)));

@@ -14,6 +14,7 @@ mod names;
 mod plan;
 mod prepare;
 mod remotes;
+mod restricted;
 mod service;
 mod shared;
 mod signature;

@@ -19,7 +19,7 @@ pub(crate) fn plan(
 ) -> Result<(Vec<StackPlan>, KnownStacks), String> {
     let mut known = KnownStacks::new();
     let Reading { shared, action } = reader.read(&mut known)?;
-    for kind in crate::shared::missing(&state, shared)? {
+    for kind in crate::shared::missing(&state, reader.name, shared)? {
         let created = manager.simulate(&state, Change { at: now, kind }, &mut StackPlan::default());
         state = created.map_err(|refusal| format!("orc.yaml: {refusal}"))?;
     }
@@ -60,7 +60,7 @@ pub(crate) fn plan(
         if let Some(kind) = change_of(name, view.state, &known) {
             match manager.simulate(&state, Change { at: now, kind }, &mut plan) {
                 Ok(after) => state = after,
-                Err(refusal) => plan.mistake = refusal.to_string(),
+                Err(refusal) => plan.mistake = refusal.with_hint(),
             }
         }
         plans.push(plan);

@@ -9,12 +9,14 @@ impl Follower {
     /// Creates the missing ones. The inner error is a mistake of the commit.
     pub(crate) async fn create_shared(
         &self,
+        source: &str,
         declared: Vec<ResourceAction>,
     ) -> Result<Result<(), String>, Status> {
+        let source = source.to_owned();
         let changes = match self
             .0
             .sources
-            .read(|state| missing(state, declared))
+            .read(move |state| missing(state, &source, declared))
             .await?
         {
             Ok(changes) => changes,
@@ -35,12 +37,15 @@ impl Follower {
 /// Returns the changes that create the missing ones. Fails if one exists without an option that the file gives it.
 pub(crate) fn missing(
     state: &State,
+    source: &str,
     declared: Vec<ResourceAction>,
 ) -> Result<Vec<ChangeKind>, String> {
     let mut changes = Vec::new();
     for action in declared {
         let (kind, name, is_same) = match &action {
             ResourceAction::CreateNetwork(spec) => {
+                let allowed = state.check_shared_network(source, spec);
+                allowed.map_err(|refusal| format!("orc.yaml: {}", refusal.with_hint()))?;
                 let found = state
                     .networks
                     .get(&spec.name)

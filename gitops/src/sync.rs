@@ -55,7 +55,9 @@ impl Follower {
             .with_reader(name, source.clone(), snapshot.clone(), read)
             .await?;
         let action = match reading {
-            Ok(Reading { shared, action }) => self.create_shared(shared).await?.map(|()| action),
+            Ok(Reading { shared, action }) => {
+                self.create_shared(name, shared).await?.map(|()| action)
+            }
             Err(mistake) => Err(mistake),
         };
         let action =
@@ -104,7 +106,12 @@ impl Follower {
         inputs.clone_into(&mut prepared.request.put.inputs);
         let (up, warnings) = self.check(&prepared).await;
         lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
-        let result = Self::finish(up?, &mut prepared).await;
+        let mut up = up?;
+        let result = async {
+            self.restrict(name, &prepared, &mut up.client).await?;
+            Self::finish(up, &mut prepared).await
+        };
+        let result = result.await;
         result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
     }
 

@@ -55,7 +55,7 @@ pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use libraries::{libraries, loader};
 pub use login::{Login, log_in, log_out};
-pub use pull::blocking;
+pub use pull::{blocking, check_access};
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::credentials::export_logins;

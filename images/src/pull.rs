@@ -13,6 +13,16 @@ use super::{
 
 type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
 
+/// Checks that a registry or one of its mirrors gives the image to these credentials. Downloads only its manifest.
+///
+/// # Errors
+/// [`Error::Registry`].
+pub async fn check_access(reference: Reference, credentials: &Credentials) -> Result<()> {
+    let sources = mirror::sources(reference, credentials)?;
+    let found = Registry::first_available(&sources, crate::ARCHITECTURE, credentials, &|_| {});
+    found.await.map(drop)
+}
+
 impl ImageStore {
     /// Returns the image for a reference, and pulls it if `policy` requires that. Concurrent calls for the same
     /// image or layer do the work once. [`super::DEMO_REFERENCE`] is always created locally, whatever the policy.

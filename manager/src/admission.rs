@@ -107,34 +107,53 @@ impl Admission for AdmissionService {
             })
             .await?
         };
-        let warning = warning
-            .into_iter()
-            .chain(overlap)
-            .reduce(|a, b| format!("{a}; {b}"));
+        let brings_services =
+            (candidate.import.stacks.values()).any(|own| !own.services.is_empty());
         let action = MembershipAction::Admit(Box::new(candidate));
         let kind = Box::new(ChangeKind::Membership(action));
         ask(&self.events, |answer| Event::Request { kind, answer })
             .await?
             .map_err(|failure| failure_status(&failure))?;
         let admitted = read(&self.events, move |state| {
-            Some((
-                state.cluster.as_ref()?.id.clone(),
-                state.nodes.get(&node)?.member.role,
-            ))
+            let (cluster, node) = state.cluster.as_ref().zip(state.nodes.get(&node))?;
+            Some((cluster.id.clone(), node.clone()))
         });
         let removed = || Status::aborted("the node was removed while it joined");
-        let (cluster, role) = admitted.await?.ok_or_else(removed)?;
+        let (cluster, admitted) = admitted.await?.ok_or_else(removed)?;
+        let limits =
+            (version >= ClusterVersion::BOUNDARIES).then(|| limits_of(&admitted, brings_services));
+        let warnings = warning
+            .into_iter()
+            .chain(overlap)
+            .chain(limits.into_iter().flatten());
+        let warning = Vec::from_iter(warnings).join("; ");
         Ok(Response::new(AdmitReply {
             // A new manager starts as a worker, and changes its role like a node that was promoted.
             certificate: issue_certificate(&self.events, &request.public_key, node, Role::Worker)
                 .await?,
-            role: role.to_string(),
+            role: admitted.member.role.to_string(),
             cluster,
             manager,
-            warning: warning.unwrap_or_default(),
+            warning,
             data_port: data_port.into(),
         }))
     }
+}
+
+/// Returns warnings about what waits for a manager's word.
+fn limits_of(node: &cluster::Node, brings_services: bool) -> Vec<String> {
+    let (name, labels) = (node.name(), node.unconfirmed_labels());
+    let flags = labels
+        .iter()
+        .map(|(name, value)| format!(" --label {name}={value}"));
+    let flags = String::from_iter(flags);
+    let labels = (!flags.is_empty()).then(|| {
+        format!("the labels of {name} attract no service until a manager runs `orc node set {name}{flags}`")
+    });
+    let services = (brings_services && node.member.role == Role::Worker).then(|| {
+        format!("the stacks of {name} run and answer only there, until a manager applies them with `orc up`")
+    });
+    labels.into_iter().chain(services).collect()
 }
 
 /// Returns a warning if a network of the cluster lies in a route of a new node.

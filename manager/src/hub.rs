@@ -37,6 +37,8 @@ pub(crate) enum Scope {
     Everything,
     /// The same for a worker, which gets reduced views while one of its tasks uses Docker's API.
     Node(NodeId),
+    /// The services that a worker has brought, if only such a service uses that API.
+    Brought(NodeId),
 }
 
 impl Scope {
@@ -45,22 +47,34 @@ impl Scope {
         match self {
             Self::Stack(own) => stack == Some(own),
             Self::Stacks => stack.is_some_and(|stack| !stack.is_standalone()),
-            Self::Everything | Self::Node(_) => true,
+            Self::Everything | Self::Node(_) | Self::Brought(_) => true,
+        }
+    }
+
+    /// Returns the scope that a worker's services entitle it to.
+    fn of_worker(node: NodeId, state: &State) -> Option<Self> {
+        let users = state
+            .tasks_on(node)
+            .filter(|task| task.spec.uses_docker_api());
+        let is_brought = |task: &cluster::Task| {
+            (state.service(&task.service)).is_none_or(|own| own.spec.brought_by().is_some())
+        };
+        match users.map(is_brought).min()? {
+            true => Some(Self::Brought(node)),
+            false => Some(Self::Node(node)),
         }
     }
 
     fn check(&self, state: &State) -> Result<(), Status> {
-        match self {
-            Self::Node(node)
-                if !state
-                    .tasks_on(*node)
-                    .any(|task| task.spec.uses_docker_api()) =>
-            {
-                Err(Status::permission_denied(
-                    "this node is a worker, which sees the cluster only while one of its services mounts Docker's socket",
-                ))
-            }
-            _ => Ok(()),
+        let (Self::Node(node) | Self::Brought(node)) = self else {
+            return Ok(());
+        };
+        match Self::of_worker(*node, state) {
+            Some(scope) if scope == *self => Ok(()),
+            Some(_) => Err(Status::aborted("the rights of this node have changed")),
+            None => Err(Status::permission_denied(
+                "this node is a worker, which sees the cluster only while one of its services mounts Docker's socket",
+            )),
         }
     }
 }
@@ -118,6 +132,10 @@ impl Hub {
         self.watchers.retain(|watcher| !watcher.sender.is_closed());
         self.down
             .extend(state.nodes.keys().filter(|node| !state.is_up(**node)));
+        let scope = match scope {
+            Scope::Node(node) => Scope::of_worker(node, state).unwrap_or(scope),
+            other => other,
+        };
         let mut watcher = Watcher {
             scope,
             sender,
@@ -192,8 +210,11 @@ impl Watcher {
             .iter()
             .filter(|message| scope.covers(message.stack.as_ref()));
         // `synced` comes last: the watcher's view is consistent again only after all events of a version.
-        own.all(|message| self.send(message.event(&scope, state.index)))
-            && self.send(&WatchUpdate::Synced.to_event(state.index))
+        own.all(|message| match scope {
+            Scope::Brought(node) => (message.update.brought_by(node))
+                .is_none_or(|update| self.send(&update.to_event(state.index))),
+            _ => self.send(message.event(&scope, state.index)),
+        }) && self.send(&WatchUpdate::Synced.to_event(state.index))
     }
 
     fn send(&mut self, event: &WatchEvent) -> bool {

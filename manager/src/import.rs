@@ -32,12 +32,13 @@ pub(crate) async fn import(
         // The answer to an earlier request was lost, or the node asks without a reason. Both change nothing.
         return Ok(());
     }
+    let mut sent = BTreeSet::new();
     while let Some(part) = parts.message().await? {
         match part.kind {
-            Some(Kind::Blob(content)) => store(blobs, content).await?,
+            Some(Kind::Blob(content)) => _ = sent.insert(store(blobs, content).await?),
             Some(Kind::ImportJson(json)) => {
                 let import: Import = from_json(&json, "the stacks")?;
-                check_digests(blobs, &import)?;
+                check_digests(&sent, &import)?;
                 let import = Box::new(import);
                 let action = MembershipAction::Import { node, import };
                 let kind = Box::new(ChangeKind::Membership(action));
@@ -52,21 +53,19 @@ pub(crate) async fn import(
     Err(Status::invalid_argument("the stacks are missing"))
 }
 
-async fn store(blobs: &Blobs, content: Vec<u8>) -> Result<(), Status> {
+async fn store(blobs: &Blobs, content: Vec<u8>) -> Result<String, Status> {
     if content.len() > MAX_BLOB_BYTES {
         return Err(Status::invalid_argument("a secret or config is too large"));
     }
     let blobs = blobs.clone();
     let stored = tokio::task::spawn_blocking(move || blobs.put(&content)).await;
     let stored = stored.map_err(|error| Status::internal(error.to_string()))?;
-    stored
-        .map(drop)
-        .map_err(|error| Status::internal(format!("cannot store a secret or config: {error}")))
+    stored.map_err(|error| Status::internal(format!("cannot store a secret or config: {error}")))
 }
 
-fn check_digests(blobs: &Blobs, import: &Import) -> Result<(), Status> {
-    let digests: BTreeSet<&str> = import.digests().collect();
-    match digests.into_iter().find(|digest| !blobs.has(digest)) {
+/// Refuses other contents than the node's own. It could otherwise read each secret whose digest it knows.
+fn check_digests(sent: &BTreeSet<String>, import: &Import) -> Result<(), Status> {
+    match import.digests().find(|digest| !sent.contains(*digest)) {
         Some(digest) => Err(Status::invalid_argument(format!(
             "the content of secret or config {digest} is missing"
         ))),

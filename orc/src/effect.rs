@@ -144,7 +144,7 @@ describe! {
     }
     git::Command {
         [Add] => Plans;
-        [Resume, Rm, Set, Suspend, Sync, Webhook] => Changes;
+        [Grant, Resume, Revoke, Rm, Set, Suspend, Sync, Webhook] => Changes;
         [Ls, Plan, Schema] => Reads;
     }
     image::Command {

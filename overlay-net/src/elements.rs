@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::host::{Host, endpoint_owner};
-use crate::nft::names::{FamilyNames, OPEN, SAME, V4, V6, WITHIN};
+use crate::nft::names::{FamilyNames, KEPT_OUT, OPEN, SAME, V4, V6, WITHIN};
 use crate::nft::{Datum, Element, Value};
 use crate::plan;
 use crate::spec::{EndpointSpec, GatewayMode, NetworkSpec};
@@ -87,6 +87,9 @@ fn endpoint_entry(endpoint: &EndpointSpec, port: &str, network: &NetworkSpec) ->
         };
         let masquerade = network.masquerade && !network.internal && reach != GatewayMode::Routed;
         let names = names(ip);
+        if endpoint.is_kept_from_host && ip.is_ipv4() {
+            (entry.inet).insert(Element::new(KEPT_OUT, vec![Datum::ip(ip)], Value::None));
+        }
         let ip = Datum::ip(ip);
         match reach {
             _ if network.internal => {}

@@ -9,6 +9,7 @@ mod any_order;
 mod attributes;
 mod audit;
 mod bad_days;
+mod boundaries;
 mod building;
 mod checking;
 mod cluster;

@@ -346,6 +346,8 @@ fn a_key_can_be_limited_to_reading() {
             .never_says("s3cret");
     }
     assert_eq!(laptop.container("web")["ID"], running);
+    let changed = laptop.file("web.env", "WORD=other").run("diff");
+    changed.exits(2).says("that this key cannot see");
 }
 
 #[test]

@@ -162,6 +162,7 @@ impl Build {
         pull: bool,
         location: Location,
     ) -> Result<String, Diagnostic> {
+        self.check_base(name, location).await?;
         let images = self.builder.images.clone();
         let architecture_of = |image: &str| {
             Some(

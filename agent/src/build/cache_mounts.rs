@@ -89,7 +89,7 @@ impl Build {
     /// Returns the directory of a cache, and reserves it if the step must not share it.
     pub(super) async fn reserve_cache(&self, id: &str, sharing: &str, held: &mut Held) -> PathBuf {
         let directory = self.builder.directory.join("mounts");
-        let name = Digest::of(id.as_bytes()).hex().to_owned();
+        let name = Digest::of(self.scoped(id).as_bytes()).hex().to_owned();
         match sharing {
             "locked" => held.turns.push(self.builder.locks.lock(&name).await),
             // Each step that runs at the same time gets another directory.

@@ -25,6 +25,7 @@ mod platform;
 mod received;
 mod remote;
 mod report;
+mod restricted;
 mod retire;
 mod run;
 mod search;
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::node::build_progress::Kind;
-use api::node::{BuildProgress, BuildResult, ImageBuildRequest};
+use api::node::{BuildProgress, BuildResult, ImageBuildRequest, Restriction};
 use cluster::TaskId;
 use dockerfile::{Diagnostic, IgnoreFile, ImageConfig, Location, Options, Platform, Step};
 use images::copy::FileDigests;
@@ -92,6 +93,8 @@ struct Build {
 
     request: ImageBuildRequest,
     credentials: Credentials,
+    /// Set for the build of a restricted source.
+    restriction: Option<Restriction>,
     progress: mpsc::Sender<Result<BuildProgress, Status>>,
     ignore: IgnoreFile,
     /// The ignore files of additional contexts.
@@ -164,6 +167,7 @@ impl Builder {
         self: &Arc<Self>,
         request: ImageBuildRequest,
         credentials: Credentials,
+        restriction: Option<Restriction>,
     ) -> ReceiverStream<Result<BuildProgress, Status>> {
         let (progress, stream) = mpsc::channel(STREAM_PARTS);
         let changes_nothing = request.check || request.dry_run;
@@ -185,6 +189,7 @@ impl Builder {
             log: Mutex::new(BuildLog::create(&self.directory, names)),
             request,
             credentials,
+            restriction,
             progress,
             stages: Mutex::default(),
             connections: tokio::sync::Mutex::default(),

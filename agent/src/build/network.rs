@@ -123,10 +123,11 @@ impl Build {
             .iter()
             .map(|endpoint| endpoint.network.clone())
             .collect();
-        let endpoints: Vec<_> = [endpoint(NETWORK, "eth0", address)]
-            .into_iter()
-            .chain(in_stack)
-            .collect();
+        let own = EndpointSpec {
+            is_kept_from_host: self.restriction.is_some(),
+            ..endpoint(NETWORK, "eth0", address)
+        };
+        let endpoints: Vec<_> = [own].into_iter().chain(in_stack).collect();
         net.attach(&id, &endpoints).await.map_err(broken)?;
         net.set_view(
             &id,
@@ -223,6 +224,7 @@ fn endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
         sysctls: BTreeMap::new(),
         link_local: BTreeSet::new(),
         open_ports: BTreeSet::new(),
+        is_kept_from_host: false,
     }
 }
 

@@ -59,6 +59,13 @@ impl Build {
             let Some(source) = remote(text) else {
                 continue;
             };
+            // The engine would download it, with the host's network and keys.
+            if self.restriction.is_some() {
+                let message = "the source is restricted, so `ADD` cannot download files";
+                return Err(
+                    Diagnostic::error(*location, message).hint("use `RUN wget` or `RUN git clone`")
+                );
+            }
             let name = match &source {
                 Remote::File { name, .. } => name.clone(),
                 Remote::Repository { .. } => ".".to_owned(),

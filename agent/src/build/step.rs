@@ -76,7 +76,7 @@ impl Build {
     ) -> Result<Option<String>, Diagnostic> {
         let misspelt = |problem| misspelt(plan, step, problem);
         let is_allowed = position.may_reuse;
-        let text = step.operation.cache_text();
+        let text = self.scoped(&step.operation.cache_text());
         // The same source image has the same files, so a second key saves reading them.
         let source = self.source_image(step).await.map_err(misspelt)?;
         let shortcut = source.map(|image| key(&[&built.files, &text, &image]));

@@ -2,6 +2,7 @@
 //! host ports.
 
 mod access;
+mod builds;
 mod command;
 mod engine;
 mod files;
@@ -21,16 +22,16 @@ use std::sync::Arc;
 use ::images::{Credentials, ImageStore};
 use api::node::node_server::Node;
 use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckPortsReply,
-    CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done, ExecInput,
-    ExecOutput, HostFileReply, HostFileRequest, HostFilesReply, ImageBuildRequest, ImageBytes,
-    ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress, ImagePruneReply,
-    ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest, ImageResolveReply,
-    ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply, LoadMessage, LogLine,
-    LoginReply, LoginRequest, LogsRequest, NewerFilesReply, NewerFilesRequest, OpenContextRequest,
-    OpenedContext, PauseRequest, RunningPulls, SignalRequest, StatsReply, StatsRequest,
-    TaskRequest, TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest,
-    VolumeWrittenReply, WatchPullsRequest,
+    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckImageRequest,
+    CheckPortsReply, CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done,
+    ExecInput, ExecOutput, HostFileReply, HostFileRequest, HostFilesReply, ImageBuildRequest,
+    ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress,
+    ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest,
+    ImageResolveReply, ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply,
+    LoadMessage, LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply,
+    NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest, RestrictedBuildRequest,
+    RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, VolumeChunk,
+    VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply, WatchPullsRequest,
 };
 use futures_util::Stream;
 use overlay_net::Net;
@@ -81,6 +82,7 @@ impl Node for NodeService {
     type WatchStatsStream = Answers<StatsReply>;
     type SteerStream = Answers<LoadMessage>;
     type AttachStream = Answers<ExecOutput>;
+    type RestrictedBuildStream = Self::ImageBuildStream;
     type ImageBuildStream = Answers<BuildProgress>;
     type BuildLogStream = Answers<ImageBytes>;
     type OpenContextStream = Answers<OpenedContext>;
@@ -221,15 +223,20 @@ impl Node for NodeService {
         &self,
         request: Request<ImageBuildRequest>,
     ) -> Answer<Self::ImageBuildStream> {
+        Ok(self.build(request.into_inner(), None))
+    }
+
+    async fn restricted_build(
+        &self,
+        request: Request<RestrictedBuildRequest>,
+    ) -> Answer<Self::ImageBuildStream> {
         let request = request.into_inner();
-        let credentials = images::with_config(
-            self.credentials.clone(),
-            request.docker_config.clone(),
-            request.environment.clone(),
-        );
-        Ok(Response::new(Box::pin(
-            self.builder.build(request, credentials),
-        )))
+        let restriction = Some(request.restriction.unwrap_or_default());
+        Ok(self.build(request.build.unwrap_or_default(), restriction))
+    }
+
+    async fn check_image(&self, request: Request<CheckImageRequest>) -> Answer<Done> {
+        self.check_for_source(request.into_inner()).await
     }
 
     async fn build_log(&self, request: Request<BuildLogRequest>) -> Answer<Self::BuildLogStream> {

@@ -481,6 +481,35 @@ pub struct ImageBuildRequest {
     >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restriction {
+    /// its name, for messages
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    /// names its part of the build cache
+    #[prost(string, tag = "2")]
+    pub cache: ::prost::alloc::string::String,
+    /// names and prefixes of its own images, and of those that it has a permit for
+    #[prost(string, repeated, tag = "3")]
+    pub given: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the images that other stacks build
+    #[prost(string, repeated, tag = "4")]
+    pub foreign: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestrictedBuildRequest {
+    #[prost(message, optional, tag = "1")]
+    pub restriction: ::core::option::Option<Restriction>,
+    #[prost(message, optional, tag = "2")]
+    pub build: ::core::option::Option<ImageBuildRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckImageRequest {
+    #[prost(message, optional, tag = "1")]
+    pub restriction: ::core::option::Option<Restriction>,
+    #[prost(string, tag = "2")]
+    pub reference: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BuildLimit {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -1458,6 +1487,53 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ImageBuild"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Does the same for a restricted source: with a cache of its own, and without access to the host.
+        pub async fn restricted_build(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestrictedBuildRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BuildProgress>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/RestrictedBuild",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "RestrictedBuild"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Fails unless a restricted source may use an image.
+        pub async fn check_image(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckImageRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/CheckImage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "CheckImage"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the output of the last build of an image, and of its steps.
         pub async fn build_log(
             &mut self,
@@ -2132,6 +2208,25 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::ImageBuildRequest>,
         ) -> std::result::Result<tonic::Response<Self::ImageBuildStream>, tonic::Status>;
+        /// Server streaming response type for the RestrictedBuild method.
+        type RestrictedBuildStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BuildProgress, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Does the same for a restricted source: with a cache of its own, and without access to the host.
+        async fn restricted_build(
+            &self,
+            request: tonic::Request<super::RestrictedBuildRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::RestrictedBuildStream>,
+            tonic::Status,
+        >;
+        /// Fails unless a restricted source may use an image.
+        async fn check_image(
+            &self,
+            request: tonic::Request<super::CheckImageRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Server streaming response type for the BuildLog method.
         type BuildLogStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ImageBytes, tonic::Status>,
@@ -3247,6 +3342,96 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/RestrictedBuild" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestrictedBuildSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<
+                        super::RestrictedBuildRequest,
+                    > for RestrictedBuildSvc<T> {
+                        type Response = super::BuildProgress;
+                        type ResponseStream = T::RestrictedBuildStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestrictedBuildRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::restricted_build(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestrictedBuildSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/CheckImage" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckImageSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::CheckImageRequest>
+                    for CheckImageSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckImageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::check_image(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckImageSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

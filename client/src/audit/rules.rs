@@ -306,7 +306,7 @@ pub(super) const RULES: [Rule; 16] = [
 impl Subject<'_> {
     /// Returns those of the attributes that give access to the host.
     fn with_access(&self, attributes: &[&str]) -> Vec<String> {
-        let used = crate::site::walk::access(self.service);
+        let used = cluster::attributes::access(self.service);
         let named = attributes.iter().map(ToString::to_string);
         named.filter(|name| used.contains(name)).collect()
     }

@@ -4,14 +4,15 @@ use compose_spec::Project;
 use host_ops::abilities::Abilities;
 
 use super::Findings;
-use crate::site::walk::{self, Kind, Limit};
+use cluster::attributes::{self, Kind, Limit};
 
 pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
     let mut findings = Findings::default();
     let Some(ids) = abilities.ids else {
         return findings;
     };
-    for found in walk::limits(project, Kind::User(ids)) {
+    let (highest, own) = (ids.highest, ids.own);
+    for found in attributes::limits(project, Kind::User(attributes::Ids { highest, own })) {
         let checked = match found.limit {
             Limit::Cgroup(controller) => abilities.check_cgroups(controller).map_err(|remedy| {
                 let needed = controller.map_or("a cgroup".to_owned(), |name| {

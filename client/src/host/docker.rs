@@ -3,7 +3,7 @@
 use compose_spec::{Code, Diagnostic, Loaded, Project};
 
 use super::Findings;
-use crate::site::walk::{self, Kind};
+use cluster::attributes::{self, Kind};
 
 /// Drops the findings about log drivers and runtimes, which are Docker's now.
 pub(crate) fn accept_its_drivers(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
@@ -39,7 +39,7 @@ pub(crate) fn accept_its_drivers(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
 /// Returns errors for what this back end cannot do.
 pub(crate) fn refusals(project: &Project) -> Findings {
     let mut findings = Findings::default();
-    for limited in walk::limits(project, Kind::Docker) {
+    for limited in attributes::limits(project, Kind::Docker) {
         let problem = format!("the Docker back end does not support {}", limited.what());
         let hint = "remove it, or switch back with `orc engine backend native`";
         findings.refuse(&limited, &problem, hint.to_owned());

@@ -3,7 +3,7 @@
 use compose_spec::{Code, Diagnostic, Loaded};
 use serde::{Deserialize, Serialize};
 
-use crate::site::walk::Found;
+use cluster::attributes::Found;
 
 /// Problems of the attributes of services. They have no places yet, because another host may have found them.
 #[derive(Default, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 pub(crate) mod abilities;
 pub(crate) mod docker;
 mod findings;
+pub(crate) mod labels;
 mod limits;
 mod mounts;
 
@@ -35,6 +36,7 @@ pub(crate) fn check_all(project: &Project) -> Findings {
 fn check(project: &Project) -> Findings {
     let mut findings = Findings::default();
     mounts::check(project, &mut findings);
+    labels::selinux(project, &mut findings);
     for (name, service) in project
         .services
         .iter()

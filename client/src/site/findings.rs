@@ -1,15 +1,12 @@
 //! Checks a project against a site. `up`, `run`, `config --check`, sources and Docker's API all use [`Site::findings`].
 
+use cluster::attributes::{self, Kind};
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Severity};
 
-use super::walk::{self, Kind};
 use super::{Site, SourceRights};
 use crate::failure::{Failure, Outcome};
 use crate::report::Report;
 use crate::{host, project, remote};
-
-/// The reason for the refusals of a restricted source.
-pub(crate) const RESTRICTED: &str = "can give access to the node, and the source is restricted";
 
 impl Site {
     /// Returns all diagnostics of a project that will run here, also those of the loader. Each error is a refusal.
@@ -35,6 +32,8 @@ impl Site {
                 host::docker::accept_its_drivers(loaded, &mut findings);
             }
             findings.extend(host::docker::refusals(project).place(loaded));
+        } else {
+            findings.extend(host::labels::apparmor(project).place(loaded));
         }
         findings.extend(remote::mounts::check(self, loaded));
         // A source shows only its first error, and other corrections would be in vain.
@@ -113,9 +112,8 @@ impl SourceRights {
             }
         }
         if self.is_restricted {
-            for found in walk::limits(project, Kind::Restricted(&self.root)) {
-                let message = format!("{}: `{}` {RESTRICTED}", found.object(), found.attribute());
-                errors.push(error(&found.path(), message));
+            for found in attributes::limits(project, Kind::Restricted(Some(&self.root))) {
+                errors.push(error(&found.path(), found.refusal()));
             }
         }
         errors

@@ -1,13 +1,9 @@
 //! The place where a command runs: the way to its engine, and what that engine can do.
 //!
-//! [`attributes`] says which kind of site refuses which attribute, and [`Site::findings`] applies all rules to a project.
+//! [`cluster::attributes`] says which kind of site refuses which attribute, and [`Site::findings`] applies all rules to a project.
 
-mod attributes;
 mod connect;
 mod findings;
-#[cfg(test)]
-mod page;
-pub(crate) mod walk;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,9 +11,7 @@ use std::sync::Arc;
 use cluster::{RevisionNote, RevisionOrigin};
 use compose_spec::Target;
 
-pub(crate) use attributes::is_virtual;
 pub(crate) use connect::listener_pid;
-pub(crate) use findings::RESTRICTED;
 
 use crate::engine::backend;
 use crate::engine::dirs::{Dirs, NODE_FILE};

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use cluster::attributes::{RESTRICTED, is_virtual};
 use cluster::{NetworkName, NetworkSpec, ResourceAction, SourceSettings, VolumeName, VolumeSpec};
 use compose_spec::manifest::{self, Manifest, NameOf, Repository, Shared, StackEntry};
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, Target};
@@ -9,7 +10,6 @@ use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, 
 use crate::Site;
 use crate::project::mention_attributes_without_effect;
 use crate::report::{Messages, Report};
-use crate::site::{RESTRICTED, is_virtual};
 
 /// Reads the `orc.yaml` in a directory of a repository, if there is one.
 pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
@@ -291,6 +291,12 @@ mod tests {
             "post_start: [{command: id, privileged: true}]",
             "build: {context: ., network: host}",
             "build: /etc",
+            "build: {context: ., network: shop_default}",
+            "pids_limit: -1",
+            "deploy: {resources: {limits: {pids: 100000}}}",
+            "oom_score_adj: -1000",
+            "oom_kill_disable: true",
+            "ulimits: {rtprio: 99}",
         ];
         let resources = [
             (
@@ -298,8 +304,8 @@ mod tests {
                 "volumes: {data: {driver_opts: {type: none, o: bind, device: /}}}",
             ),
             (
-                "volumes: ['data:/a']",
-                "volumes: {data: {name: other_root}}",
+                "networks: [n]",
+                "networks: {n: {driver_opts: {com.docker.network.bridge.gateway_mode_ipv4: routed}}}",
             ),
             (
                 "networks: [n]",

@@ -1,10 +1,12 @@
 //! Checks that a new spec does not conflict with existing stacks.
 
+mod volumes;
+
 use crate::apply::claims::Claims;
 use crate::apply::{address, check_version, conflict, conflict_with_hint};
 use crate::{
-    ApplyStack, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec, State, Version,
-    limits,
+    ApplyStack, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec, State,
+    Version, limits,
 };
 
 /// Checks a whole request. Nothing is changed before all checks have passed.
@@ -27,11 +29,14 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     {
         claims.check_against(&key, service, request)?;
     }
+    if state.has_boundaries() {
+        state.check_not_planted(request)?;
+    }
     for spec in request.spec.networks.values() {
         check_network(state, request, spec)?;
     }
     address::check_stack(state, request)?;
-    check_volumes(state, request)
+    volumes::check_volumes(state, request)
 }
 
 impl ApplyStack {
@@ -236,6 +241,12 @@ fn check_network(state: &State, request: &ApplyStack, spec: &NetworkSpec) -> Res
                 "remove `external: true`, or run `orc down` first",
             ))
         }
+        Some(found) if state.has_boundaries() && stays_in_clear(state, request, found, spec) => {
+            Err(conflict_with_hint(
+                format!("network `{name}` asks for encryption, but exists without it"),
+                "give it another `name`, or encrypt all networks with `orc cluster set --encrypted`",
+            ))
+        }
         // An existing network of another stack is used as it is.
         Some(found) if found.stack != request.spec.name => Ok(()),
         None if spec.compose.external => Err(conflict_with_hint(
@@ -246,6 +257,23 @@ fn check_network(state: &State, request: &ApplyStack, spec: &NetworkSpec) -> Res
         )),
         _ => check_subnets(state, spec),
     }
+}
+
+/// Returns whether a network would keep running without the encryption that a file asks for: it belongs to others, or their
+/// containers keep it from being recreated.
+fn stays_in_clear(
+    state: &State,
+    request: &ApplyStack,
+    found: &Network,
+    spec: &NetworkSpec,
+) -> bool {
+    let own = &request.spec.name;
+    let encrypts_all = (state.cluster.as_ref()).is_some_and(|cluster| cluster.is_encrypted);
+    let mut users = state.services_in(&spec.name);
+    spec.is_encrypted()
+        && !found.spec.is_encrypted()
+        && !encrypts_all
+        && (found.stack != *own || users.any(|user| user.stack != *own))
 }
 
 /// Refuses a network without IPv4 and IPv6, invalid subnets, and subnets that overlap with those of other networks.
@@ -287,81 +315,4 @@ pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Ref
         }
     }
     Ok(())
-}
-
-fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
-    for spec in request.spec.volumes.values() {
-        let name = &spec.name;
-        if state.tracks_data() && crate::has_template(&name.0) {
-            check_template(state, &request.spec.name, spec)?;
-            continue;
-        }
-        match state.volumes.get(name) {
-            None if spec.compose.external => {
-                return Err(conflict_with_hint(
-                    format!("external volume `{name}` does not exist"),
-                    &format!(
-                        "create it with `orc volume create {name}`, or start the stack that declares it"
-                    ),
-                ));
-            }
-            Some(found)
-                if !spec.compose.external && !found.removing && !found.spec.has_same_data(spec) =>
-            {
-                return Err(conflict_with_hint(
-                    format!("volume `{name}` exists with a different driver or driver options"),
-                    "recreating it would delete its data; if you want that, run `orc down -v` first",
-                ));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Refuses a name with a template that would hide data, or that would keep other options than the file has.
-fn check_template(
-    state: &State,
-    stack: &crate::StackName,
-    spec: &crate::VolumeSpec,
-) -> Result<(), Refusal> {
-    let name = &spec.name;
-    if state
-        .volumes
-        .get(name)
-        .is_some_and(|literal| literal.node.is_some() && !literal.removing)
-    {
-        return Err(conflict_with_hint(
-            format!(
-                "orc 0.1 did not expand the name of volume `{name}`, so its replicas would start without that data"
-            ),
-            "copy it with `orc volume export` and `orc volume import`, and write the name in another way, such as `{{ .Task.Slot }}`",
-        ));
-    }
-    let mut declared = state
-        .stacks
-        .get(stack)
-        .into_iter()
-        .flat_map(|stack| stack.volumes.values());
-    let is_of_template = |volume: &&crate::Volume| {
-        volume.stack == *stack
-            && !volume.removing
-            && volume.spec.compose.labels.get(crate::TEMPLATE_LABEL) == Some(&name.0)
-    };
-    let has_changed = declared.any(|old| old.name == *name && !old.has_same_data(spec));
-    match state
-        .volumes
-        .values()
-        .find(is_of_template)
-        .filter(|_| has_changed)
-    {
-        Some(volume) => Err(conflict_with_hint(
-            format!(
-                "volume `{}` exists with a different driver or driver options",
-                volume.spec.name
-            ),
-            "keep the old options, or give the volume another name",
-        )),
-        None => Ok(()),
-    }
 }

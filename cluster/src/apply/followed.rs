@@ -76,6 +76,9 @@ impl Step<'_> {
                 "stack `{name}` of source `{source}` has changed during the sync"
             ))
         })?;
+        if self.state.has_boundaries() {
+            self.state.check_restricted(&source, &request.spec)?;
+        }
         self.complete_request(&mut request, stack);
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request)?;

@@ -60,7 +60,7 @@ impl Step<'_> {
         true
     }
 
-    /// Adds the first revision of a stack that has run without a history.
+    /// Adds a revision for a stack that has run without a history.
     pub(super) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
         let is_ready = self.state.rollout_progress(name, self.at) == RolloutProgress::Ready;
         let content = content(self.state, name);
@@ -71,14 +71,13 @@ impl Step<'_> {
             RevisionNote::default(),
             None,
         );
-        self.state
-            .histories
-            .entry(name.clone())
-            .or_default()
-            .config_files = config_files;
+        let history = self.state.histories.entry(name.clone()).or_default();
+        (history.config_files, history.removed_at) = (config_files, None);
+        let number = history.newest().map_or(1, |newest| newest.number);
+        (self.state.lookup).update_history(name, self.state.histories.get(name));
         if is_ready {
             // The scheduler would wait for stopped services. This cannot fail: the revision was just added.
-            let _ = self.finish_rollout(name, 1);
+            let _ = self.finish_rollout(name, number);
         }
     }
 

@@ -1,21 +1,48 @@
 //! Takes over the stacks of a machine that joins. Its containers keep running, so all names, ports, subnets and task ids
 //! must be free in the cluster.
 
-use std::collections::BTreeSet;
+mod worker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict_with_hint};
 use crate::import::Import;
 use crate::index::Index;
 use crate::view::PublishedPort;
 use crate::{
-    Event, Node, NodeId, Refusal, Service, StackName, State, Task, Timestamp, Touched, Version,
+    Event, Node, NodeId, Refusal, Role, Service, StackName, State, Task, Timestamp, Touched,
+    Version,
 };
 
 impl Step<'_> {
-    /// Adds the stacks to the state. The caller has checked them with [`check_import`].
-    pub(super) fn import(&mut self, mut import: Import) {
+    /// Adds the stacks of a node to the state. The caller has checked them with [`check_import`].
+    pub(super) fn import_of_node(&mut self, mut import: Import, (node, role): (NodeId, Role)) {
+        if !self.state.has_boundaries() {
+            return self.import(import);
+        }
+        if role == Role::Worker {
+            worker::confine(&mut import, node);
+        }
+        // A machine may have run a stack whose name means another one in the cluster.
+        let state = &*self.state;
+        (import.histories).retain(|name, _| !state.histories.contains_key(name));
+        (import.homes).retain(|name, _| name.is_standalone() || !state.stacks.contains_key(name));
+        for (name, homes) in &mut import.homes {
+            homes.splice(..0, state.homes.get(name).cloned().unwrap_or_default());
+        }
+        let without_history = import.stacks.iter().filter(|(name, stack)| {
+            !name.is_standalone() && !stack.removing && !import.histories.contains_key(name)
+        });
+        let without_history = Vec::from_iter(
+            without_history.map(|(name, stack)| (name.clone(), stack.config_files.clone())),
+        );
+        self.import(import);
+        for (name, config_files) in without_history {
+            self.start_history(&name, config_files);
+        }
+    }
+
+    fn import(&mut self, mut import: Import) {
         if !self.state.tracks_data() {
             import.drop_tracking();
         }
@@ -109,7 +136,11 @@ impl State {
 
 /// Refuses stacks that conflict with those of the cluster, or that belong to another node. The message lists all
 /// conflicts.
-pub(super) fn check_import(state: &State, node: NodeId, import: &Import) -> Result<(), Refusal> {
+pub(super) fn check_import(
+    state: &State,
+    (node, role): (NodeId, Role),
+    import: &Import,
+) -> Result<(), Refusal> {
     let mut conflicts = Vec::new();
     let is_foreign = |task: &Task| task.node != node;
     if import.tasks.values().any(is_foreign) {
@@ -144,6 +175,9 @@ pub(super) fn check_import(state: &State, node: NodeId, import: &Import) -> Resu
     conflicts.extend(port_conflicts(state, import));
     if import.tasks.keys().any(|id| state.tasks.contains_key(id)) {
         conflicts.push("a container has the same id as one there".to_owned());
+    }
+    if conflicts.is_empty() && role == Role::Worker && state.has_boundaries() {
+        conflicts = worker::conflicts(state, node, import);
     }
     if conflicts.is_empty() {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Applies changes to the membership: a new cluster, tokens, and nodes that join, change or leave.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use crate::apply::import::check_import;
@@ -10,9 +11,6 @@ use crate::{
     Refusal, Role, Timestamp, Token, Version,
 };
 
-/// How long used and expired tokens are kept, to explain why they are refused.
-const KEEP_TOKENS_MS: u64 = 24 * 60 * 60 * 1_000;
-
 impl Step<'_> {
     pub(super) fn change_membership(&mut self, action: MembershipAction) -> Result<(), Refusal> {
         match action {
@@ -22,21 +20,19 @@ impl Step<'_> {
                 name,
                 key,
             } => self.create_cluster(*cluster, node, name, key),
-            MembershipAction::AddToken { id, token } => {
-                let now = self.at;
-                let tokens = &mut self.cluster()?.tokens;
-                tokens.retain(|_, token| now.ms_since(token.expires_at) < KEEP_TOKENS_MS);
-                tokens.insert(id, token);
-                self.events.insert(Event::Membership);
-                Ok(())
+            MembershipAction::AddToken { id, token } => self.add_token(id, token, BTreeMap::new()),
+            MembershipAction::AddLabelledToken { id, token, labels } => {
+                self.add_token(id, token, labels)
             }
             MembershipAction::RevokeToken(id) => self.revoke_token(id.as_deref()),
             MembershipAction::Admit(candidate) => self.admit(*candidate),
             MembershipAction::Import { node, import } => {
-                if !self.node(node)?.member.can_import {
+                let member = &self.node(node)?.member;
+                if !member.can_import {
                     return Ok(());
                 }
-                check_import(self.state, node, &import)?;
+                let role = member.role;
+                check_import(self.state, (node, role), &import)?;
                 let (since, joined) = (self.at, self.node(node)?);
                 joined.member.can_import = false;
                 if joined.state.is_down() && !import.tasks.is_empty() {
@@ -47,7 +43,7 @@ impl Step<'_> {
                         port_answers,
                     };
                 }
-                self.import(*import);
+                self.import_of_node(*import, (node, role));
                 self.touch_member(node);
                 Ok(())
             }
@@ -95,21 +91,6 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn revoke_token(&mut self, id: Option<&str>) -> Result<(), Refusal> {
-        let tokens = &mut self.cluster()?.tokens;
-        match id {
-            None => tokens.clear(),
-            Some(id) if tokens.remove(id).is_none() => {
-                return Err(Refusal::NotFound {
-                    object: format!("token `{id}`"),
-                });
-            }
-            Some(_) => {}
-        }
-        self.events.insert(Event::Membership);
-        Ok(())
-    }
-
     /// Adds a node. It can replace a worker that is down and has the same id or name.
     fn admit(&mut self, candidate: Candidate) -> Result<(), Refusal> {
         check_name(&candidate.name)?;
@@ -134,7 +115,7 @@ impl Step<'_> {
         let replaced = former.filter(|former| *former != candidate.node);
         replaced.map_or(Ok(()), |node| self.check_lease_ended(node))?;
         let overlay = self.overlay_address(former)?;
-        check_import(self.state, candidate.node, &candidate.import)?;
+        check_import(self.state, (candidate.node, token.role), &candidate.import)?;
         // A refused request must not use up the token, so everything was checked before.
         if let Some(token) = self.cluster()?.tokens.get_mut(&id) {
             token.uses = token.uses.saturating_sub(u32::from(!is_repeated));
@@ -142,7 +123,13 @@ impl Step<'_> {
         if let Some(former) = replaced {
             self.forget_node(former);
         }
-        let node = new_node(candidate, token.role, overlay, (now, self.version));
+        let mut node = new_node(candidate, token.role, overlay, (now, self.version));
+        let member = &mut node.member;
+        if token.role == Role::Worker && self.state.has_boundaries() {
+            member.claimed_labels = std::mem::take(&mut member.labels);
+        }
+        let given = self.state.token_labels.get(&id).cloned();
+        member.labels.extend(given.unwrap_or_default());
         let id = node.id;
         self.state.nodes.insert(id, node);
         if token.role == Role::Manager {
@@ -196,6 +183,7 @@ impl Step<'_> {
             return Err(conflict("other nodes are still in the cluster".to_owned()));
         }
         self.state.cluster = None;
+        self.forget_token_labels();
         let version = self.version;
         let only = self.state.nodes.values_mut().next();
         if let Some(node) = only {
@@ -252,6 +240,7 @@ pub(super) fn new_node(
             key: candidate.key,
             overlay: Some(overlay),
             labels: candidate.labels,
+            claimed_labels: BTreeMap::new(),
             resources: candidate.resources,
             availability: Availability::Active,
             stops_tasks: false,

@@ -25,6 +25,7 @@ mod one_off;
 mod replica;
 mod report;
 mod resource;
+mod restricted;
 mod rollout;
 mod run;
 mod slots;

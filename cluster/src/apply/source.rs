@@ -1,8 +1,11 @@
 //! Changes sources: their options, the stacks that their newest commit defines, and their suspensions.
 
+use std::collections::BTreeSet;
+
 use crate::apply::{Step, check_version, conflict, conflict_with_hint};
+use crate::source::permit::Kind;
 use crate::{
-    Definitions, Event, Followed, Refusal, Rejection, Removal, Retry, Source, SourceAction,
+    Definitions, Event, Followed, Permit, Refusal, Rejection, Removal, Retry, Source, SourceAction,
     StackName, StopOptions, SyncState, Timestamp, limits,
 };
 
@@ -50,6 +53,9 @@ impl Step<'_> {
                 until.is_some_and(|until| until <= self.at)
             }),
             SourceAction::Retry(retry) => self.retry(&mut source, &name, retry)?,
+            SourceAction::Permit(permits, is_given) => {
+                permit(&mut source, &name, permits, is_given)?
+            }
             SourceAction::Read {
                 version,
                 commit,
@@ -199,9 +205,41 @@ impl Step<'_> {
                 stack.is_outdated = true;
                 self.remove_stack(name, false, None, &StopOptions::default())?;
             }
-            None => _ = source.stacks.remove(name),
+            None => {
+                source.stacks.remove(name);
+                // A later commit may bring the stack back to its data.
+                let keeps_data = source.settings.restricted
+                    && self.state.has_boundaries()
+                    && source.permits.len() < limits::PERMITS
+                    && self.state.has_leftovers(name);
+                (source.permits).extend(keeps_data.then(|| Permit::new(Kind::Stack, &name.0)));
+            }
         }
         Ok(())
+    }
+}
+
+fn permit(
+    source: &mut Source,
+    name: &str,
+    permits: BTreeSet<Permit>,
+    is_given: bool,
+) -> Result<(), Refusal> {
+    if is_given {
+        source.permits.extend(permits);
+        (source.stacks.values_mut()).for_each(|stack| stack.rejection = None);
+    } else if let Some(missing) = permits.iter().find(|own| !source.permits.remove(own)) {
+        return Err(conflict_with_hint(
+            format!("source `{name}` has no permit `{missing}`"),
+            &format!("`orc git grant {name}` lists its permits"),
+        ));
+    }
+    match source.permits.len() > limits::PERMITS {
+        true => Err(conflict(format!(
+            "the limit is {} permits",
+            limits::PERMITS
+        ))),
+        false => Ok(()),
     }
 }
 

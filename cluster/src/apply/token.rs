@@ -1,7 +1,58 @@
-//! Checks the tokens that admit nodes, and describes times in messages about them.
+//! Adds, revokes and checks the tokens that admit nodes, and describes times in messages about them.
 
-use crate::apply::conflict_with_hint;
-use crate::{Refusal, Timestamp, Token};
+use std::collections::BTreeMap;
+
+use crate::apply::{Step, conflict_with_hint};
+use crate::{Event, Refusal, Timestamp, Token};
+
+/// How long used and expired tokens are kept, to explain why they are refused.
+const KEEP_TOKENS_MS: u64 = 24 * 60 * 60 * 1_000;
+
+impl Step<'_> {
+    pub(super) fn add_token(
+        &mut self,
+        id: String,
+        token: Token,
+        labels: BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
+        let now = self.at;
+        let tokens = &mut self.cluster()?.tokens;
+        tokens.retain(|_, token| now.ms_since(token.expires_at) < KEEP_TOKENS_MS);
+        tokens.insert(id.clone(), token);
+        if !labels.is_empty() {
+            self.state.token_labels.insert(id, labels);
+        }
+        self.forget_token_labels();
+        self.events.insert(Event::Membership);
+        Ok(())
+    }
+
+    pub(super) fn revoke_token(&mut self, id: Option<&str>) -> Result<(), Refusal> {
+        let tokens = &mut self.cluster()?.tokens;
+        match id {
+            None => tokens.clear(),
+            Some(id) if tokens.remove(id).is_none() => {
+                return Err(Refusal::NotFound {
+                    object: format!("token `{id}`"),
+                });
+            }
+            Some(_) => {}
+        }
+        self.forget_token_labels();
+        self.events.insert(Event::Membership);
+        Ok(())
+    }
+
+    /// Removes the labels of tokens that no longer exist.
+    pub(super) fn forget_token_labels(&mut self) {
+        for id in Vec::from_iter(self.state.token_labels.keys().cloned()) {
+            let cluster = self.state.cluster.as_ref();
+            if cluster.is_none_or(|cluster| !cluster.tokens.contains_key(&id)) {
+                self.state.token_labels.remove(&id);
+            }
+        }
+    }
+}
 
 pub(super) fn check_token(token: &Token, is_repeated: bool, now: Timestamp) -> Result<(), Refusal> {
     if now >= token.expires_at {

@@ -121,6 +121,7 @@ enum Key {
     File(String),
     Homes(StackName),
     Store(NodeId),
+    TokenLabels(String),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -103,6 +103,9 @@ impl Reader {
             Key::Volume(name) => _ = state.volumes.unrecorded().insert(name, from_slice(value)?),
             Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
             Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
+            Key::TokenLabels(id) => {
+                (state.token_labels.unrecorded()).insert(id, from_slice(value)?);
+            }
             Key::Service(key) => {
                 let service = self.read_with_specs(value)?;
                 let stack = self.state.stacks.unrecorded().get_mut(&key.stack);

@@ -42,6 +42,7 @@ impl KnownRows {
         let version = Some(state.cluster_version).filter(|version| !crate::is_default(version));
         writer.write(&Key::ClusterVersion, version, Vec::new());
         writer.write(&Key::Cluster, state.cluster.as_ref(), Vec::new());
+        writer.write_table(&mut state.token_labels, Key::TokenLabels);
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
         writer.write_table(&mut state.stores, Key::Store);

@@ -3,6 +3,7 @@
 //! A sync has two parts. The engine reads a commit, and records what it defines ([`SourceAction::Read`]). All further steps
 //! follow from the state alone (`sync`), so another manager can continue at any moment.
 
+pub(crate) mod permit;
 mod settings;
 mod sync;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose_spec::manifest::ManualCommand;
 use serde::{Deserialize, Serialize};
 
+pub use permit::{Permit, is_below};
 pub use settings::*;
 pub use sync::{SyncDecision, SyncStep};
 pub use view::{FollowedView, SourceView, SyncState};
@@ -43,6 +45,9 @@ pub struct Source {
     /// The files of a manager that its stacks read, by their path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_files: BTreeMap<String, HostFile>,
+    /// What it may use while it is restricted, besides its own objects.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub permits: BTreeSet<Permit>,
 }
 
 /// An environment file, secret or config outside of the repository.
@@ -194,6 +199,8 @@ pub enum SourceAction {
     Resume(Option<StackName>),
     /// Allows another attempt for stacks that were rejected, have failed or were rolled back.
     Retry(Retry),
+    /// Gives permits to the source, or with `false` takes them back.
+    Permit(BTreeSet<Permit>, bool),
 
     /// Records what a commit defines.
     Read {

@@ -74,6 +74,9 @@ pub struct SourceView {
     pub suspension: Option<Suspension>,
     /// Its stacks.
     pub stacks: BTreeMap<StackName, FollowedView>,
+    /// See [`Source::permits`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub permits: BTreeSet<super::Permit>,
 }
 
 /// A followed stack with its state.
@@ -128,6 +131,7 @@ impl State {
             settings: source.settings.clone(),
             check: SourceCheck::default(),
             commit: source.commit.clone(),
+            permits: source.permits.clone(),
             mistake: source.mistake.clone(),
             suspension: source.suspension.clone(),
             stacks: stacks.collect(),

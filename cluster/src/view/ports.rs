@@ -141,7 +141,8 @@ impl State {
     pub(crate) fn is_published(&self, service: &Service) -> bool {
         let running = service.former.as_ref().map(|former| &former.spec);
         let mut specs = running.into_iter().chain([&service.spec]);
-        self.cluster.is_some() && specs.any(|spec| !spec.compose.ports.is_empty())
+        self.cluster.is_some()
+            && specs.any(|spec| !spec.compose.ports.is_empty() && spec.brought_by().is_none())
     }
 
     /// Returns the published ports of a service that have `mode: host`. The mode has no effect on a single machine.

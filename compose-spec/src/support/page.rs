@@ -37,8 +37,8 @@ const COLUMNS: &str = "| Attribute | One node | Cluster | Proved by |\n|---|---|
 const HEAD: &str = "\
 # Support for Compose attributes
 
-This page is generated from `compose-spec/src/support/table.rs` and `client/src/site/attributes.rs`. To update it, run
-`BLESS=1 cargo test -p compose-spec -p client the_support_page`.
+This page is generated from `compose-spec/src/support/table.rs` and `cluster/src/attributes/table.rs`. To update it, run
+`BLESS=1 cargo test -p compose-spec -p cluster the_support_page`.
 
 `orc config --check` prints the same information for your file and your engine, with line numbers. `--target cluster` selects the second column.
 An ordinary user, the Docker back end and a restricted source have [further limits](#further-limits).

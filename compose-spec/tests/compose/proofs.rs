@@ -128,7 +128,7 @@ fn the_support_page_is_up_to_date() {
         }
     }
     let page = workspace().join("docs/compose-support.md");
-    // A test of `client` generates the last section.
+    // A test of `cluster` generates the last section.
     let before = read("docs/compose-support.md");
     let last = before.find("\n## Further limits\n").unwrap_or(before.len());
     let made = support_markdown(&proofs) + &before[last..];

@@ -52,11 +52,14 @@ async fn describe(call: &Call) -> Result<Value> {
     if call.access == Access::Read {
         hide_values(&mut config);
     }
-    let command = command(&config);
+    let (command, mut state) = (command(&config), state(container, own_status.as_ref()));
+    if call.access == Access::Read && state["Error"] != "" {
+        state["Error"] = json!(cluster::HIDDEN_TEXT);
+    }
     Ok(json!({
         "Id": container.id(), "Name": format!("/{}", container.name()), "Created": time(task.created_at),
         "Path": command.first().unwrap_or(&""), "Args": command.get(1..).unwrap_or_default(),
-        "State": state(container, own_status.as_ref()), "RestartCount": container.status.restarts, "Image": container.status.image,
+        "State": state, "RestartCount": container.status.restarts, "Image": container.status.image,
         "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": "", "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
         "Driver": "overlay2", "Platform": "linux", "GraphDriver": {"Name": "overlay2", "Data": {}},
         "ExecIDs": locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),

@@ -2,7 +2,6 @@
 //! worker, only an agent.
 
 mod docker;
-mod readers;
 mod routers;
 mod sources;
 pub(crate) mod start;
@@ -82,7 +81,7 @@ impl Services {
         let users = api::unix::serve(users?, self.user_router(), clients.clone(), self.stopped());
         let readers = api::unix::serve(
             readers?,
-            readers::only_reading(self.user_router()),
+            api::readers::only_reading(self.user_router()),
             clients.clone(),
             self.stopped(),
         );

@@ -30,7 +30,7 @@ use crate::snapshot::temporary_directory;
 #[derive(Clone)]
 pub(super) struct Build {
     stack: String,
-    image: String,
+    pub(super) image: String,
     /// The options, with paths relative to the root of the repository.
     options: BuildOptions,
     /// The files and directories that the build reads, and their ids.

@@ -121,6 +121,11 @@ fn check_secrets(origin: Origin<'_>, project: &Project) -> Result<(), String> {
 }
 
 impl Prepared {
+    /// Returns the names of the images that the commit builds.
+    pub(super) fn built_images(&self) -> impl Iterator<Item = &String> {
+        self.builds.iter().map(|build| &build.image)
+    }
+
     /// Gives the engine the images that the request refers to.
     pub(super) async fn provide(&mut self, client: &mut Client) -> Outcome {
         self.release_unchanged(client).await?;

@@ -21,7 +21,7 @@ pub(crate) struct Args {
     /// Token from `orc cluster token worker`; `-` reads it from standard input. A node that returns needs none
     #[arg(long, env = "ORC_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Label for placement
+    /// Label for placement; with a worker's token, a manager must confirm it
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
     /// Generic resource, such as `gpu=2`

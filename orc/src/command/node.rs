@@ -257,11 +257,19 @@ fn list(cluster: &ClusterView, quiet: bool, format: &Form, output: &Output) -> O
             state(node),
             address(node).unwrap_or_default(),
             view.tasks.to_string(),
-            joined(&node.member.labels),
+            labels(node),
         ]);
     }
     let rows: Vec<Value> = nodes.iter().map(|view| row(view, &cluster.group)).collect();
     format.listing(&rows, &table.without_empty_columns(), output)
+}
+
+fn labels(node: &Node) -> String {
+    let set = Some(joined(&node.member.labels)).filter(|text| !text.is_empty());
+    let own = node.unconfirmed_labels().into_iter();
+    let own = Vec::from_iter(own.map(|(name, value)| format!("{name}={value}"))).join(",");
+    let own = (!own.is_empty()).then(|| format!("(unconfirmed: {own})"));
+    Vec::from_iter(set.into_iter().chain(own)).join(" ")
 }
 
 /// Returns the address of a node for the other nodes.

@@ -1,7 +1,7 @@
 //! The chains and rules of an engine's tables.
 
 use super::data::protocol_number;
-use super::names::{FamilyNames, Names, OPEN, SAME, V4, V6, WITHIN};
+use super::names::{FamilyNames, KEPT_OUT, Names, OPEN, SAME, V4, V6, WITHIN};
 use super::overlay;
 use super::routing::{between_others, guard_rule};
 use super::rule::{Family, Field, Rule, Statement};
@@ -53,6 +53,11 @@ fn host_chains(names: &Names) -> Vec<Chain> {
             "network-to-host",
             vec![
                 rule([Established, Accept]),
+                rule([
+                    Statement::IsFamily(Family::V4),
+                    in_set(&[Saddr4], KEPT_OUT),
+                    RejectProhibited,
+                ]),
                 rule([in_set(&[Iifname], OPEN), goto("to-host")]),
                 rule([RejectProhibited]),
             ],

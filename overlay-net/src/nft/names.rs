@@ -230,6 +230,8 @@ pub(crate) const SAME: &str = "same";
 pub(crate) const OPEN: &str = "open";
 /// Pairs of an internal network's bridge with itself: the only place that its members reach.
 pub(crate) const WITHIN: &str = "within";
+/// IPv4 addresses of members that must not reach the host.
+pub(crate) const KEPT_OUT: &str = "kept_out";
 /// Address families for which an engine turned on forwarding.
 pub(crate) const GUARDED: &str = "guarded";
 /// (UDP . port) for traffic between nodes.

@@ -8,7 +8,9 @@
 use std::fmt;
 
 use super::chains::{base_chains, bridge_chains, family_chains};
-use super::names::{DATA_PORT, FamilyNames, GUARDED, Names, OPEN, ROUTED, SAME, V4, V6, WITHIN};
+use super::names::{
+    DATA_PORT, FamilyNames, GUARDED, KEPT_OUT, Names, OPEN, ROUTED, SAME, V4, V6, WITHIN,
+};
 use super::rule::{Family, Field, Rule, Statement};
 
 use Field::{DestPort, EtherSource, Iifname, L4Proto, NfProto, Oifname, Random, Saddr4, Saddr6};
@@ -108,6 +110,7 @@ fn inet(names: &Names) -> Table {
         set(SAME, vec![Iifname, Oifname]),
         set(OPEN, vec![Iifname]),
         set(WITHIN, vec![Iifname, Oifname]),
+        set(KEPT_OUT, vec![Saddr4]),
         set(GUARDED, vec![NfProto]),
         set(ROUTED, vec![Iifname]),
         set(DATA_PORT, vec![L4Proto, DestPort]),

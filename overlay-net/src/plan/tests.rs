@@ -39,6 +39,7 @@ fn endpoint(network: &str, interface: &str, last: u8) -> EndpointSpec {
         sysctls: Default::default(),
         link_local: Default::default(),
         open_ports: Default::default(),
+        is_kept_from_host: false,
     }
 }
 

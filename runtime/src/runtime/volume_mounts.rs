@@ -22,6 +22,19 @@ struct Users {
     lock: Arc<Mutex<()>>,
 }
 
+/// Returns the options up to the first one that may be secret: `addr=10.0.0.5,...` for `addr=10.0.0.5,password=a,b`.
+fn plain_options(options: &str) -> String {
+    let is_plain = |option: &&str| {
+        let name = option.split_once('=').map(|(name, _)| name);
+        name.is_none_or(|name| {
+            ["addr", "vers", "nfsvers", "port", "size", "uid", "gid"].contains(&name)
+        })
+    };
+    let shown = Vec::from_iter(options.split(',').take_while(is_plain));
+    let rest = options.split(',').nth(shown.len()).map(|_| "...");
+    Vec::from_iter(shown.into_iter().chain(rest)).join(",")
+}
+
 impl VolumeMounts {
     /// Registers a container that was found running. Its devices are already mounted.
     pub(super) fn register(&self, config: &ContainerConfig) {
@@ -37,7 +50,10 @@ impl VolumeMounts {
                 id: config.id.clone(),
                 reason: format!(
                     "cannot mount `{}` (type `{}`, options `{}`) as a volume: {error}",
-                    device.source, device.kind, device.options
+                    // The login and the values of options can be passwords.
+                    device.source.rsplit('@').next().unwrap_or_default(),
+                    device.kind,
+                    plain_options(&device.options)
                 ),
             })?;
         }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cluster::compose_spec::MountKind;
 use cluster::limits::KEPT_REVISIONS;
 use cluster::{History, Need, Presence, Rollout, ServiceKey, ServiceSpec, State};
 
@@ -42,6 +41,8 @@ impl Wanted<'_> {
             _ if is_built_in(self.spec) && (self.is_id() || self.image == DEMO) => {
                 Some(Need::Local)
             }
+            // No other node may get an image, or its name, from a worker's own stack.
+            _ if self.spec.brought_by().is_some() => Some(Need::Local),
             _ if state.cluster.is_some() => Some(Need::Shared),
             // A rollback has pinned an image that may be gone by now.
             Use::Runs if self.is_id() => Some(Need::Fetch(self.source(state))),
@@ -137,10 +138,7 @@ fn kept_revisions(history: &History) -> BTreeSet<u64> {
 fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let compose = &spec.compose;
     let own = spec.image_id.as_ref().or(compose.image.as_ref());
-    let steps = compose.pre_start.iter().flat_map(|step| &step.image);
-    let mounts = compose.volumes.iter();
-    let mounts = mounts.filter(|mount| mount.kind == MountKind::Image);
-    let others = steps.chain(mounts.flat_map(|mount| &mount.source));
+    let others = spec.images().skip(compose.image.iter().len());
     let others = others.filter(|image| *image != DEMO);
-    own.into_iter().chain(others).map(String::as_str)
+    own.map(String::as_str).into_iter().chain(others)
 }

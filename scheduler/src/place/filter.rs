@@ -283,17 +283,20 @@ fn meets(node: &Node, constraint: &Constraint) -> bool {
         "node.role" => is(&node.member.role.to_string()),
         "node.platform.os" => is(&machine.os),
         "node.platform.arch" => architecture(&machine.architecture) == architecture(&wanted),
-        key => label(node, key).is_some_and(is),
+        key if constraint.equal => label(node, key).is_some_and(is),
+        key => (label_name(key).and_then(|name| node.claimed_label(name))).is_some_and(is),
     };
     matches == constraint.equal
 }
 
 /// Returns the value of a node's label by its name in constraints and preferences.
 pub(super) fn label<'n>(node: &'n Node, key: &str) -> Option<&'n str> {
-    let name = key
-        .strip_prefix("node.labels.")
-        .or_else(|| key.strip_prefix("engine.labels."))?;
-    node.label(name)
+    node.label(label_name(key)?)
+}
+
+fn label_name(key: &str) -> Option<&str> {
+    key.strip_prefix("node.labels.")
+        .or_else(|| key.strip_prefix("engine.labels."))
 }
 
 fn check_resources(node: &Node, used: &Demand, demand: &Demand) -> Result<(), Reason> {

@@ -53,7 +53,7 @@ fn stacks_keep_running_while_their_machine_joins() {
         .says("stack `one` now belongs to the cluster, with the same containers");
     assert_eq!(processes(n2), before);
 
-    n1.answers("10.0.0.11:8081");
+    n1.answers("10.0.0.12:8081");
     n1.answers("10.0.0.12:8082");
     for name in ["one", "two"] {
         n1.file("compose.yaml", &stack(name, 8081));

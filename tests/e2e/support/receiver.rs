@@ -40,6 +40,11 @@ impl Receiver {
         Self(messages)
     }
 
+    /// Returns all messages so far.
+    pub(crate) fn all(&self) -> String {
+        Value::from(self.0.lock().expect("no panic").clone()).to_string()
+    }
+
     /// Waits for so many messages, checks that there are no others, and removes them. Each is `EVENT SUBJECT`. Returns their texts.
     pub(crate) fn gets(&self, expect: &[&str]) -> String {
         eventually(&format!("{expect:?} arrive"), || {

@@ -17,7 +17,7 @@ macro_rules! kinds {
 kinds! {
     Up Rollback Sync Down CreateOneOff ReleaseOneOff SetRun SetReplicaRun Scale Autoscale FailRollout
     CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container GrantDockerApi
-    Follow Rename Unfollow Suspend Resume Retry Read Reject EndSuspensions Prune
+    Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
     SetRole Renumber SetElection Certificates
 }
@@ -88,6 +88,7 @@ impl Kind {
             SourceAction::Suspend(..) => Self::Suspend,
             SourceAction::Resume(_) => Self::Resume,
             SourceAction::Retry(_) => Self::Retry,
+            SourceAction::Permit(..) => Self::Permit,
             SourceAction::Read { .. } => Self::Read,
             SourceAction::Reject { .. } => Self::Reject,
             SourceAction::EndSuspensions => Self::EndSuspensions,
@@ -97,7 +98,9 @@ impl Kind {
 
     fn of_membership(action: &MembershipAction) -> Option<Self> {
         Some(match action {
-            MembershipAction::AddToken { .. } => Self::AddToken,
+            MembershipAction::AddToken { .. } | MembershipAction::AddLabelledToken { .. } => {
+                Self::AddToken
+            }
             MembershipAction::RevokeToken(_) => Self::RevokeToken,
             MembershipAction::Admit(_) => Self::Admit,
             MembershipAction::Import { .. } => Self::Import,

@@ -74,6 +74,11 @@ impl Requests<'_> {
             Kind::Suspend => self.suspend()?,
             Kind::Resume => self.on_source(SourceAction::Resume(None))?,
             Kind::Retry => self.retry()?,
+            Kind::Permit if self.is_old() => return None,
+            Kind::Permit => self.on_source(SourceAction::Permit(
+                ["network:extra".parse().ok()?].into(),
+                true,
+            ))?,
             Kind::Read => self.push()?,
             Kind::Reject => self.reject()?,
             Kind::AddToken => Membership(self.token()),
@@ -94,6 +99,11 @@ impl Requests<'_> {
                 return None;
             }
         })
+    }
+
+    /// Returns whether the cluster would refuse permits and the labels of tokens before they enter its log.
+    fn is_old(&self) -> bool {
+        self.state.cluster_version < cluster::ClusterVersion::BOUNDARIES
     }
 
     fn choose<T>(&mut self, values: impl Iterator<Item = T>) -> Option<T> {
@@ -239,7 +249,7 @@ impl Requests<'_> {
         })
     }
 
-    fn token(&self) -> MembershipAction {
+    fn token(&mut self) -> MembershipAction {
         let token = Token {
             role: Role::Worker,
             secret_hash: "secret".to_owned(),
@@ -248,11 +258,15 @@ impl Requests<'_> {
             uses: 2,
         };
         let id = "token".to_owned();
-        MembershipAction::AddToken { id, token }
+        let labels = [("zone".to_owned(), "a".to_owned())].into();
+        match self.is_old() || self.rng.percent(50) {
+            true => MembershipAction::AddToken { id, token },
+            false => MembershipAction::AddLabelledToken { id, token, labels },
+        }
     }
 
     /// Returns the next step with which the spare node joins.
-    fn join(&self) -> MembershipAction {
+    fn join(&mut self) -> MembershipAction {
         let spare = self.state.nodes.get(&node_of(SPARE_HOST));
         let mut tokens = self.state.cluster.iter().flat_map(|all| &all.tokens);
         match spare.is_some_and(|node| node.member.can_import) {

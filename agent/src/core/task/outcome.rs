@@ -37,9 +37,7 @@ impl LocalTask {
             (Step::PullMounted(reference), Outcome::Image { id, .. }) => {
                 self.preparation.mounted_images.insert(reference, id);
             }
-            (Step::Fetch(digest), Outcome::Blob(content)) => {
-                drop(self.preparation.blobs.insert(digest, content))
-            }
+            (Step::Fetch(digest), Outcome::Blob(content)) => self.fetched(digest, content),
             (Step::OwnVolume(name), Outcome::Path(path)) => {
                 drop(self.preparation.own_volumes.insert(name, path))
             }

@@ -80,6 +80,18 @@ impl LocalTask {
         )
     }
 
+    /// Keeps the content of a secret or config for the next start.
+    pub(super) fn fetched(&mut self, digest: String, content: Vec<u8>) {
+        let is_secret = self.task.iter().any(|task| task.spec.is_secret(&digest));
+        let text = str::from_utf8(&content).ok().map(str::to_owned);
+        let secrets = &mut self.preparation.secrets;
+        let text = text.filter(|text| {
+            is_secret && text.len() <= crate::limits::MASKED_SECRET_BYTES && !secrets.contains(text)
+        });
+        secrets.extend(text);
+        self.preparation.blobs.insert(digest, content);
+    }
+
     /// Prepares the image, the contents of files, and the volumes.
     fn prepare_inputs(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
         let Some((image, config)) = self.preparation.image.clone() else {

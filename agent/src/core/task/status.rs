@@ -35,12 +35,13 @@ impl LocalTask {
         synced: bool,
         now: Timestamp,
     ) -> Option<TaskStatus> {
-        let generation = self.task.as_ref()?.generation;
+        let task = self.task.as_ref()?;
+        let generation = task.generation;
         let problem = self
             .problem(now)
             .or_else(|| conflict.filter(|_| !self.is_gone()).cloned());
         let sent = &self.report.sent;
-        Some(TaskStatus {
+        let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
             container: self.container_status(synced),
@@ -67,7 +68,10 @@ impl LocalTask {
             } else {
                 sent.stopped_generation
             },
-        })
+        };
+        // From here, texts reach the history, notifications and readers.
+        (status.texts_mut()).for_each(|text| task.spec.mask(text, &self.preparation.secrets));
+        Some(status)
     }
 
     /// Returns the networks of a standalone container. They change when its interfaces and names are ready.

@@ -69,6 +69,7 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
                 .map(|attachment| attachment.link_local.clone())
                 .unwrap_or_default(),
             open_ports: compose.ports.iter().filter_map(open_port).collect(),
+            is_kept_from_host: false,
         });
     }
     Ok(specs)

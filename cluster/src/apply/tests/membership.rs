@@ -11,7 +11,11 @@ use crate::{
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn change(state: &mut State, at: u64, action: MembershipAction) -> Result<Vec<Event>, Refusal> {
+pub(super) fn change(
+    state: &mut State,
+    at: u64,
+    action: MembershipAction,
+) -> Result<Vec<Event>, Refusal> {
     let before = state.clone();
     let result = state.apply(Change {
         at: Timestamp(at),
@@ -24,7 +28,7 @@ fn change(state: &mut State, at: u64, action: MembershipAction) -> Result<Vec<Ev
 }
 
 /// Returns the message and the hint of a refusal.
-fn text(result: Result<Vec<Event>, Refusal>) -> String {
+pub(super) fn text(result: Result<Vec<Event>, Refusal>) -> String {
     let refusal = result.expect_err("the request must be refused");
     format!("{refusal}; {}", refusal.hint().unwrap_or_default())
 }
@@ -37,7 +41,7 @@ fn describe(host: u8) -> NodeDescription {
 }
 
 /// Node 1 is the manager `n1` of a new cluster.
-fn cluster() -> State {
+pub(super) fn cluster() -> State {
     let mut state = State::new();
     let node = NodeId(1);
     connect(&mut state, 1).unwrap();
@@ -79,7 +83,7 @@ fn disconnect(state: &mut State, node: u64) {
     apply(state, ChangeKind::NodeDown { node, version }).unwrap();
 }
 
-fn add_token(state: &mut State, secret: &str, role: Role) {
+pub(super) fn add_token(state: &mut State, secret: &str, role: Role) {
     let token = Token {
         role,
         secret_hash: secret.into(),
@@ -91,7 +95,7 @@ fn add_token(state: &mut State, secret: &str, role: Role) {
     change(state, 0, MembershipAction::AddToken { id, token }).unwrap();
 }
 
-fn candidate(secret: &str, node: u64, name: &str, key: &str) -> Candidate {
+pub(super) fn candidate(secret: &str, node: u64, name: &str, key: &str) -> Candidate {
     Candidate {
         secret_hash: secret.into(),
         node: NodeId(node),
@@ -104,7 +108,11 @@ fn candidate(secret: &str, node: u64, name: &str, key: &str) -> Candidate {
     }
 }
 
-fn join(state: &mut State, at: u64, candidate: Candidate) -> Result<Vec<Event>, Refusal> {
+pub(super) fn join(
+    state: &mut State,
+    at: u64,
+    candidate: Candidate,
+) -> Result<Vec<Event>, Refusal> {
     change(state, at, MembershipAction::Admit(Box::new(candidate)))
 }
 

@@ -1,10 +1,12 @@
 //! Requests of users, and the messages of refusals.
 
 mod any_order;
+mod brought;
 mod history;
 mod membership;
 mod replica;
 mod report;
+mod restricted;
 
 use std::collections::BTreeMap;
 
@@ -20,9 +22,16 @@ use crate::{
 
 fn request(project: Value) -> ApplyStack {
     let project: Project = serde_json::from_value(project).expect("a project");
-    ApplyStack::new(
-        StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project"),
-    )
+    // All secrets of these tests are external.
+    let secrets = project
+        .secrets
+        .keys()
+        .map(|key| (key.clone(), crate::FileKind::Secret.key(key)));
+    let files = FileDigests {
+        secrets: secrets.collect(),
+        ..FileDigests::default()
+    };
+    ApplyStack::new(StackSpec::from_project(&project, &files).expect("a valid project"))
 }
 
 /// Requests a stack with one service.

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use client::cluster::view::ClusterView;
 use client::cluster::{MembershipAction, Role, Timestamp, Token};
+use client::docker::joined;
 use client::failure::Outcome;
 use client::task_text::span;
 use client::{Client, now_ms};
 use serde_json::json;
 
+use crate::command::resource::pairs;
 use crate::command::{node, ps};
 use crate::output::Output;
 use crate::output::form::Form;
@@ -53,6 +55,9 @@ pub(crate) struct TokenArgs {
     /// Number of nodes that the token admits
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     uses: u32,
+    /// Label for placement that its nodes get
+    #[arg(long, value_name = "NAME=VALUE")]
+    label: Vec<String>,
 }
 
 pub(super) async fn run(client: &mut Client, command: &TokenCommand, output: &Output) -> Outcome {
@@ -75,7 +80,10 @@ pub(super) async fn run(client: &mut Client, command: &TokenCommand, output: &Ou
 }
 
 async fn add_token(client: &mut Client, role: Role, args: &TokenArgs, output: &Output) -> Outcome {
-    let token = client.add_token(role, args.ttl, args.uses).await?;
+    let labels = pairs(&args.label);
+    let token = client
+        .add_token_with(role, args.ttl, args.uses, labels)
+        .await?;
     if args.quiet {
         output.line(&token.to_string());
         return Ok(());
@@ -128,22 +136,24 @@ pub(super) fn in_words(duration: Duration) -> String {
 
 fn list_tokens(cluster: &ClusterView, format: &Form, output: &Output) -> Outcome {
     let now = Timestamp(now_ms());
-    let mut table = Table::new(&["ID", "ROLE", "NODES LEFT", "EXPIRES"]);
+    let mut table = Table::new(&["ID", "ROLE", "NODES LEFT", "EXPIRES", "LABELS"]);
     let mut rows = Vec::new();
     for (id, token) in &cluster.tokens {
         let expires = expiry(token, now);
+        let labels = cluster.token_labels.get(id).map(joined).unwrap_or_default();
         rows.push(json!({
             "ID": id, "Role": token.role.to_string(), "Uses": token.uses, "Expires": expires,
-            "CreatedAt": ps::time(token.created_at), "ExpiresAt": ps::time(token.expires_at),
+            "CreatedAt": ps::time(token.created_at), "ExpiresAt": ps::time(token.expires_at), "Labels": labels,
         }));
         table.row([
             id.clone(),
             token.role.to_string(),
             token.uses.to_string(),
             expires,
+            labels,
         ]);
     }
-    format.listing(&rows, &table, output)
+    format.listing(&rows, &table.without_empty_columns(), output)
 }
 
 /// Returns when a token expires: `in 58m`, or `12m ago`.

@@ -2,6 +2,7 @@
 
 mod add;
 mod credentials;
+mod grant;
 mod ls;
 mod options;
 mod plan;
@@ -42,6 +43,10 @@ pub(crate) enum Command {
     Suspend(Lazy<suspend::Args>),
     /// Apply commits again, which undoes manual changes
     Resume(Lazy<suspend::ResumeArgs>),
+    /// Let a restricted source use a network, volume, secret or image of others, or list its permits
+    Grant(Lazy<grant::Args>),
+    /// Take permits back; this counts from the next change of a stack
+    Revoke(Lazy<grant::Args>),
     /// Show the URL and the secret of a webhook, which makes a push take effect at once
     Webhook(Lazy<webhook::Args>),
     /// Stop following a source; its stacks keep running
@@ -87,6 +92,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             suspend::run(args, global.site()?, &mut connect().await?, output).await
         }
         Command::Resume(args) => suspend::resume(args, &mut connect().await?, output).await,
+        Command::Grant(args) => grant::run(args, true, &mut connect().await?, output).await,
+        Command::Revoke(args) => grant::run(args, false, &mut connect().await?, output).await,
         Command::Webhook(args) => webhook::run(args, &mut connect().await?, output).await,
         Command::Rm(args) => rm::run(args, &mut connect().await?, global, output).await,
         Command::Schema => {

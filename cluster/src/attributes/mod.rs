@@ -1,25 +1,44 @@
-//! Finds the attributes of a project that a kind of site limits. The limits are in [`super::attributes`].
+//! Finds the attributes of a project that a kind of site limits. The limits are in `table`.
+
+#[cfg(test)]
+mod page;
+mod table;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use compose_spec::{Project, Service};
-use host_ops::user_namespace::Ids;
+
+use crate::StackSpec;
+
+pub use table::is_virtual;
+
+/// The reason for the refusals of a restricted source.
+pub const RESTRICTED: &str = "can give access to the node, and the source is restricted";
+
+/// The ids that the containers of an ordinary user can have, each as user and group.
+#[derive(Clone, Copy, Debug)]
+pub struct Ids {
+    /// The highest ones of the range that begins with 0.
+    pub highest: (u32, u32),
+    /// Those of the user on the host.
+    pub own: (u32, u32),
+}
 
 /// A kind of site that cannot run all supported attributes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind<'a> {
+pub enum Kind<'a> {
     /// The engine of an ordinary user, whose containers have these ids.
     User(Ids),
     /// An engine whose containers Docker runs.
     Docker,
-    /// A restricted source whose repository is at this path.
-    Restricted(&'a Path),
+    /// A restricted source whose repository is at this path. A spec has no paths in the repository any more.
+    Restricted(Option<&'a Path>),
 }
 
 /// The part of an attribute that a site refuses, or what the site needs for it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Limit {
+pub enum Limit {
     /// The attribute is refused with every value.
     Whole,
     /// The values that this text names are refused.
@@ -35,33 +54,34 @@ pub(crate) enum Limit {
 }
 
 /// A limit, and whether the attribute's value touches it.
-pub(super) type Rule = Option<(Limit, bool)>;
+type Rule = Option<(Limit, bool)>;
 
 /// A step from a service or resource to one of its attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+enum Step {
     Attribute(&'static str),
     /// An index of a list, or a name in a mapping.
     Entry(String),
 }
 
 /// An attribute whose value touches a limit.
-pub(crate) struct Found<'a> {
+pub struct Found<'a> {
     /// The section of the file, such as `services`.
-    pub(super) section: &'static str,
+    section: &'static str,
     name: &'a str,
-    pub(super) steps: Vec<Step>,
-    pub(crate) limit: Limit,
+    steps: Vec<Step>,
+    /// The limit that it touches.
+    pub limit: Limit,
 }
 
 impl Found<'_> {
     /// Returns the service or resource, as messages name it.
-    pub(crate) fn object(&self) -> String {
+    pub fn object(&self) -> String {
         format!("{} `{}`", self.section.trim_end_matches('s'), self.name)
     }
 
     /// Returns the path from the top of the file.
-    pub(crate) fn path(&self) -> Vec<&str> {
+    pub fn path(&self) -> Vec<&str> {
         let steps = self.steps.iter().map(|step| match step {
             Step::Attribute(name) => *name,
             Step::Entry(name) => name.as_str(),
@@ -70,7 +90,7 @@ impl Found<'_> {
     }
 
     /// Returns the name of the attribute, or of the list that contains it, such as `build.network` or `volumes`.
-    pub(crate) fn attribute(&self) -> String {
+    pub fn attribute(&self) -> String {
         let names = self.steps.iter().map_while(|step| match step {
             Step::Attribute(name) => Some(*name),
             Step::Entry(_) => None,
@@ -78,8 +98,13 @@ impl Found<'_> {
         Vec::from_iter(names).join(".")
     }
 
+    /// Returns the reason why a restricted source cannot have it.
+    pub fn refusal(&self) -> String {
+        format!("{}: `{}` {RESTRICTED}", self.object(), self.attribute())
+    }
+
     /// Returns what is refused, as the object of a sentence.
-    pub(crate) fn what(&self) -> String {
+    pub fn what(&self) -> String {
         match self.limit {
             Limit::Values(text) => text.to_owned(),
             _ => format!("`{}`", self.path().pop().unwrap_or_default()),
@@ -88,36 +113,53 @@ impl Found<'_> {
 }
 
 /// Returns the attributes of a project that touch a limit of this kind of site.
-pub(crate) fn limits<'a>(project: &'a Project, kind: Kind<'a>) -> Vec<Found<'a>> {
-    let mut walk = Walk::new(kind, &project.name);
+pub fn limits<'a>(project: &'a Project, kind: Kind<'a>) -> Vec<Found<'a>> {
+    let mut walk = Walk::new(kind);
     walk.project(project);
     walk.found
 }
 
+/// Returns the first attribute of a spec that a restricted source must not use.
+pub(crate) fn restricted(spec: &StackSpec) -> Option<Found<'_>> {
+    let mut walk = Walk::new(Kind::Restricted(None));
+    let (services, networks, volumes) = (&spec.services, &spec.networks, &spec.volumes);
+    walk.section(
+        "services",
+        services.iter().map(|(key, spec)| (key, &spec.compose)),
+    );
+    walk.section(
+        "networks",
+        networks.iter().map(|(key, spec)| (key, &spec.compose)),
+    );
+    walk.section(
+        "volumes",
+        volumes.iter().map(|(key, spec)| (key, &spec.compose)),
+    );
+    walk.found.into_iter().next()
+}
+
 /// Returns the attributes of a service that can give it access to its host.
-pub(crate) fn access(service: &Service) -> Vec<String> {
-    let mut walk = Walk::new(Kind::Restricted(Path::new("/")), "");
+pub fn access(service: &Service) -> Vec<String> {
+    let mut walk = Walk::new(Kind::Restricted(Some(Path::new("/"))));
     service.visit(&mut walk);
     walk.found.iter().map(Found::attribute).collect()
 }
 
 /// Collects the limits of one kind of site.
-pub(super) struct Walk<'a> {
-    pub(super) kind: Kind<'a>,
-    project: &'a str,
+struct Walk<'a> {
+    kind: Kind<'a>,
     /// The section and the name of the current service or resource.
     object: (&'static str, &'a str),
     steps: Vec<Step>,
     /// Whether to collect the limits that no value touches, too.
-    pub(super) collects_all: bool,
-    pub(super) found: Vec<Found<'a>>,
+    collects_all: bool,
+    found: Vec<Found<'a>>,
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(kind: Kind<'a>, project: &'a str) -> Self {
+    fn new(kind: Kind<'a>) -> Self {
         Self {
             kind,
-            project,
             object: ("services", ""),
             steps: Vec::new(),
             collects_all: false,
@@ -161,7 +203,7 @@ impl<'a> Walk<'a> {
         });
     }
 
-    pub(super) fn section<T: Attributes + 'a>(
+    fn section<T: Attributes + 'a>(
         &mut self,
         section: &'static str,
         objects: impl IntoIterator<Item = (&'a String, &'a T)>,
@@ -172,13 +214,13 @@ impl<'a> Walk<'a> {
         }
     }
 
-    pub(super) fn enter(&mut self, step: Step, value: &impl Attributes) {
+    fn enter(&mut self, step: Step, value: &impl Attributes) {
         self.steps.push(step);
         value.visit(self);
         self.steps.pop();
     }
 
-    pub(super) fn apply(&mut self, attribute: &'static str, rules: &[Rule]) {
+    fn apply(&mut self, attribute: &'static str, rules: &[Rule]) {
         for &(limit, is_touched) in rules.iter().flatten() {
             if is_touched || self.collects_all {
                 let mut steps = self.steps.clone();
@@ -198,18 +240,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Returns whether the current attributes are directly below this one.
-    pub(super) fn is_below(&self, attribute: &'static str) -> bool {
+    fn is_below(&self, attribute: &'static str) -> bool {
         self.steps.last() == Some(&Step::Attribute(attribute))
-    }
-
-    /// Returns the name that the current resource has unless the file chooses another.
-    pub(super) fn default_name(&self) -> String {
-        format!("{}_{}", self.project, self.object.1)
     }
 }
 
 /// A part of a project whose attributes are classified.
-pub(super) trait Attributes {
+trait Attributes {
     fn visit(&self, walk: &mut Walk<'_>);
 
     /// Returns a value that has each nested part once.
@@ -299,4 +336,4 @@ macro_rules! classify {
         }
     )*};
 }
-pub(super) use classify;
+use classify;

@@ -5,11 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use compose_spec::{Config, Network, Secret, Service, Target, Volume};
-use host_ops::user_namespace::Ids;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
 
-use super::walk::{Attributes, Kind, Limit, Step, Walk};
+use super::{Attributes, Ids, Kind, Limit, Step, Walk};
 
 const HEADING: &str = "\n## Further limits\n";
 
@@ -19,7 +18,7 @@ back end when it starts a container.
 
 - [An ordinary user](rootless.md) runs the engine without root.
 - [The Docker back end](docker.md#the-docker-back-end) also accepts the log drivers and runtimes of its daemon.
-- [A restricted source](git.md#ownership-and-trust) cannot read environment files, secrets or configs outside its repository either. No source can use `provider`.
+- [A restricted source](security.md#restricted-sources) also uses only the networks, volumes, images and names that it owns or was given. No source can use `provider`.
 
 | Attribute | Ordinary user | Docker back end | Restricted source |
 |---|---|---|---|
@@ -37,7 +36,7 @@ fn limits(kind: Kind<'_>) -> Vec<(String, Limit)> {
     let (name, service) = (String::new(), Service::sample());
     let resources = (Network::sample(), Volume::sample());
     let files = (Secret::sample(), Config::sample());
-    let mut walk = Walk::new(kind, "");
+    let mut walk = Walk::new(kind);
     walk.collects_all = true;
     walk.section("services", [(&name, &service)]);
     walk.section("networks", [(&name, &resources.0)]);
@@ -73,7 +72,7 @@ fn section() -> String {
     let kinds = [
         Kind::User(Ids { highest, own }),
         Kind::Docker,
-        Kind::Restricted(Path::new("/")),
+        Kind::Restricted(None),
     ];
     let mut rows: BTreeMap<String, [Vec<String>; 3]> = BTreeMap::new();
     for (column, kind) in kinds.into_iter().enumerate() {
@@ -92,6 +91,7 @@ fn section() -> String {
 
 /// `BLESS=1` updates the page.
 #[test]
+#[allow(clippy::disallowed_methods, reason = "only this test touches a file")]
 fn the_support_page_has_the_limits_of_all_sites() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compose-support.md");
     let found = fs::read_to_string(&path).unwrap();
@@ -100,7 +100,7 @@ fn the_support_page_has_the_limits_of_all_sites() {
         Some(_) => fs::write(path, made).unwrap(),
         None => assert!(
             found == made,
-            "docs/compose-support.md is out of date: BLESS=1 cargo test -p client the_support_page"
+            "docs/compose-support.md is out of date: BLESS=1 cargo test -p cluster the_support_page"
         ),
     }
 }

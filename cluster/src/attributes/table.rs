@@ -6,14 +6,15 @@
 
 use std::path::{Component, Path};
 
-use cluster::view::{PortChoice, port_choice};
 use compose_spec::{
     BindOptions, Build, Bytes, Config, Deploy, Device, FileReference, Healthcheck, Hook,
     ImageOptions, Logging, Mount, MountKind, Network, Port, ResourceLimits, Resources, Secret,
     SecurityOption, Service, ServiceNetwork, TmpfsOptions, Volume, VolumeOptions,
 };
 
-use super::walk::{Attributes, Kind, Limit, Rule, Step, Walk, classify};
+use super::{Attributes, Kind, Limit, Rule, Step, Walk, classify};
+use crate::limits::DEFAULT_PIDS;
+use crate::view::{PortChoice, port_choice};
 
 classify! { |at|
     Service {
@@ -21,7 +22,7 @@ classify! { |at|
             depends_on, develop, dns, dns_opt, dns_search, domainname, entrypoint, env_file, environment, expose, extends,
             extensions, external_links, extra_hosts, hostname, image, init, isolation, label_file, labels, links, mac_address,
             memswap_limit, models, platform, profiles, provider, pull_policy, pull_refresh_after, read_only, restart, scale,
-            shm_size, stdin_open, stop_grace_period, stop_signal, tmpfs, tty, ulimits, working_dir;
+            shm_size, stdin_open, stop_grace_period, stop_signal, tmpfs, tty, working_dir;
         nested: build, configs, deploy, healthcheck, logging, networks, ports, post_start, pre_stop, secrets, volumes;
         limited_and_nested: pre_start;
         limited:
@@ -36,8 +37,8 @@ classify! { |at|
             []
             [whole(cgroup_parent.is_some())];
         cpu_quota => [controller("cpu", is_positive(*cpu_quota))] [] [];
-        cpu_rt_period => [whole(cpu_rt_period.is_some())] [] [];
-        cpu_rt_runtime => [whole(cpu_rt_runtime.is_some())] [] [];
+        cpu_rt_period => [whole(cpu_rt_period.is_some())] [] [whole(cpu_rt_period.is_some())];
+        cpu_rt_runtime => [whole(cpu_rt_runtime.is_some())] [] [whole(cpu_rt_runtime.is_some())];
         cpu_shares => [controller("cpu", is_positive(*cpu_shares))] [] [];
         cpus => [controller("cpu", is_positive(*cpus))] [] [];
         cpuset => [controller("cpuset", cpuset.as_ref().is_some_and(|set| !set.is_empty()))] [] [];
@@ -50,10 +51,10 @@ classify! { |at|
         mem_reservation => [controller("memory", has_bytes(*mem_reservation))] [] [];
         mem_swappiness => [whole(mem_swappiness.is_some())] [] [];
         network_mode => [] [values("the network of another container", is_shared(network_mode))] [foreign(network_mode)];
-        oom_kill_disable => [whole(*oom_kill_disable)] [] [];
-        oom_score_adj => [values("a negative `oom_score_adj`", oom_score_adj.is_some_and(|score| score < 0))] [] [];
+        oom_kill_disable => [whole(*oom_kill_disable)] [] [whole(*oom_kill_disable)];
+        oom_score_adj => [negative_score(*oom_score_adj)] [] [negative_score(*oom_score_adj)];
         pid => [] [values("the processes of another container", is_shared(pid))] [foreign(pid)];
-        pids_limit => [controller("pids", is_positive(*pids_limit))] [] [];
+        pids_limit => [controller("pids", is_positive(*pids_limit))] [] [more_processes(*pids_limit)];
         pre_start => [] [whole(!pre_start.is_empty())] [];
         privileged => [] [] [whole(*privileged)];
         runtime => [values("another runtime", runtime.is_some() && !is(runtime, "orc"))] [] [whole(runtime.is_some())];
@@ -63,6 +64,7 @@ classify! { |at|
             [values("options that remove a protection", security_opt.iter().any(|option| weakens(option)))];
         storage_opt => [whole(!storage_opt.is_empty())] [] [];
         sysctls => [] [values("`sysctls` of the network", sysctls.keys().any(|name| name.starts_with("net.")))] [];
+        ulimits => [] [] [values(PRIORITIES, ulimits.keys().any(|name| is_priority(name)))];
         use_api_socket => [] [whole(*use_api_socket)] [whole(*use_api_socket)];
         user => [missing_user(at, user)] [] [];
         userns_mode => [] [] [foreign(userns_mode)];
@@ -74,7 +76,7 @@ classify! { |at|
     }
     Build {
         everywhere: args, dockerfile, dockerfile_inline, extra_hosts, isolation, labels, no_cache, no_cache_filter, platforms,
-            provenance, pull, sbom, shm_size, target, ulimits;
+            provenance, pull, sbom, shm_size, target;
         nested: secrets;
         limited:
         additional_contexts => [] [] [values(OUTSIDE, additional_contexts.values().any(|path| is_foreign_context(at, path)))];
@@ -82,11 +84,12 @@ classify! { |at|
         cache_to => [] [] [whole(!cache_to.is_empty())];
         context => [] [] [values(OUTSIDE, context.iter().any(|path| is_foreign_context(at, path)))];
         entitlements => [] [] [whole(!entitlements.is_empty())];
-        network => [] [] [values("`host`", is(network, "host"))];
+        network => [] [] [values("all but `none`", network.is_some() && !is(network, "none") && !is(network, "default"))];
         privileged => [] [] [whole(*privileged)];
         ssh => [] [] [whole(!ssh.is_empty())];
         // They could replace the image of a privileged service.
         tags => [] [] [whole(!tags.is_empty())];
+        ulimits => [] [] [values(PRIORITIES, ulimits.keys().any(|name| is_priority(name)))];
     }
     Deploy {
         everywhere: autoscale, balance, endpoint_mode, labels, mode, placement, replicas, restart_policy, rollback_config,
@@ -104,7 +107,7 @@ classify! { |at|
         cpus => [controller("cpu", is_positive(*cpus)).filter(|_| at.is_below("limits"))] [] [];
         devices => [] [] [whole(!devices.is_empty())];
         memory => [controller("memory", has_bytes(*memory))] [] [];
-        pids => [controller("pids", is_positive(*pids))] [] [];
+        pids => [controller("pids", is_positive(*pids))] [] [more_processes(*pids)];
     }
     FileReference {
         everywhere: gid, mode, source, target, uid;
@@ -128,8 +131,9 @@ classify! { |at|
         published => [lowest_port(published)] [] [];
     }
     ServiceNetwork {
-        everywhere: aliases, driver_opts, gw_priority, interface_name, ipv4_address, ipv6_address, link_local_ips, mac_address,
-            priority;
+        everywhere: aliases, driver_opts, gw_priority, interface_name, ipv4_address, ipv6_address, mac_address, priority;
+        limited:
+        link_local_ips => [] [] [whole(!link_local_ips.is_empty())];
     }
     Mount {
         everywhere: consistency, kind, read_only, target;
@@ -137,7 +141,7 @@ classify! { |at|
         limited:
         source =>
             []
-            [values("mounts of images", *kind == MountKind::Image), values("the socket of orc", is(source, cluster::OWN_SOCKET))]
+            [values("mounts of images", *kind == MountKind::Image), values("the socket of orc", is(source, crate::OWN_SOCKET))]
             [values(OUTSIDE, *kind == MountKind::Bind && source.iter().any(|path| is_outside(at, path)))];
     }
     BindOptions {
@@ -160,22 +164,21 @@ classify! { |at|
         limited:
         subpath => [] [whole(subpath.is_some())] [];
     }
+    // The manager decides from the state which volumes, networks, subnets and secrets a restricted source may name.
     Volume {
-        everywhere: driver, labels;
+        everywhere: driver, external, labels, name;
         limited:
         driver_opts =>
             [values("volumes on disks or file servers", driver_opts.get("type").is_some_and(|kind| needs_device(kind)))]
             [whole(!driver_opts.is_empty())]
             [whole(!driver_opts.is_empty())];
-        // A volume of another stack may be a directory of the node.
-        external => [] [] [whole(*external)];
-        name => [] [] [values("a name other than the default", name.is_some() && !is(name, &at.default_name()))];
     }
     Network {
         everywhere: attachable, enable_ipv4, enable_ipv6, external, internal, ipam, labels;
         limited:
         driver => [] [] [values("drivers other than `bridge` and `overlay`", !is_virtual(driver))];
-        driver_opts => [values("networks without address translation", driver_opts.iter().any(is_routed))] [] [];
+        driver_opts => [values("networks without address translation", driver_opts.iter().any(is_routed))] []
+            [values("all but `encrypted`, `mtu` and `enable_icc`", !driver_opts.keys().all(|name| is_inner_option(name)))];
         name => [] [] [values("`host`", is(name, "host"))];
     }
     // A source reads `file` through its `Files`, which refuse the paths of the host if it is restricted.
@@ -188,6 +191,8 @@ classify! { |at|
 }
 
 const OUTSIDE: &str = "paths outside the repository";
+
+const PRIORITIES: &str = "`nice` and `rtprio`";
 
 /// Capabilities that affect only the container. Files add them back after `cap_drop: [ALL]`.
 const HARMLESS_CAPABILITIES: [&str; 12] = [
@@ -223,6 +228,30 @@ fn foreign(mode: &Option<String>) -> Rule {
     values(
         "the namespace of the host or of another stack",
         mode.iter().any(is_foreign),
+    )
+}
+
+fn negative_score(score: Option<i64>) -> Rule {
+    values(
+        "a negative `oom_score_adj`",
+        score.is_some_and(|score| score < 0),
+    )
+}
+
+fn more_processes(limit: Option<i64>) -> Rule {
+    let is_raised = limit.is_some_and(|limit| !(0..=DEFAULT_PIDS).contains(&limit));
+    values("more processes than the default", is_raised)
+}
+
+fn is_priority(ulimit: &str) -> bool {
+    ["nice", "rtprio"].contains(&ulimit.to_lowercase().trim_start_matches("rlimit_"))
+}
+
+/// Returns whether a driver option has no effect outside of its network.
+fn is_inner_option(name: &str) -> bool {
+    matches!(
+        name.rsplit('.').next(),
+        Some("encrypted" | "mtu" | "enable_icc")
     )
 }
 
@@ -311,7 +340,7 @@ fn has_permissions(device: &Device) -> bool {
 
 fn is_outside(at: &Walk<'_>, path: &str) -> bool {
     let path = Path::new(path);
-    let is_inside = matches!(at.kind, Kind::Restricted(root) if path.starts_with(root));
+    let is_inside = matches!(at.kind, Kind::Restricted(Some(root)) if path.starts_with(root));
     !is_inside || path.components().any(|part| part == Component::ParentDir)
 }
 
@@ -329,6 +358,8 @@ fn is_routed((option, value): (&String, &String)) -> bool {
         || option.ends_with("enable_ip_masquerade") && ["false", "0"].contains(&value.as_str())
 }
 
-pub(crate) fn is_virtual(driver: &Option<String>) -> bool {
+/// Returns whether a network with this driver has no interface of the host.
+#[must_use]
+pub fn is_virtual(driver: &Option<String>) -> bool {
     matches!(driver.as_deref(), None | Some("bridge" | "overlay"))
 }

@@ -1,0 +1,102 @@
+//! The images that a restricted source may run, mount and build on.
+
+use api::node::Restriction;
+use dockerfile::{Diagnostic, Location};
+use images::{Credentials, Digest, Reference};
+
+use super::log::record_path;
+use super::{Build, Builder, CACHE};
+use crate::chain;
+use crate::peers::COPY;
+use crate::pull::on_own_thread;
+
+impl Builder {
+    /// Allows the source's own and given images, those that were loaded from a file, and those that everybody can pull.
+    pub(crate) async fn check_image(
+        &self,
+        restriction: &Restriction,
+        name: &str,
+        credentials: &Credentials,
+    ) -> Result<(), String> {
+        let refuse = |reason: &str| {
+            let source = &restriction.source;
+            Err(format!(
+                "the source is restricted, and image `{name}` {reason}; to allow it, run `orc git grant {source} image:{name}`"
+            ))
+        };
+        let is_given =
+            |name: &str| (restriction.given.iter()).any(|own| cluster::is_below(name, own));
+        if is_given(name) {
+            return Ok(());
+        }
+        if name.parse::<Digest>().is_ok() {
+            return refuse("is an id");
+        }
+        let reference: Reference = name.parse().map_err(|error| chain(&error))?;
+        let (full, short) = (reference.to_string(), reference.familiar());
+        if is_given(&full) || is_given(&short) || images::is_demo(&reference) {
+            return Ok(());
+        }
+        let stored = self.images.get(&full).ok().flatten();
+        let is_local = stored.is_some_and(|image| image.digest.is_none());
+        let is_same = |other: &String| {
+            other
+                .parse::<Reference>()
+                .is_ok_and(|other| other == reference)
+        };
+        if restriction.foreign.iter().any(is_same)
+            || [CACHE, COPY].iter().any(|own| full.starts_with(own))
+            || is_local
+                && (cluster::has_source_tag(name)
+                    || record_path(&self.directory, "logs", name).exists())
+        {
+            return refuse("was built by others");
+        }
+        // In a cluster, an image without a digest may be the copy of a private one.
+        if is_local && (!self.is_node || reference.registry() == "localhost") {
+            return Ok(());
+        }
+        if reference.is_loopback() {
+            return refuse("comes from a registry on the host");
+        }
+        let anonymous = Credentials {
+            docker_certs: credentials.docker_certs.clone(),
+            docker_daemon: credentials.docker_daemon.clone(),
+            ..Credentials::default()
+        };
+        match on_own_thread(async move || images::check_access(reference, &anonymous).await).await {
+            Ok(()) => Ok(()),
+            // The registry may only be out of reach. The sync is tried again.
+            Err(error) => Err(format!(
+                "the source is restricted, and image `{name}` cannot be pulled without a login ({}); if it is private, run `orc git grant {} image:{name}`",
+                chain(&error),
+                restriction.source
+            )),
+        }
+    }
+}
+
+impl Build {
+    /// Refuses an image that this build must not read.
+    pub(super) async fn check_base(
+        &self,
+        name: &str,
+        location: Location,
+    ) -> Result<(), Diagnostic> {
+        let Some(restriction) = &self.restriction else {
+            return Ok(());
+        };
+        let checked = self
+            .builder
+            .check_image(restriction, name, &self.credentials);
+        (checked.await).map_err(|reason| Diagnostic::error(location, reason))
+    }
+
+    /// Returns a name in the cache. The steps and cache mounts of a restricted source are apart from all others.
+    pub(super) fn scoped(&self, name: &str) -> String {
+        match &self.restriction {
+            Some(restriction) => super::key(&["restricted", &restriction.cache, name]),
+            None => name.to_owned(),
+        }
+    }
+}

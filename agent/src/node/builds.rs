@@ -1,0 +1,29 @@
+//! Starts builds, and checks the images of restricted sources.
+
+use api::node::{BuildProgress, CheckImageRequest, Done, ImageBuildRequest, Restriction};
+use tonic::{Response, Status};
+
+use super::images::with_config;
+use super::{Answer, Answers, NodeService};
+
+impl NodeService {
+    pub(super) fn build(
+        &self,
+        request: ImageBuildRequest,
+        restriction: Option<Restriction>,
+    ) -> Response<Answers<BuildProgress>> {
+        let (config, variables) = (request.docker_config.clone(), request.environment.clone());
+        let credentials = with_config(self.credentials.clone(), config, variables);
+        let progress = self.builder.build(request, credentials, restriction);
+        Response::new(Box::pin(progress))
+    }
+
+    pub(super) async fn check_for_source(&self, request: CheckImageRequest) -> Answer<Done> {
+        let (restriction, name) = (request.restriction.unwrap_or_default(), request.reference);
+        let checked = self
+            .builder
+            .check_image(&restriction, &name, &self.credentials);
+        checked.await.map_err(Status::permission_denied)?;
+        Ok(Response::new(Done {}))
+    }
+}

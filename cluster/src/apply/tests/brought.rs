@@ -1,0 +1,236 @@
+//! What a machine brings when it joins with a worker's token.
+
+use super::membership::{add_token, candidate, change, cluster, join, text};
+use super::*;
+use crate::{
+    ClusterVersion, Import, MembershipAction, Network, NetworkName, NetworkSpec, Role, Volume,
+};
+
+const WORKER: NodeId = NodeId(2);
+
+/// Returns a cluster with the stack `shop`, its network and its volume.
+fn site() -> State {
+    let mut state = cluster();
+    state.cluster_version = ClusterVersion::CURRENT;
+    let db = json!({"image": "db", "volumes": [{"type": "volume", "source": "data", "target": "/data"}]});
+    up(
+        &mut state,
+        request(json!({"name": "shop", "services": {"db": db}, "volumes": {"data": {}}})),
+    )
+    .unwrap();
+    let network = network("shop", "shop_default", "10.1.0.0/24");
+    state.networks.insert(network.spec.name.clone(), network);
+    state
+}
+
+fn network(stack: &str, name: &str, subnet: &str) -> Network {
+    let spec = NetworkSpec {
+        name: NetworkName(name.into()),
+        compose: Default::default(),
+    };
+    serde_json::from_value(json!({
+        "spec": spec, "stack": stack, "subnet4": subnet, "nodes": [], "removing": false, "version": 0
+    }))
+    .unwrap()
+}
+
+/// Returns what a machine with the stack `own` brings.
+fn machine() -> Import {
+    let mut state = State::new();
+    let web = json!({"image": "web", "ports": [{"target": 22, "published": "22"}], "deploy": {"mode": "global"}});
+    up(&mut state, one_service("own", web)).unwrap();
+    state.export()
+}
+
+fn bring(state: &mut State, role: Role, import: Import) -> Result<Vec<Event>, Refusal> {
+    add_token(state, "secret", role);
+    join(state, 1, candidate("secret", WORKER.0, "n2", "key")).unwrap();
+    let (node, import) = (WORKER, Box::new(import));
+    change(state, 2, MembershipAction::Import { node, import })
+}
+
+fn own_key() -> ServiceKey {
+    ServiceKey::new(&StackName("own".into()), "web")
+}
+
+fn service(import: &mut Import) -> &mut crate::Service {
+    let stack = import.stacks.get_mut(&own_key().stack).unwrap();
+    stack.services.get_mut("web").unwrap()
+}
+
+fn spec(import: &mut Import) -> &mut crate::ServiceSpec {
+    std::sync::Arc::make_mut(&mut service(import).spec)
+}
+
+#[test]
+fn a_workers_services_stay_on_it_until_a_manager_applies_them() {
+    let mut state = site();
+    bring(&mut state, Role::Worker, machine()).unwrap();
+    let is_confined = |state: &State| {
+        let service = state.service(&own_key()).unwrap();
+        let has_constraint = service.spec.constraints().unwrap().len() == 1;
+        assert_eq!(has_constraint, !state.is_published(service));
+        has_constraint
+    };
+    assert!(is_confined(&state));
+    let history = state.histories[&own_key().stack].clone();
+    let mut same = machine();
+    let mut reviewed = one_service("own", json!({"image": "web"}));
+    reviewed
+        .spec
+        .services
+        .insert("web".into(), service(&mut same).spec.clone());
+    up(&mut state, reviewed).unwrap();
+    assert!(!is_confined(&state));
+    let rollback = history.restore(
+        &own_key().stack,
+        history.newest().unwrap(),
+        Default::default(),
+    );
+    up(&mut state, rollback).unwrap();
+    assert!(is_confined(&state));
+
+    let mut state = site();
+    bring(&mut state, Role::Manager, machine()).unwrap();
+    assert!(!is_confined(&state));
+}
+
+fn add_volume(import: &mut Import, change: fn(&mut Volume)) {
+    let spec = crate::VolumeSpec {
+        name: VolumeName("own_data".into()),
+        compose: Default::default(),
+    };
+    let mut volume = Volume::new(spec, own_key().stack, Timestamp(0), Version(0));
+    change(&mut volume);
+    import.volumes.insert(VolumeName("own_data".into()), volume);
+}
+
+fn add_network(import: &mut Import, subnet: &str) {
+    let network = network("own", "own_default", subnet);
+    import.networks.insert(network.spec.name.clone(), network);
+}
+
+#[test]
+fn a_worker_brings_no_reference_to_objects_of_the_cluster() {
+    type Forge = fn(&mut Import);
+    let cases: [(Forge, &str); 9] = [
+        (
+            |import| {
+                _ = spec(import)
+                    .networks
+                    .insert(NetworkName("shop_default".into()), Default::default())
+            },
+            "do not contain",
+        ),
+        (
+            |import| {
+                _ = spec(import)
+                    .volumes
+                    .insert("a".into(), VolumeName("shop_data".into()))
+            },
+            "do not contain",
+        ),
+        (
+            |import| {
+                let declared = network("own", "shop_default", "10.1.0.0/24").spec;
+                import
+                    .stacks
+                    .get_mut(&own_key().stack)
+                    .unwrap()
+                    .networks
+                    .insert("a".into(), declared);
+            },
+            "network `shop_default` exists there",
+        ),
+        (
+            |import| service(import).home = Some(NodeId(1)),
+            "data or tasks on n1",
+        ),
+        (|import| service(import).replicas = u32::MAX, "the limit is"),
+        (
+            |import| {
+                add_volume(import, |volume| {
+                    _ = volume.tracking.discarded.insert(NodeId(1))
+                })
+            },
+            "data or tasks on n1",
+        ),
+        (
+            |import| add_volume(import, |volume| volume.spec.name.0 = "shop_data".into()),
+            "do not contain",
+        ),
+        (
+            |import| add_network(import, "8.8.8.0/24"),
+            "other nodes route elsewhere",
+        ),
+        (
+            |import| add_network(import, "10.255.0.0/24"),
+            "other nodes route elsewhere",
+        ),
+    ];
+    for (forge, expect) in cases {
+        let mut import = machine();
+        forge(&mut import);
+        let found = text(bring(&mut site(), Role::Worker, import));
+        assert!(found.contains(expect), "{expect}: {found}");
+    }
+}
+
+#[test]
+fn a_machine_changes_neither_the_history_nor_the_grants_of_the_cluster() {
+    for role in [Role::Worker, Role::Manager] {
+        let (mut state, mut import) = (site(), machine());
+        let shop = StackName("shop".into());
+        let before = state.histories[&shop].clone();
+        import
+            .histories
+            .insert(shop.clone(), import.histories[&own_key().stack].clone());
+        let mut standalone = crate::Stack::new(Version(0), Timestamp(0));
+        standalone
+            .docker_grants
+            .insert(ServiceKey::new(&shop, "db"));
+        import.stacks.insert(StackName::standalone(), standalone);
+        bring(&mut state, role, import).unwrap();
+        assert_eq!(state.histories[&shop], before);
+        let grants = &state.stacks[&StackName::standalone()].docker_grants;
+        assert_eq!(grants.is_empty(), role == Role::Worker);
+    }
+}
+
+#[test]
+fn no_stack_takes_a_workers_network_for_its_own() {
+    let (mut state, mut import) = (site(), machine());
+    let planted = network("blog", "blog_default", "10.2.0.0/24");
+    (spec(&mut import).networks).insert(planted.spec.name.clone(), Default::default());
+    import.networks.insert(planted.spec.name.clone(), planted);
+    bring(&mut state, Role::Worker, import).unwrap();
+    let found = refusal(&mut state, one_service("blog", json!({"image": "web"})));
+    assert!(found.contains("which a worker has brought"), "{found}");
+}
+
+#[test]
+fn a_network_that_asks_for_encryption_never_stays_in_the_clear() {
+    let encrypted = |external: bool| {
+        let network = json!({"name": "shop_default", "external": external, "driver_opts": {"encrypted": "true"}});
+        request(
+            json!({"name": "blog", "services": {"web": {"image": "a"}}, "networks": {"default": network}}),
+        )
+    };
+    let mut state = site();
+    for external in [false, true] {
+        assert!(refusal(&mut state, encrypted(external)).contains("exists without it"));
+    }
+    // The owner cannot recreate it while another stack uses it.
+    let mut plain = encrypted(true);
+    plain
+        .spec
+        .networks
+        .values_mut()
+        .for_each(|spec| spec.compose.driver_opts.clear());
+    up(&mut state, plain).unwrap();
+    let mut of_owner = encrypted(false);
+    of_owner.spec.name = StackName("shop".into());
+    assert!(refusal(&mut state, of_owner).contains("exists without it"));
+    change(&mut state, 0, MembershipAction::SetEncrypted(true)).unwrap();
+    up(&mut state, encrypted(true)).unwrap();
+}

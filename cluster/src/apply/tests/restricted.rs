@@ -1,0 +1,212 @@
+//! What the state accepts from a restricted source, whichever client has created the spec.
+
+use super::*;
+use crate::{
+    ClusterVersion, Commit, Definition, Network, NetworkName, Permit, RevisionOrigin, SourceAction,
+    SourceSettings,
+};
+
+fn act(state: &mut State, action: SourceAction) {
+    let (name, action) = ("guest".to_owned(), Box::new(action));
+    apply(state, ChangeKind::SetSource { name, action }).unwrap();
+}
+
+fn mount(key: &str) -> Value {
+    json!([{"type": "volume", "source": key, "target": "/data"}])
+}
+
+/// Returns a state with the stack `shop`, the data of the removed stack `old`, a secret, and the restricted source `guest`.
+fn site() -> State {
+    let mut state = State::new();
+    state.cluster_version = ClusterVersion::CURRENT;
+    let db = json!({"image": "shop-db", "build": {"context": "."}, "volumes": mount("db_data")});
+    for name in ["shop", "old"] {
+        let project = json!({"name": name, "services": {"db": db}, "volumes": {"db_data": {}}});
+        up(&mut state, request(project)).unwrap();
+    }
+    state.stacks.remove(&StackName("old".into()));
+    let spec = &state.stacks[&StackName("shop".into())].networks["default"];
+    let network =
+        json!({"spec": spec, "stack": "shop", "nodes": [], "removing": false, "version": 0});
+    let network: Network = serde_json::from_value(network).unwrap();
+    state
+        .networks
+        .insert(NetworkName("shop_default".into()), network);
+    let file = crate::StoredFile {
+        digest: "00".into(),
+        size: 1,
+        created_at: Timestamp(0),
+    };
+    state.files.insert("secret/key".into(), file);
+    act(
+        &mut state,
+        SourceAction::Follow(SourceSettings {
+            restricted: true,
+            ..Default::default()
+        }),
+    );
+    state
+}
+
+/// Applies a stack with the service `web` as a commit of the source. Returns the refusal.
+fn push(state: &mut State, stack: &str, (mut web, mut project): (Value, Value)) -> String {
+    let inputs = state.index.0.to_string();
+    let definition = Definition {
+        inputs: inputs.clone(),
+        ..Default::default()
+    };
+    let stacks = [(StackName(stack.into()), definition)].into();
+    act(
+        state,
+        state.sources["guest"].read(Commit::default(), Ok((stacks, false))),
+    );
+    web["image"] = web.get("image").cloned().unwrap_or("web".into());
+    (project["name"], project["services"]) = (stack.into(), json!({"web": web}));
+    let mut request = ApplyStack {
+        inputs,
+        ..request(project)
+    };
+    request.note.origin = RevisionOrigin::Source {
+        source: "guest".into(),
+        commit: String::new(),
+    };
+    let refused = up(state, request).err();
+    refused
+        .map(|refusal| refusal_text(&refusal))
+        .unwrap_or_default()
+}
+
+#[test]
+fn a_restricted_source_needs_a_permit_for_all_that_it_does_not_own() {
+    let data = |options: Value| {
+        (
+            json!({"volumes": mount("data")}),
+            json!({"volumes": {"data": options}}),
+        )
+    };
+    let network = |options: Value| (json!({}), json!({"networks": {"default": options}}));
+    let joins = |aliases: Value| {
+        let shop = json!({"networks": {"default": {"name": "shop_default", "external": true}}});
+        (json!({"networks": {"default": {"aliases": aliases}}}), shop)
+    };
+    let only = |web: Value| (web, json!({}));
+    let secret = json!({"secrets": {"key": {"name": "key", "external": true}}});
+    for (stack, project, permits) in [
+        ("shop_db", data(json!({})), "volume:shop_db_data"),
+        (
+            "blog",
+            data(json!({"name": "shop_db_data", "external": true})),
+            "volume:shop_db_data",
+        ),
+        (
+            "blog",
+            data(json!({"name": "wiki_data"})),
+            "volume:wiki_data",
+        ),
+        ("old", only(json!({})), "stack:old"),
+        (
+            "blog",
+            network(json!({"name": "shop_default"})),
+            "network:shop_default",
+        ),
+        (
+            "blog",
+            network(json!({"name": "wiki_default"})),
+            "network:wiki_default",
+        ),
+        (
+            "blog",
+            only(json!({"network_mode": "bridge"})),
+            "network:bridge",
+        ),
+        (
+            "blog",
+            network(json!({"ipam": {"config": [{"subnet": "192.0.2.0/29"}]}})),
+            "subnet:192.0.2.0/29",
+        ),
+        ("blog", joins(json!(["db"])), "network:shop_default name:db"),
+        (
+            "blog",
+            joins(json!(["api.example.org"])),
+            "network:shop_default name:api.example.org",
+        ),
+        ("blog", only(json!({"container_name": "db"})), "name:db"),
+        ("blog", only(json!({"image": "shop-db"})), "image:shop-db"),
+        (
+            "blog",
+            (json!({"secrets": [{"source": "key"}]}), secret),
+            "secret:key",
+        ),
+    ] {
+        let mut state = site();
+        let found = push(&mut state, stack, project.clone());
+        assert!(
+            found.contains(&format!("`orc git grant guest {permits}`")),
+            "{permits}: {found}"
+        );
+        let permits = permits.split(' ').map(|text| text.parse().unwrap());
+        act(&mut state, SourceAction::Permit(permits.collect(), true));
+        assert_eq!(push(&mut state, stack, project), "");
+    }
+}
+
+#[test]
+fn the_state_refuses_access_to_a_node_with_any_permit() {
+    let bind = json!([{"type": "bind", "source": "/", "target": "/host"}]);
+    for web in [
+        json!({"privileged": true}),
+        json!({"volumes": bind}),
+        json!({"pids_limit": -1}),
+    ] {
+        let found = push(&mut site(), "blog", (web, json!({})));
+        assert!(found.contains("can give access to the node"), "{found}");
+    }
+}
+
+#[test]
+fn a_restricted_source_keeps_its_own_volumes_and_plants_none_for_others() {
+    let mut state = site();
+    let project = (
+        json!({"volumes": mount("db_data"), "container_name": "blog-web"}),
+        json!({"volumes": {"db_data": {}}}),
+    );
+    for _ in 0..2 {
+        assert_eq!(push(&mut state, "blog", project.clone()), "");
+    }
+    let web = json!({"image": "a", "volumes": mount("data")});
+    let other =
+        request(json!({"name": "blog_db", "services": {"web": web}, "volumes": {"data": {}}}));
+    assert!(refusal(&mut state, other).contains("belongs to the restricted source `guest`"));
+    act(
+        &mut state,
+        SourceAction::Permit(["stack:old".parse().unwrap()].into(), true),
+    );
+    let found = refusal(&mut state, one_service("old", json!({"image": "a"})));
+    assert!(
+        found.contains("`orc git revoke guest stack:old`"),
+        "{found}"
+    );
+}
+
+#[test]
+fn a_permit_covers_parts_of_subnets_and_of_repositories() {
+    let permit = |text: &str| text.parse::<Permit>();
+    for (own, wanted, expect) in [
+        ("subnet:10.9.0.0/16", "subnet:10.9.4.0/24", true),
+        ("subnet:10.9.0.0/16", "subnet:10.0.0.0/8", false),
+        ("image:r.example/shop", "image:r.example/shop/web:1", true),
+        ("image:r.example/shop", "image:r.example/shopping", false),
+        ("network:a", "volume:a", false),
+    ] {
+        assert_eq!(
+            permit(own).unwrap().covers(&permit(wanted).unwrap()),
+            expect,
+            "{own} {wanted}"
+        );
+    }
+    assert!(
+        ["a", "port:80", "subnet:lan", "name:"]
+            .iter()
+            .all(|text| permit(text).is_err())
+    );
+}

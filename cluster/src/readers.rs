@@ -1,0 +1,144 @@
+//! The views for a key that only reads. They are those of users, without any value that can be secret.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::view::{Object, Resources, ServiceView, StackView, TaskView};
+use crate::{History, ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
+
+/// Something that a reader may get.
+pub trait Conceal {
+    /// Removes everything but the fields that readers may see.
+    fn conceal(&mut self);
+}
+
+/// The annotation of a spec whose other attributes are missing, and not empty.
+const CONCEALED: &str = "orc.concealed";
+
+impl ServiceSpec {
+    pub(crate) fn concealed(&self) -> Self {
+        let mut spec = self.for_readers();
+        // Commands compare these to tell what is up to date.
+        (spec.hash, spec.image_id) = (self.hash_of_file().to_owned(), self.image_id.clone());
+        spec.compose
+            .annotations
+            .insert(CONCEALED.to_owned(), String::new());
+        spec
+    }
+
+    /// A file can set the annotation, too.
+    pub(crate) fn is_concealed(&self) -> bool {
+        self.compose.annotations.contains_key(CONCEALED) && *self == self.concealed()
+    }
+
+    /// Returns the hash without the contents of external secrets, which a spec from a file has not looked up yet.
+    pub(crate) fn hash_of_file(&self) -> &str {
+        self.external.as_ref().map_or(&self.hash, |own| &own.hash)
+    }
+}
+
+impl Conceal for Arc<ServiceSpec> {
+    fn conceal(&mut self) {
+        *self = Arc::new(self.concealed());
+    }
+}
+
+impl Conceal for VolumeSpec {
+    fn conceal(&mut self) {
+        let own = std::mem::take(&mut self.compose);
+        self.compose = compose_spec::Volume {
+            name: own.name,
+            driver: own.driver,
+            external: own.external,
+            labels: own.labels,
+            driver_opts: names_only(own.driver_opts, &["type"]),
+        };
+    }
+}
+
+impl Conceal for TaskView {
+    fn conceal(&mut self) {
+        self.task.spec.conceal();
+    }
+}
+
+impl Conceal for ServiceView {
+    fn conceal(&mut self) {
+        self.spec.conceal();
+        self.tasks.values_mut().for_each(Conceal::conceal);
+    }
+}
+
+impl Conceal for StackView {
+    fn conceal(&mut self) {
+        self.services.values_mut().for_each(Conceal::conceal);
+        (self.volumes.values_mut()).for_each(|volume| volume.spec.conceal());
+    }
+}
+
+impl Conceal for Object {
+    fn conceal(&mut self) {
+        match self {
+            Self::Volume(_, volume) => volume.iter_mut().for_each(|own| own.spec.conceal()),
+            Self::Network(..) | Self::Node(..) => {}
+        }
+    }
+}
+
+impl Conceal for Resources {
+    fn conceal(&mut self) {
+        (self.volumes.iter_mut()).for_each(|view| view.volume.spec.conceal());
+        // A digest confirms a guessed password.
+        (self.files.iter_mut()).for_each(|view| view.file.digest.clear());
+    }
+}
+
+impl Conceal for History {
+    fn conceal(&mut self) {
+        self.specs.values_mut().for_each(Conceal::conceal);
+        let volumes = self
+            .revisions
+            .iter_mut()
+            .flat_map(|own| own.volumes.values_mut());
+        volumes.for_each(Conceal::conceal);
+    }
+}
+
+impl Conceal for SourceView {
+    fn conceal(&mut self) {
+        let own = std::mem::take(&mut self.settings);
+        self.settings = SourceSettings {
+            url: own.url,
+            reference: own.reference,
+            path: own.path,
+            env: names_only(own.env, &[]),
+            secret_env: names_only(own.secret_env, &[]),
+            restricted: own.restricted,
+            adopt: own.adopt,
+            interval_ms: own.interval_ms,
+            credentials: SourceCredentials {
+                public_key: own.credentials.public_key,
+                host_key: own.credentials.host_key,
+                ..SourceCredentials::default()
+            },
+            home: own.home,
+            webhook_listener: own.webhook_listener,
+            ..SourceSettings::default()
+        };
+    }
+}
+
+impl<T: Conceal> Conceal for Vec<T> {
+    fn conceal(&mut self) {
+        self.iter_mut().for_each(T::conceal);
+    }
+}
+
+/// Empties all values, except those of the `shown` names.
+fn names_only(mut values: BTreeMap<String, String>, shown: &[&str]) -> BTreeMap<String, String> {
+    let hidden = values
+        .iter_mut()
+        .filter(|(name, _)| !shown.contains(&name.as_str()));
+    hidden.for_each(|(_, value)| value.clear());
+    values
+}

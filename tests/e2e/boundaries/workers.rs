@@ -1,0 +1,91 @@
+//! A worker's token has no effect beyond its machine.
+
+use crate::support::{Cluster, Machine, eventually};
+
+fn nodes(machine: &Machine, stack: &str) -> Vec<String> {
+    let tasks = machine.run(&format!("-p {stack} ps --format json")).json();
+    let mut nodes = Vec::from_iter(
+        tasks
+            .iter()
+            .filter_map(|task| Some(task["Node"].as_str()?.to_owned())),
+    );
+    nodes.sort();
+    nodes
+}
+
+#[test]
+fn the_stacks_of_a_worker_stay_on_it_until_a_manager_applies_them() {
+    skip::unless_installed(&["curl"]);
+    let cluster = Cluster::machines("worker-stacks", 2);
+    cluster.create(&[]);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    n1.compose("name: shop\nservices: {db: {image: orc/demo, command: demo sleep}}")
+        .run("up -d")
+        .ok();
+    let own = "name: own
+services:
+  web: {image: orc/demo, command: demo serve, ports: ['8080:80'], deploy: {mode: global}}
+  spy: {image: orc/demo, command: demo sleep 777, volumes: ['/run/orc/docker.sock:/api.sock']}";
+    n2.compose(own).run("up -d").ok();
+    cluster
+        .join(2, &[])
+        .exits(0)
+        .says("run and answer only there");
+    n1.answers("10.0.0.12:8080");
+    let list = format!(
+        "curl -s --unix-socket /proc/{}/root/api.sock http://d/containers/json",
+        n2.pids_of("demo sleep 777")[0]
+    );
+    let sees = |name: &str| n2.shell(&list).stdout.contains(name);
+    eventually("its reader sees its own stack", || sees("own-spy-1"));
+    assert!(!sees("shop-db-1"));
+    assert_eq!(nodes(n1, "own"), ["n2", "n2"]);
+    assert!(n1.get("10.0.0.11:8080", "/").is_err());
+
+    n1.compose(own).run("up -d --wait").ok();
+    assert_eq!(nodes(n1, "own"), ["n1", "n2", "n2"]);
+    n2.answers("10.0.0.11:8080");
+    eventually("its reader sees the cluster", || sees("shop-db-1"));
+    n1.run("-p shop down").ok();
+    cluster.leaves_nothing();
+}
+
+#[test]
+fn only_the_labels_of_a_token_or_a_manager_attract_services() {
+    let cluster = Cluster::machines("worker-labels", 2);
+    cluster.create(&[]);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let token = n1
+        .run("cluster token worker -q --label disk=ssd")
+        .ok()
+        .to_owned();
+    n1.run("cluster token ls").says("disk=ssd");
+    n2.run(&format!(
+        "join 10.0.0.11 --name n2 --token {token} --label zone=safe --label disk=hdd"
+    ))
+    .exits(0)
+    .says("`orc node set n2 --label zone=safe`");
+    n1.run("node ls").says("disk=ssd (unconfirmed: zone=safe)");
+    let service = |constraint: &str| {
+        format!(
+            "{{image: orc/demo, command: demo sleep, deploy: {{mode: global, placement: {{constraints: [node.labels.{constraint}]}}}}}}"
+        )
+    };
+    let [ssd, safe, other] = ["disk==ssd", "zone==safe", "zone!=safe"].map(service);
+    n1.compose(&format!(
+        "name: shop\nservices: {{ssd: {ssd}, other: {other}}}"
+    ))
+    .run("up -d")
+    .ok();
+    assert_eq!(nodes(n1, "shop"), ["n1", "n2"]);
+    n1.run("node set n1 --label zone=safe").ok();
+    n1.compose(&format!("name: shop\nservices: {{safe: {safe}}}"))
+        .run("up -d --remove-orphans")
+        .ok();
+    assert_eq!(nodes(n1, "shop"), ["n1"]);
+    n1.run("node set n2 --label zone=safe").ok();
+    eventually("the confirmed label attracts it", || {
+        nodes(n1, "shop") == ["n1", "n2"]
+    });
+    cluster.leaves_nothing();
+}
