@@ -2,7 +2,9 @@
 
 use super::load::BALANCED;
 use super::{running, set_page, share_of_first};
-use crate::support::{Browser, Cluster, Dashboard, Load, Receiver, eventually, eventually_some};
+use crate::support::{
+    Browser, Cluster, Dashboard, Load, Receiver, alone, eventually, eventually_some,
+};
 
 #[test]
 fn the_example_follows_its_load_although_the_leader_is_killed() {
@@ -18,6 +20,8 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
         .run("up -d --wait")
         .ok();
     assert_eq!(running(other), 2);
+    // The service would shrink between the two loads, while the second one waits for its turn.
+    let _alone = alone();
     let load = Load::start(other, &format!("10.0.0.1{leader}:8080"));
     eventually("it grows", || running(other) > 2);
     cluster.on(leader).kill_engine();
