@@ -1,4 +1,4 @@
-//! Keeps a restricted source to what it owns or was given, and keeps other stacks out of what untrusted ones have created.
+//! Keeps a restricted source to what it owns or has a permit for, and keeps other stacks out of what untrusted ones have created.
 
 use std::collections::BTreeSet;
 

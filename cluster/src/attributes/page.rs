@@ -18,7 +18,7 @@ back end when it starts a container.
 
 - [An ordinary user](rootless.md) runs the engine without root.
 - [The Docker back end](docker.md#the-docker-back-end) also accepts the log drivers and runtimes of its daemon.
-- [A restricted source](security.md#restricted-sources) also uses only the networks, volumes, images and names that it owns or was given. No source can use `provider`.
+- [A restricted source](security.md#restricted-sources) also uses only the networks, volumes, images and names that it owns or has a permit for. No source can use `provider`.
 
 | Attribute | Ordinary user | Docker back end | Restricted source |
 |---|---|---|---|

@@ -45,7 +45,7 @@ pub struct Source {
     /// The files of a manager that its stacks read, by their path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_files: BTreeMap<String, HostFile>,
-    /// What it may use while it is restricted, besides its own objects.
+    /// The objects of others that it may use while it is restricted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub permits: BTreeSet<Permit>,
 }

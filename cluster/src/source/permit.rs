@@ -53,7 +53,7 @@ impl Permit {
         (self.kind == Kind::Image).then_some(&self.name)
     }
 
-    /// Returns the permit as a word of a command. Whoever can push has chosen its name.
+    /// Returns the permit as a word of a command. Its name comes from a commit, so it may need quotes.
     pub(crate) fn for_shell(&self) -> String {
         let text = self.to_string();
         match text

@@ -129,7 +129,7 @@ impl Repository {
         for depth in HISTORY_DEPTHS {
             for tip in tips {
                 let depth = format!("--depth={depth}");
-                // Without this part of the history, the answer is no.
+                // If the fetch fails, the command below fails, too.
                 let _ = (self.run(
                     access,
                     &["fetch", "-q", &depth, "--no-tags", "--", url, tip],

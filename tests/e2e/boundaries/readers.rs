@@ -82,7 +82,7 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
         );
     };
 
-    // What the server sends counts, not what the command line prints of it.
+    // The command line prints only a part of each answer, so this records all bytes.
     let sent = server.work().join("sent");
     server
         .shell(&format!(

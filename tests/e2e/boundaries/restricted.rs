@@ -1,4 +1,4 @@
-//! A restricted source uses only what it owns or was given.
+//! A restricted source uses only what it owns or has a permit for.
 
 use crate::git::remove_all;
 use crate::pushing::with_input;

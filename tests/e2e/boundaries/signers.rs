@@ -1,4 +1,4 @@
-//! Whoever can only push cannot choose among the commits and tags that were ever signed.
+//! A push alone cannot choose among the commits and tags that were ever signed.
 
 use crate::support::{GitServer, Machine};
 

@@ -1,4 +1,4 @@
-//! What a machine brings when it joins with a worker's token.
+//! Tests the stacks of a machine that joins with a worker's token.
 
 use super::membership::{add_token, candidate, change, cluster, join, text};
 use super::*;

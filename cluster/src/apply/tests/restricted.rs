@@ -1,4 +1,4 @@
-//! What the state accepts from a restricted source, whichever client has created the spec.
+//! Tests which specs the state accepts from a restricted source, whichever client has created them.
 
 use super::*;
 use crate::{
