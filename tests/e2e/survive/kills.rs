@@ -88,38 +88,6 @@ fn f03_the_next_engine_adopts_the_stack_of_a_killed_one() {
     machine.leaves_nothing();
 }
 
-/// The main process of a container is killed: the restart policy starts it again, and only requests
-/// that it was handling fail.
-#[test]
-fn f04_a_killed_container_restarts_and_gets_no_requests_meanwhile() {
-    let machine = Machine::new("container-killed");
-    machine.compose(STACK);
-    machine.orc(&["up", "-d", "--wait", "web"]).ok();
-    let victims = machine.pids_of("demo serve");
-    assert_eq!(victims.len(), 2);
-    machine.kill(victims[0], "KILL");
-    let mut failures = 0;
-    eventually("the replica is back", || {
-        failures += usize::from(machine.get("127.0.0.1:8080", "/").is_err());
-        let now = machine.pids_of("demo serve");
-        now.len() == 2 && !now.contains(&victims[0])
-    });
-    assert!(
-        failures <= 1,
-        "{failures} requests failed; only one can have been in flight"
-    );
-    for _ in 0..20 {
-        assert_eq!(
-            machine
-                .get("127.0.0.1:8080", "/")
-                .expect("no request reaches one that is not ready")
-                .status,
-            200
-        );
-    }
-    machine.leaves_nothing();
-}
-
 /// The shim of a container is killed: the container is killed, starts again, and leaves nothing
 /// behind.
 #[test]
@@ -139,11 +107,11 @@ fn f04_the_container_of_a_killed_shim_restarts_and_leaks_nothing() {
     machine.leaves_nothing();
 }
 
-/// The shim of a container is frozen while the main process is killed: requests go to the other
-/// replica, and the container starts again as soon as the shim continues.
+/// The main process of a container is killed: the engine sends all requests to the other replica, without waiting for the
+/// shim, which is frozen. The container starts again when the shim continues, and no request fails meanwhile.
 #[test]
-fn f04_a_frozen_shim_reports_an_exit_when_it_continues() {
-    let machine = Machine::new("shim-stopped");
+fn f04_a_killed_container_restarts_and_gets_no_requests_meanwhile() {
+    let machine = Machine::new("container-killed");
     machine.compose(STACK);
     machine.orc(&["up", "-d", "--wait", "web"]).ok();
     let id = ids(&machine, "web").remove(0);
@@ -171,10 +139,19 @@ fn f04_a_frozen_shim_reports_an_exit_when_it_continues() {
         answers == 20
     });
     machine.kill(shim, "CONT");
+    let get = || {
+        let answer = machine.get("127.0.0.1:8080", "/");
+        assert_eq!(
+            answer.expect("only ready replicas get requests").status,
+            200
+        );
+    };
     eventually("the replica is back", || {
+        get();
         let now = machine.pids_of("demo serve");
         now.len() == 2 && !now.contains(&first)
     });
+    (0..20).for_each(|_| get());
     machine.leaves_nothing();
 }
 
