@@ -49,7 +49,7 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 20] = [
+const UNSAFE: [&str; 21] = [
     "host-ops/src/file.rs",
     "host-ops/src/memory.rs",
     "host-ops/src/names.rs",
@@ -57,6 +57,7 @@ const UNSAFE: [&str; 20] = [
     "overlay-net/src/relay/cable.rs",
     "runtime/src/confine/own_ids.rs",
     "tests/e2e/support/user.rs",
+    "tests/fuzz/inputs.rs",
     "tests/skip/lib.rs",
     "images/src/snapshot/quota.rs",
     "overlay-net/src/legacy.rs",

@@ -22,6 +22,9 @@ mod build;
 pub mod core;
 mod disk;
 mod execute;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod heartbeat;
 mod keeper;
 pub mod limits;

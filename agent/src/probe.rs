@@ -8,7 +8,7 @@ use api::health::health_check_response::ServingStatus;
 use api::health::health_client::HealthClient;
 use cluster::Probe;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
@@ -60,7 +60,7 @@ where
 }
 
 async fn probe_http(
-    mut stream: TcpStream,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
     address: SocketAddr,
     path: &str,
 ) -> Result<String, String> {
@@ -183,5 +183,24 @@ mod tests {
         drop(listener);
         let (code, output) = ask(Probe::Tcp { port: closed }).await;
         assert!(code == 1 && output.contains("cannot connect"), "{output}");
+    }
+
+    #[test]
+    fn fuzz_probes_pass_only_with_a_status_line() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        crate::fuzz::bytes(
+            &["HTTP/1.1 204 No Content\r\n\r\n", "HTTP/1.0 503\n"],
+            |answer| {
+                let stream = tokio::io::join(answer, tokio::io::sink());
+                let result = runtime.block_on(probe_http(stream, ([127, 0, 0, 1], 1).into(), "/"));
+                assert!(
+                    result
+                        .iter()
+                        .all(|line| line.starts_with("HTTP/") && !line.contains('\n'))
+                );
+            },
+        );
     }
 }

@@ -15,6 +15,9 @@ mod clock;
 mod codec;
 mod connection;
 pub mod convert;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 pub mod hex;
 pub mod identity;
 pub mod in_process;

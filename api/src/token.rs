@@ -184,4 +184,14 @@ mod tests {
         );
         assert!("orc1-w-ü".parse::<JoinToken>().is_err());
     }
+
+    #[test]
+    fn fuzz_tokens_have_one_spelling() {
+        let token = JoinToken::generate(Role::Worker, b"").unwrap().to_string();
+        crate::fuzz::text(&[&token], |text| {
+            if let Ok(token) = text.parse::<JoinToken>() {
+                assert_eq!(token.to_string(), text.trim());
+            }
+        });
+    }
 }

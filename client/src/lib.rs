@@ -21,6 +21,9 @@ pub mod engine;
 pub mod exec_session;
 pub mod failure;
 pub mod files;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 pub mod history;
 mod host;
 pub mod http;

@@ -24,6 +24,9 @@ pub mod diff;
 mod docker_access;
 pub mod feed;
 mod from_project;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod hash;
 mod heartbeat;
 mod history;

@@ -280,4 +280,20 @@ mod tests {
             assert_eq!(expand(text), text);
         }
     }
+
+    #[test]
+    fn fuzz_texts_without_a_template_stay_as_they_are() {
+        let (key, spec) = (
+            ServiceKey::new(&crate::StackName("a".to_owned()), "b"),
+            Arc::default(),
+        );
+        let templates = Templates::of_slot(&key, &spec, 2);
+        let samples = [
+            "{{{- .Task.Slot }}} {{.Node.ID}}",
+            r#"é{{index .Service.Labels "a"}}{{.Service.Labels.b}}"#,
+        ];
+        crate::fuzz::text(&samples, |text| {
+            assert!(has_template(text) || replace(text, |action| templates.value(action)) == text);
+        });
+    }
 }

@@ -125,6 +125,9 @@ mod check;
 mod deprecated;
 mod diagnostic;
 mod format;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod limits;
 mod load;
 pub mod manifest;

@@ -203,4 +203,18 @@ mod tests {
             assert_eq!(escape_image_name(path), expect);
         }
     }
+
+    #[test]
+    fn fuzz_paths_have_a_known_version_or_are_refused() {
+        crate::fuzz::text(
+            &["/v1.44/images/a/b:1/json", "/distribution/a/b/", "/_ping"],
+            |path| {
+                if let Ok((version, rest)) = split_version(path) {
+                    assert!(VERSIONS.contains(&version) && path.ends_with(rest));
+                    let escaped = escape_image_name(rest);
+                    assert!(!escaped.starts_with("/images/") || escaped.matches('/').count() <= 3);
+                }
+            },
+        );
+    }
 }

@@ -231,4 +231,28 @@ mod tests {
         }
         assert!(parse_time("1h").unwrap().0 <= api::now_ms() - 3_600_000);
     }
+
+    #[test]
+    fn fuzz_filters_stay_within_their_limits() {
+        let samples = [
+            r#"{"name": ["^/a(b|c){2,9}\\w+$"], "label": {"a=b": true}, "label!": ["c"]}"#,
+            r#"{"until": ["1700000000.5"], "dangling": ["true"]}"#,
+            r#"{"until": ["1h30m"]}"#,
+            r#"{"until": ["2020-01-02T03:04:05+01:00"]}"#,
+        ];
+        crate::fuzz::text(&samples, |text| {
+            let known = ["name", "label", "label!", "until", "dangling"];
+            let Ok(filters) = Filters::parse(text, &known) else {
+                return;
+            };
+            let _ = (filters.time("until"), filters.flag("dangling"));
+            let labels = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
+            let _ = (filters.labels(&labels), filters.pattern("name")("/abbx"));
+            assert!(
+                known
+                    .iter()
+                    .all(|name| filters.values(name).len() <= FILTER_VALUES)
+            );
+        });
+    }
 }

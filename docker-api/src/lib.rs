@@ -17,6 +17,9 @@ mod exec;
 mod fields;
 mod filters;
 mod follow;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod image;
 mod image_archive;
 mod json;

@@ -5,6 +5,9 @@
 //! [`Follower::run`] can be dropped at any moment, and started again on any manager.
 
 mod files;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod host;
 mod inputs;
 mod limits;

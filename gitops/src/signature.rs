@@ -148,4 +148,21 @@ mod tests {
         assert!(!check("other", "push-1", 1000) && !check("our key", "push-2", 1000));
         assert!(!check("our key", "push-1", 2000));
     }
+
+    #[test]
+    fn fuzz_webhooks_without_the_secret_are_refused() {
+        let signed = format!("x-hub-signature-256:sha256={SIGNATURE}\nauthorization:Bearer a");
+        let standard =
+            "webhook-id:a\nwebhook-timestamp:1\nwebhook-signature:v1,YQ== v1,Yg==\nx-gitlab-token:";
+        crate::fuzz::text(&[&signed, standard], |text| {
+            let headers = text.lines().filter_map(|line| {
+                let (name, value) = line.split_once(':')?;
+                Some((name.parse::<http::HeaderName>().ok()?, value.parse().ok()?))
+            });
+            // A fuzzer would learn a constant, but this secret is longer than its input.
+            let mut check = Check::new(&format!("{text}!"), &headers.collect(), 0);
+            check.update(text.as_bytes());
+            assert!(!check.finish());
+        });
+    }
 }

@@ -203,4 +203,26 @@ mod tests {
             assert_eq!(hidden.mask(message), expect);
         }
     }
+
+    #[test]
+    fn fuzz_decrypted_values_are_masked_among_any_other_lines() {
+        let samples = [
+            "a=\"b\\n$c\" # d\nsops_mac=e",
+            "{\"data\": \"a\", \"sops\": {}}",
+            "[sops]\né: 'ü'",
+        ];
+        crate::fuzz::text(&samples, |text| {
+            format_of(Path::new("a.env"), text.as_bytes());
+            let mut hidden = Hidden::default();
+            hidden.add(
+                Path::new("a.env"),
+                format!("{text}\nKEY=the-password").as_bytes(),
+            );
+            assert!(
+                !hidden
+                    .mask(&format!("invalid: the-password {text}"))
+                    .contains("the-password")
+            );
+        });
+    }
 }

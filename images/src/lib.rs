@@ -24,6 +24,9 @@ mod demo;
 mod digest;
 mod download;
 mod error;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 pub mod inside;
 mod libraries;
 pub mod limits;

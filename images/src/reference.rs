@@ -347,4 +347,19 @@ mod tests {
             assert_eq!(text.parse::<Reference>().unwrap().familiar(), expect);
         }
     }
+
+    #[test]
+    fn fuzz_references_keep_their_meaning_when_printed() {
+        let pinned = format!("[::1]:5000/a_b/c:1.0@{}", Digest::of(b""));
+        crate::fuzz::text(
+            &["nginx", "docker.io/library/a:b", "localhost/a", &pinned],
+            |text| {
+                if let Ok(reference) = text.parse::<Reference>() {
+                    for printed in [reference.to_string(), reference.familiar()] {
+                        assert_eq!(printed.parse::<Reference>().ok().as_ref(), Some(&reference));
+                    }
+                }
+            },
+        );
+    }
 }

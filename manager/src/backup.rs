@@ -75,7 +75,10 @@ impl Backup {
         let content = cipher
             .decrypt("backup", content.to_vec())
             .ok_or(BackupError::Damaged)?;
-        let mut rest = content.as_slice();
+        Self::of_content(&content)
+    }
+
+    fn of_content(mut rest: &[u8]) -> Result<Self, BackupError> {
         let mut parts = std::iter::from_fn(|| {
             let (length, after) = rest.split_first_chunk()?;
             rest = after;
@@ -110,5 +113,24 @@ mod tests {
         check(&key, &file[..file.len() - 1], BackupError::Damaged);
         check(&key, &file[..20], BackupError::Damaged);
         check(&key, b"services: {}", BackupError::OtherFile);
+    }
+
+    /// The cipher refuses each change of a file, so this changes what it has decrypted.
+    #[test]
+    fn fuzz_backups_that_open_can_be_written_again() {
+        let rows = State::with_salt(7).into_rows().0;
+        let sample = [
+            &(rows.len() as u64).to_le_bytes(),
+            &rows[..],
+            &1_u64.to_le_bytes(),
+            b"a",
+        ]
+        .concat();
+        crate::fuzz::bytes(&[sample], |content| {
+            if let Ok(backup) = Backup::of_content(content) {
+                let (key, file) = backup.encrypt();
+                assert_eq!(Backup::decrypt(&key, &file), Backup::of_content(content));
+            }
+        });
     }
 }

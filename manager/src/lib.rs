@@ -16,6 +16,9 @@ mod control;
 pub mod core;
 mod disk;
 mod dispatch;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
 mod group;
 mod hub;
 mod import;

@@ -270,4 +270,16 @@ mod tests {
                       2: 0200000A:0050 0300000A:9002 06\n0: 00000000000000000000000000000000:0050 0:0000 0A\n";
         assert_eq!(accepted(tables), 1);
     }
+
+    #[test]
+    fn fuzz_metrics_are_finite_and_not_negative() {
+        let page = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n# TYPE jobs counter\njobs{a=\"}\"} 1e308 7\njobs 4.5";
+        crate::fuzz::text(&[page], |answer| {
+            assert!(
+                series(answer, "jobs")
+                    .iter()
+                    .all(|(sum, _)| (0.0..=f64::MAX).contains(sum))
+            );
+        });
+    }
 }

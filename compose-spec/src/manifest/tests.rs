@@ -125,3 +125,19 @@ fn mistakes_have_a_location() {
         "1:11: `prod/db` is a second stack named `db`",
     );
 }
+
+#[test]
+fn fuzz_manifests_name_no_path_outside_of_the_repository() {
+    let samples = [
+        "stacks:\n  db:\n  news: {path: ../apps/blog, files: [compose.yaml], depends_on: [db], profiles: [a]}\n",
+        "discover: ../apps/*\nnetworks: {proxy: {}}\nvolumes: {shared: {name: a}}\n",
+    ];
+    crate::fuzz::text(&samples, |text| {
+        for stack in read(text)
+            .iter()
+            .flat_map(|manifest| manifest.stacks.values())
+        {
+            assert!(stack.path.is_relative() && stack.path.iter().all(|part| part != ".."));
+        }
+    });
+}

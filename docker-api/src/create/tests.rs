@@ -212,3 +212,26 @@ fn a_refusal_names_the_field() {
         );
     }
 }
+
+#[test]
+fn fuzz_created_containers_stay_on_their_node() {
+    let samples = [
+        r#"{"Cmd": ["a"], "Env": ["A=$b"], "User": "1:2", "StopTimeout": 3, "Healthcheck": {"Test": ["CMD", "a"], "Interval": 1000000000}}"#,
+        r#"{"HostConfig": {"Binds": ["/a:/b:ro", "old:/c"], "Tmpfs": {"/t": "size=1m"}, "VolumesFrom": ["db:ro"], "Memory": 99999999,
+            "Mounts": [{"Type": "volume", "Target": "/m"}], "RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 2}}}"#,
+        r#"{"HostConfig": {"PortBindings": {"80/tcp": [{"HostIp": "::1", "HostPort": "80-90"}]}, "NanoCpus": 500000000,
+            "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}], "ExtraHosts": ["a:10.0.0.1"], "PidMode": "container:db"},
+            "NetworkingConfig": {"EndpointsConfig": {"back": {"Aliases": ["a"], "IPAMConfig": {"IPv4Address": "10.0.0.2"}}}}}"#,
+    ];
+    assert!(
+        samples
+            .iter()
+            .all(|text| translated(&text.parse().unwrap()).is_ok())
+    );
+    crate::fuzz::text(&samples, |text| {
+        if let Ok(Ok(request)) = text.parse().map(|request| translated(&request)) {
+            let placement = request.spec.compose.deploy.unwrap().placement.unwrap();
+            assert_eq!(placement.constraints, [format!("node.id=={}", NodeId(7))]);
+        }
+    });
+}

@@ -234,4 +234,17 @@ mod tests {
         check("file:///etc/passwd", true, false);
         check("no url", true, false);
     }
+
+    #[test]
+    fn fuzz_challenges_of_remote_registries_get_passwords_only_over_tls() {
+        let samples = [
+            r#"Bearer realm="https://a.example/token",service="a",scope="repository:b:pull,push""#,
+            "bearer realm=http://[::1]:80/, service=a",
+        ];
+        crate::fuzz::text(&samples, |text| {
+            if let Some(Ok(url)) = Challenge::parse(text).map(|it| realm(&it.realm, true, false)) {
+                assert_eq!(url.scheme(), "https");
+            }
+        });
+    }
 }

@@ -26,7 +26,7 @@ fn archive(files: &[(&str, &[u8])], links: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Creates an archive like `docker save` does, with one image that contains the same layer twice.
-fn docker_archive() -> (Vec<u8>, Vec<u8>) {
+pub(super) fn docker_archive() -> (Vec<u8>, Vec<u8>) {
     let plain = layer(&[("f", b"content")]);
     let config = config(&[&plain, &plain]);
     let manifest = json!([{"Config": "c.json", "RepoTags": ["app:1", "host.io/app:2"],

@@ -1,6 +1,7 @@
 //! End-to-end tests of the store: pulls from a registry that runs inside the test, and archives.
 
 mod archives;
+mod damaged;
 mod logins;
 mod pulls;
 mod pushes;

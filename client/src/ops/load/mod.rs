@@ -3,6 +3,8 @@
 mod launch;
 mod sif;
 mod squashfs;
+#[cfg(test)]
+mod tests;
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, Write};
