@@ -82,8 +82,12 @@ impl Reference {
     /// Returns the short form that users write, without the default registry and its `library/`.
     pub fn familiar(&self) -> String {
         let full = self.to_string();
-        let short = full.strip_prefix("docker.io/").unwrap_or(&full);
-        short.strip_prefix("library/").unwrap_or(short).to_owned()
+        // Without its start, `docker.io/a.example/b` would name another registry.
+        let short = ["docker.io/library/", "docker.io/"]
+            .into_iter()
+            .filter_map(|start| full.strip_prefix(start));
+        let mut same = short.filter(|short| parse(short).as_ref() == Ok(self));
+        same.next().unwrap_or(&full).to_owned()
     }
 }
 
@@ -352,7 +356,13 @@ mod tests {
     fn fuzz_references_keep_their_meaning_when_printed() {
         let pinned = format!("[::1]:5000/a_b/c:1.0@{}", Digest::of(b""));
         crate::fuzz::text(
-            &["nginx", "docker.io/library/a:b", "localhost/a", &pinned],
+            &[
+                "nginx",
+                "docker.io/library/a:b",
+                "docker.io/a.example/b",
+                "library/a/b",
+                &pinned,
+            ],
             |text| {
                 if let Ok(reference) = text.parse::<Reference>() {
                     for printed in [reference.to_string(), reference.familiar()] {

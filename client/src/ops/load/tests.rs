@@ -2,14 +2,40 @@
 
 use std::io::Cursor;
 
-use backhand::{FilesystemWriter, NodeHeader};
+use backhand::compression::{CompressionAction, Compressor};
+use backhand::kind::Kind;
+use backhand::{BackhandError, FilesystemCompressor, FilesystemWriter, NodeHeader, SuperBlock};
 
 use super::*;
+
+/// Makes the writer store its tables as they are, so that a changed byte changes one field.
+struct Uncompressed;
+
+impl CompressionAction for Uncompressed {
+    type Error = BackhandError;
+    type Compressor = Compressor;
+    type FilesystemCompressor = FilesystemCompressor;
+    type SuperBlock = SuperBlock;
+
+    fn decompress(&self, _: &[u8], _: &mut Vec<u8>, _: Compressor) -> Result<(), BackhandError> {
+        Err(BackhandError::CorruptedOrInvalidSquashfs)
+    }
+
+    fn compress(
+        &self,
+        bytes: &[u8],
+        _: FilesystemCompressor,
+        _: u32,
+    ) -> Result<Vec<u8>, BackhandError> {
+        Ok(vec![0; bytes.len() + 1])
+    }
+}
 
 /// Returns a small squashfs, and a SIF with the same one as its root.
 fn samples() -> [Vec<u8>; 2] {
     let (mut writer, header) = (FilesystemWriter::default(), NodeHeader::new(0o755, 0, 0, 0));
     writer.set_no_padding();
+    writer.set_kind(Kind::new_v4(&Uncompressed));
     writer.push_dir("bin", header).unwrap();
     writer
         .push_file(&b"#!/bin/sh"[..], "bin/run", header)
