@@ -24,6 +24,9 @@ pub const STALE_HEADER: &str = "orc-stale";
 /// The message of a call that may or may not have reached the leader.
 pub const LOST: &str = "lost the connection to the leader";
 
+/// The message of a call that has arrived during an election.
+pub const NO_LEADER: &str = "there is no leading manager at the moment";
+
 /// Sends a request over a channel. The call fails as soon as `outdated` is done, even in the middle of a stream.
 ///
 /// # Errors
@@ -46,6 +49,7 @@ pub async fn send(
     Ok(response.map(|body| {
         // A complete response ends with its trailers, so nothing reads the error after them.
         let frames = BodyStream::new(body).take_until(outdated);
+        let frames = frames.map(move |frame| frame.map_err(|_| lost()));
         Body::new(StreamBody::new(frames.chain(stream::iter([Err(lost())]))))
     }))
 }

@@ -6,13 +6,15 @@ pub mod ssh;
 mod tags;
 
 use api::convert::{from_json, to_json};
+use api::relay::{LOST, NO_LEADER, STALE_HEADER};
 use api::sources::sources_client::SourcesClient;
 use api::sources::{
     AnnounceRequest, ChangeRequest, ListRequest, PlanRequest, StackPlan, SyncReply, SyncRequest,
 };
 use cluster::{Commit, FollowedView, Retry, SourceAction, SourceSettings, StackName};
-use tonic::Streaming;
+use tokio::time::Instant;
 use tonic::transport::Channel;
+use tonic::{Status, Streaming};
 
 pub use cluster::SourceView;
 pub use load::{StackLoader, located, manifest, read_manifest};
@@ -21,13 +23,52 @@ pub use tags::is_moved;
 
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
+use crate::limits::{CLUSTER_CHANGE, CLUSTER_PAUSE};
 use crate::{Reply, Site};
 
 /// The part of the engine that follows sources.
-pub struct Sources(SourcesClient<Channel>);
+pub struct Sources {
+    client: SourcesClient<Channel>,
+    /// The warning of a manager that has answered the last listing without a leader.
+    stale: Option<String>,
+}
 
 /// The states of a source during a sync.
-pub struct SyncWatch(Streaming<SyncReply>);
+pub struct SyncWatch {
+    client: SourcesClient<Channel>,
+    name: String,
+    /// `None` after the leader has changed.
+    states: Option<Streaming<SyncReply>>,
+}
+
+/// Repeats a call that is safe to repeat, while the managers elect a leader.
+async fn across_elections<T, F: Future<Output = Result<T, Status>>>(
+    call: impl Fn() -> F,
+) -> Result<T, Status> {
+    let deadline = Instant::now() + CLUSTER_CHANGE;
+    loop {
+        match call().await {
+            Err(status)
+                if [LOST, NO_LEADER].contains(&status.message()) && Instant::now() < deadline =>
+            {
+                tokio::time::sleep(CLUSTER_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn open_sync(
+    client: &SourcesClient<Channel>,
+    name: &str,
+    retry: Option<&Retry>,
+) -> Outcome<Streaming<SyncReply>> {
+    let reply = across_elections(|| async {
+        let (name, retry_json) = (name.to_owned(), to_json(&retry));
+        client.clone().sync(SyncRequest { name, retry_json }).await
+    });
+    reply.await.or_refused(&format!("cannot sync `{name}`"))
+}
 
 impl Site {
     /// Connects to the sources of the running engine.
@@ -38,7 +79,10 @@ impl Site {
                 .await
                 .doing(|| "cannot reach the engine".to_owned())?,
         };
-        Ok(Sources(api::sources_client(channel)))
+        Ok(Sources {
+            client: api::sources_client(channel),
+            stale: None,
+        })
     }
 }
 
@@ -49,7 +93,7 @@ impl Sources {
             name: name.to_owned(),
             action_json: to_json(action),
         };
-        let reply = self.0.change(request).await;
+        let reply = self.client.change(request).await;
         reply
             .or_refused(&format!("cannot change source `{name}`"))
             .map(drop)
@@ -58,27 +102,35 @@ impl Sources {
     /// Reports a push to the leading manager.
     pub async fn announce(&mut self, name: &str) -> Outcome {
         let name = name.to_owned();
-        let reply = self.0.announce(AnnounceRequest { name }).await;
+        let reply = self.client.announce(AnnounceRequest { name }).await;
         reply.or_refused("cannot announce the push").map(drop)
     }
 
     /// Returns all sources.
     pub async fn list(&mut self) -> Outcome<Vec<SourceView>> {
-        let reply = self.0.list(ListRequest {}).await;
+        let reply =
+            across_elections(|| async { self.client.clone().list(ListRequest {}).await }).await;
         let reply = reply.map_err(|status| refusal("cannot list the sources", &status))?;
+        let warning = reply.metadata().get(STALE_HEADER);
+        self.stale = warning.and_then(|text| Some(text.to_str().ok()?.to_owned()));
         from_json(&reply.into_inner().sources_json, "the sources")
             .map_err(|status| incompatible_reply(&status))
     }
 
     /// Checks a source now. Fails if its newest commit cannot be fetched.
     pub async fn sync(&mut self, name: &str, retry: Option<&Retry>) -> Outcome<SyncWatch> {
-        let request = SyncRequest {
+        Ok(SyncWatch {
+            states: Some(open_sync(&self.client, name, retry).await?),
+            client: self.client.clone(),
             name: name.to_owned(),
-            retry_json: to_json(&retry),
-        };
-        let reply = self.0.sync(request).await;
-        let reply = reply.map_err(|status| refusal(&format!("cannot sync `{name}`"), &status))?;
-        Ok(SyncWatch(reply.into_inner()))
+        })
+    }
+
+    /// Warns if the last listing may be outdated, and says how old it is.
+    pub fn warn_if_stale(&self, output: &dyn crate::report::Report) {
+        self.stale
+            .iter()
+            .for_each(|warning| output.warning(warning));
     }
 
     /// Returns the commit that a source with these options would apply, and the plan for each stack.
@@ -91,7 +143,7 @@ impl Sources {
             name: name.to_owned(),
             settings_json: to_json(settings),
         };
-        let reply = self.0.plan(request).await;
+        let reply = self.client.plan(request).await;
         let reply = reply
             .map_err(|status| refusal(&format!("cannot plan `{name}`"), &status))?
             .into_inner();
@@ -104,11 +156,19 @@ impl Sources {
 impl SyncWatch {
     /// Returns the next state. No state is lost if the call is cancelled.
     pub async fn next(&mut self) -> Outcome<SourceView> {
-        let reply = self
-            .0
-            .message()
-            .await
-            .map_err(|status| refusal("cannot follow the sync", &status))?;
+        let reply = loop {
+            let states = match &mut self.states {
+                Some(states) => states,
+                none => none.insert(open_sync(&self.client, &self.name, None).await?),
+            };
+            match states.message().await {
+                // The next leader continues the sync.
+                Err(status) if status.message() == LOST => self.states = None,
+                reply => {
+                    break reply.map_err(|status| refusal("cannot follow the sync", &status))?;
+                }
+            }
+        };
         let reply =
             reply.ok_or_else(|| Failure::new("cannot follow the sync: the source was removed"))?;
         from_json(&reply.source_json, "a source").map_err(|status| incompatible_reply(&status))

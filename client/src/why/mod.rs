@@ -186,17 +186,20 @@ impl Explainer<'_> {
             "" => task.node.to_string(),
             name => name.to_owned(),
         };
-        let placed = format!("on node {node}, {age} ago");
-        stages.push(stage("placed", StageState::Ok, placed));
-        if let Some(wait) = &view.waits {
-            stages.push(self.wait_stage(
-                if view.is_node_down {
-                    "placed"
-                } else {
-                    "dependencies"
-                },
-                wait,
-            ));
+        let mut placed = format!("on node {node}, {age} ago");
+        if task.spec.brought_by().is_some() {
+            placed += "; it came with that worker, and stays there until a manager runs `orc up` with its file";
+        }
+        match &view.waits {
+            Some(wait) if view.is_node_down => stages.push(self.wait_stage("placed", wait)),
+            waits => {
+                stages.push(stage("placed", StageState::Ok, placed));
+                stages.extend(
+                    waits
+                        .iter()
+                        .map(|wait| self.wait_stage("dependencies", wait)),
+                );
+            }
         }
         if let Some(problem) = task.problem() {
             let name = if task.status.phase < Phase::Prepared {

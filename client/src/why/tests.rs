@@ -205,5 +205,6 @@ fn a_changed_service_still_says_that_its_node_is_down() {
         needs_node: true,
         since: NOW,
     });
-    assert!(explained_task(old)[0].starts_with("web-1 ?placed: its data is on n3"));
+    let stages = explained(&stack(vec![("web", service(1, vec![old]))]));
+    assert!(stages[1].starts_with("web-1 ?placed: its data is on n3"));
 }

@@ -210,6 +210,21 @@ pub fn hidden_homes<'a>(homes: &'a [Home], new: &'a StackSpec) -> impl Iterator<
 }
 
 impl State {
+    /// Returns a node that is down, and has data without which a service cannot start.
+    #[must_use]
+    pub fn lost_home(&self, key: &ServiceKey, spec: &ServiceSpec) -> Option<&crate::Node> {
+        let volumes = spec
+            .volumes
+            .values()
+            .filter_map(|name| self.volumes.get(name));
+        let of_volumes = volumes
+            .filter(|volume| volume.spec.has_one_home())
+            .filter_map(|volume| volume.node);
+        let of_homes = self.homes_of(key, spec).into_iter().map(|home| home.node);
+        let mut all = of_volumes.chain(of_homes).filter(|_| !spec.is_global());
+        self.nodes.get(&all.find(|node| !self.is_up(*node))?)
+    }
+
     /// Returns the homes that tie a service to a node: its own, and those whose files it shares.
     #[must_use]
     pub fn homes_of(&self, key: &ServiceKey, spec: &ServiceSpec) -> Vec<&Home> {

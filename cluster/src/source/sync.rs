@@ -291,6 +291,26 @@ impl State {
         })
     }
 
+    /// Describes a service that cannot start before a node returns.
+    fn service_without_data(&self, name: &StackName) -> Option<String> {
+        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
+        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        services.find_map(|(key, service)| {
+            let node = self.lost_home(&key, &service.spec)?.name();
+            let is_waiting = service.started_slots().count()
+                > self
+                    .tasks_to_start(&key, service)
+                    .filter(|task| self.is_up(task.node) || task.has_completed())
+                    .count();
+            is_waiting.then(|| {
+                format!(
+                    "`{}` waits for its data on node {node}, which is down",
+                    key.service
+                )
+            })
+        })
+    }
+
     /// Returns the result of the last commit that was applied to a stack.
     pub(crate) fn rollout_status(
         &self,
@@ -325,7 +345,13 @@ impl State {
         let is_guarded = history.guard().is_some();
         // A sync that only starts containers again has no rollout, and so no guard.
         let patience = applied.at.plus_ms(stack.definition.policy.timeout_ms);
-        match self.rollout_progress(name, now) {
+        let mut progress = self.rollout_progress(name, now);
+        if let RolloutProgress::Starting { .. } = progress
+            && let Some(reason) = self.service_without_data(name)
+        {
+            progress = RolloutProgress::Blocked(reason);
+        }
+        match progress {
             RolloutProgress::Ready if is_guarded => Status::new(SyncState::Updating, ""),
             RolloutProgress::Ready => match self.stranded_service(name) {
                 Some(reason) => Status::new(SyncState::Unhealthy, reason),

@@ -46,7 +46,7 @@ impl Group {
             true => None,
             false => self.catch_up().await,
         };
-        let mut response = match self.leader().filter(|leader| *leader != self.node()) {
+        let response = match self.leader().filter(|leader| *leader != self.node()) {
             // Only the leader knows PIDs and the results of health checks.
             Some(leader) if warning.is_none() && request.uri().path().ends_with("/List") => {
                 let outdated = self.clone().leader_changes(Some(leader));
@@ -54,10 +54,7 @@ impl Group {
             }
             _ => local.answer(request).await,
         };
-        if let Some(warning) = warning.and_then(|text| text.parse().ok()) {
-            response.headers_mut().insert(STALE_HEADER, warning);
-        }
-        Ok(response)
+        Ok(with_warning(response, warning))
     }
 
     async fn forward(self, mut request: Request, local: Router) -> Result<Response, Status> {
@@ -92,7 +89,10 @@ impl Group {
                 .await
             }
             // A listing from an older state is better than none.
-            _ if request.uri().path().ends_with("/List") => Ok(local.answer(request).await),
+            _ if request.uri().path().ends_with("/List") => Ok(with_warning(
+                local.answer(request).await,
+                Some(self.stale_warning()),
+            )),
             _ => {
                 let refusal = self.view().check_quorum().err();
                 Err(failure_status(
@@ -117,6 +117,13 @@ impl Group {
             _ => Ok(()),
         }
     }
+}
+
+fn with_warning(mut response: Response, warning: Option<String>) -> Response {
+    if let Some(warning) = warning.and_then(|text| text.parse().ok()) {
+        response.headers_mut().insert(STALE_HEADER, warning);
+    }
+    response
 }
 
 fn is_from_manager(request: &Request) -> bool {

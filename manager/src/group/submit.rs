@@ -60,6 +60,11 @@ impl Group {
                 return None;
             },
         }
+        Some(self.stale_warning())
+    }
+
+    /// Returns how old an answer from this manager's own state is, and why.
+    pub(super) fn stale_warning(&self) -> String {
         let view = self.view();
         let reason = self
             .check_ready(&view)
@@ -73,7 +78,7 @@ impl Group {
             .max()
             .unwrap_or(view.leader_since);
         let seconds = self.0.clock.now().ms_since(since).div_ceil(1_000);
-        Some(format!("this answer is at least {seconds}s old: {reason}"))
+        format!("this answer is at least {seconds}s old: {reason}")
     }
 
     /// Passes a change to this manager's core. Without a change, it returns the version of the state.

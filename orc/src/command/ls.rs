@@ -110,9 +110,17 @@ struct Stack {
 impl Stack {
     fn of(view: &StackView, now: Timestamp) -> Self {
         let config_files = view.config_files.join(",");
+        let mut status = count_states(view, now);
+        if view
+            .services
+            .values()
+            .any(|service| service.spec.brought_by().is_some())
+        {
+            status += ", only on its worker";
+        }
         Self {
             name: view.name.0.clone(),
-            status: count_states(view, now),
+            status,
             config_files,
         }
     }

@@ -48,7 +48,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
     let (outlook, problems) = risks(&mut client).await;
-    let found = replicas(args, &stack, &view, (&pulls, &load, &outlook))?;
+    let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook))?;
+    advise_sync(&client, &stack.name, &mut found).await;
     let failed: BTreeSet<TaskId> = found
         .iter()
         .filter(|replica| !replica.is_ok())
@@ -120,6 +121,27 @@ fn replicas(
         }
     }
     Ok(found)
+}
+
+/// Corrects the advice for a followed stack, which refuses `orc up`.
+async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation]) {
+    let stages = replicas.iter_mut().flat_map(|replica| &mut replica.stages);
+    let advice = Vec::from_iter(stages.filter(|stage| stage.text.contains("`orc up")));
+    if advice.is_empty() {
+        return;
+    }
+    let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(stack));
+    if let Ok(Some((source, _))) = followed.await {
+        let sync = format!("`orc git sync {source}`");
+        for stage in advice {
+            let text = stage
+                .text
+                .replace("fix the Compose file, then", "push a fix, then");
+            stage.text = text
+                .replace("`orc up -d`", &sync)
+                .replace("`orc up`", &sync);
+        }
+    }
 }
 
 /// Returns the leader's judgement, and the problems of the nodes. Requests can fail although all containers run.

@@ -320,6 +320,15 @@ impl ServicePass<'_> {
         since: Timestamp,
         reason: WaitReason,
     ) {
+        // The service has not waited for a node while that was up.
+        let own = task.and_then(|task| round.state.nodes.get(&task.node));
+        let nodes = own
+            .into_iter()
+            .chain(round.state.lost_home(self.key, &self.service.spec));
+        let since = nodes.fold(since, |since, node| match node.state {
+            cluster::NodeState::Down { since: lost } => since.max(lost),
+            _ => since,
+        });
         round.add_wait(
             self.key,
             slot,

@@ -105,3 +105,48 @@ fn a_rollback_gives_up_while_a_dependency_is_on_a_lost_node() {
         .never_says("`orc why` shows");
     n1.run("rollback").exits(1).says("down");
 }
+
+#[test]
+fn a_followed_stack_names_its_lost_node_also_during_an_election() {
+    let cluster = Cluster::with_managers("lost-followed", 3, 0);
+    let file = |version: u32| {
+        let db =
+            "volumes: ['data:/data'], deploy: {placement: {constraints: [node.hostname == n1]}}";
+        let db =
+            format!("db: {{image: orc/demo, command: demo sleep, labels: [v={version}], {db}}}");
+        format!(
+            "name: shop\nservices: {{{db}, job: {{image: orc/demo, command: demo sleep 4711}}}}\nvolumes: {{data: }}"
+        )
+    };
+    let n2 = cluster.on(2);
+    let server = crate::support::GitServer::new(n2, "10.0.0.12:3000");
+    server.push(&file(1), "Start");
+    n2.run(&format!("git add --insecure {} --interval 1h", server.url))
+        .ok();
+    for node in 1..=3 {
+        cluster
+            .on(node)
+            .pids_of("demo sleep 4711")
+            .into_iter()
+            .for_each(|pid| cluster.on(node).kill(pid, "KILL"));
+    }
+    eventually("the job has failed", || {
+        n2.run("-p shop why job")
+            .stdout
+            .contains("run `orc git sync infra` to retry")
+    });
+    server.push(&file(2), "Change the database");
+
+    // n1 leads.
+    cluster.cut(1);
+    let waits = "`db` waits for its data on node n1, which is down";
+    n2.run("git sync").exits(1).says(waits);
+    n2.run("git ls infra").exits(0).says(waits);
+    cluster
+        .on(1)
+        .run("git ls")
+        .exits(0)
+        .says("this answer is at least");
+    let why = n2.run("-p shop why db");
+    assert_eq!(why.ok().matches(" placed ").count(), 1, "{why}");
+}

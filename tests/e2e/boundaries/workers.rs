@@ -41,6 +41,8 @@ services:
     assert!(!sees("shop-db-1"));
     assert_eq!(nodes(n1, "own"), ["n2", "n2"]);
     assert!(n1.get("10.0.0.11:8080", "/").is_err());
+    n1.run("ls").says("only on its worker");
+    n1.run("-p own why spy").says("it came with that worker");
 
     n1.compose(own).run("up -d --wait").ok();
     assert_eq!(nodes(n1, "own"), ["n1", "n2", "n2"]);

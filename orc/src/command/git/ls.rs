@@ -59,6 +59,7 @@ pub(super) async fn run(
             list_stacks(&view, &places, now)
         }
     };
+    sources.warn_if_stale(output);
     match &args.format {
         Form::Json => output.line(&Value::from(objects).to_string()),
         Form::Template(template) => output.data(&template.render(&objects)?),
