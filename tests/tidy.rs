@@ -49,8 +49,9 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 21] = [
+const UNSAFE: [&str; 23] = [
     "host-ops/src/file.rs",
+    "host-ops/src/id_range.rs",
     "host-ops/src/memory.rs",
     "host-ops/src/names.rs",
     "host-ops/src/user_namespace.rs",
@@ -70,6 +71,7 @@ const UNSAFE: [&str; 21] = [
     "runtime/src/shim/exec.rs",
     "runtime/src/shim/mod.rs",
     "runtime/src/shim/prepare.rs",
+    "runtime/src/user_namespace.rs",
     // A program in test containers. It tries forbidden operations.
     "runtime/tests/containers/kit.rs",
 ];

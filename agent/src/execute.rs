@@ -11,7 +11,7 @@ use cluster::{NetworkName, TaskId};
 use images::volume::Volumes;
 use images::{Credentials, Image, ImageStore, PullPolicy};
 use overlay_net::{DnsView, Net, ZoneChanges};
-use runtime::ExecConfig;
+use runtime::{ExecConfig, UserNamespace};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
@@ -129,13 +129,11 @@ impl Tools {
     async fn perform(&self, id: ActionId, action: Action) -> ActionResult {
         let (runtime, net) = (&*self.runtime, &self.net);
         match action {
-            Action::PullImage { reference, policy } => {
-                let image = self.obtain_image(reference, policy).await?;
-                Ok(Outcome::Image {
-                    id: image.id,
-                    config: Arc::new(image.config),
-                })
-            }
+            Action::PullImage {
+                reference,
+                policy,
+                signed_as,
+            } => self.image_for_task(reference, policy, signed_as).await,
             Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
@@ -144,8 +142,8 @@ impl Tools {
             Action::FindVolume(name) => self.find_volume(name).await,
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name).await,
-            Action::CreateNetns(task, hostname) => {
-                self.create_netns(&task.to_string(), &hostname).await
+            Action::CreateNetns(task, hostname, users) => {
+                self.create_netns(&task.to_string(), &hostname, users).await
             }
             Action::RemoveNetns(task) => self.remove_netns(&task.to_string()).await,
             Action::Attach(task, endpoints) => {
@@ -195,8 +193,13 @@ impl Tools {
         }
     }
 
-    async fn create_netns(&self, id: &str, hostname: &str) -> ActionResult {
-        let held = self.runtime.hold_netns(id, hostname).await;
+    async fn create_netns(
+        &self,
+        id: &str,
+        hostname: &str,
+        users: Option<UserNamespace>,
+    ) -> ActionResult {
+        let held = self.runtime.hold_netns(id, hostname, users).await;
         let created = match held.map_err(|error| runtime_failure(&error))? {
             Some(source) => self.net.adopt_netns(id, source).await,
             None => self.net.create_netns(id).await,
@@ -240,6 +243,22 @@ impl Tools {
         end.await
             .map(Outcome::Exited)
             .map_err(|error| runtime_failure(&error))
+    }
+
+    async fn image_for_task(
+        &self,
+        reference: String,
+        policy: PullPolicy,
+        signed_as: Option<String>,
+    ) -> ActionResult {
+        let image = self.obtain_image(reference, policy).await?;
+        if let Some(name) = signed_as {
+            crate::signatures::check(&self.manager, &name, &image).await?;
+        }
+        Ok(Outcome::Image {
+            id: image.id,
+            config: Arc::new(image.config),
+        })
     }
 
     /// Gets an image. Tasks and spare copies that need the same one share the work.

@@ -40,6 +40,7 @@ mod pull_tracker;
 mod reach;
 mod run;
 mod session;
+mod signatures;
 mod store;
 
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ pub use node::{NodeService, log_in};
 use execute::Executor;
 use heartbeat::Heartbeats;
 use outbox::Outbox;
+pub use signatures::Verifier;
 use store::Store;
 
 /// The configuration of an agent.
@@ -79,6 +81,10 @@ pub struct AgentConfig {
     pub labels: BTreeMap<String, String>,
     /// The path of `crun`, `runc` or `youki`, to use it instead of the built-in runtime.
     pub oci_runtime: Option<PathBuf>,
+    /// Whether services without `userns_mode` get a user namespace, if they can work in one.
+    pub has_user_namespaces: bool,
+    /// Checks the base images of builds. A worker has none.
+    pub signatures: Option<Arc<dyn api::Signatures>>,
     /// The socket of a Docker daemon that runs the containers. Builds use the built-in runtime even then.
     pub docker: Option<PathBuf>,
     /// Docker's `config.json` with credentials for registries.
@@ -269,6 +275,7 @@ fn runtime_config(config: &AgentConfig) -> runtime::RuntimeConfig {
         run_dir: config.run_dir.clone(),
         engine_id: config.engine_id.clone(),
         oci_runtime: config.oci_runtime.clone(),
+        has_user_namespaces: config.has_user_namespaces,
         program: config.program.clone(),
         abilities: config.abilities.clone(),
     }

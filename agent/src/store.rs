@@ -241,37 +241,21 @@ fn entries(delta: AssignmentsDelta) -> Vec<(String, Option<Vec<u8>>)> {
     fn json<T: Serialize>(value: &T) -> Vec<u8> {
         serde_json::to_vec(value).unwrap_or_default()
     }
+    fn all<K: std::fmt::Display, V: Serialize>(
+        kind: &str,
+        changes: &BTreeMap<K, Option<V>>,
+    ) -> Vec<(String, Option<Vec<u8>>)> {
+        let entry =
+            |(key, value): (&K, &Option<V>)| (format!("{kind}/{key}"), value.as_ref().map(json));
+        changes.iter().map(entry).collect()
+    }
     let mut list = vec![("version".to_owned(), Some(json(&delta.version)))];
-    list.extend(
-        delta
-            .tasks
-            .iter()
-            .map(|(id, task)| (format!("task/{id}"), task.as_ref().map(json))),
-    );
-    list.extend(
-        delta
-            .networks
-            .iter()
-            .map(|(name, value)| (format!("network/{name}"), value.as_ref().map(json))),
-    );
-    list.extend(
-        delta
-            .volumes
-            .iter()
-            .map(|(name, value)| (format!("volume/{name}"), value.as_ref().map(json))),
-    );
-    list.extend(
-        delta
-            .services
-            .iter()
-            .map(|(key, value)| (format!("service/{key}"), value.as_ref().map(json))),
-    );
-    list.extend(
-        delta
-            .nodes
-            .iter()
-            .map(|(id, value)| (format!("node/{id}"), value.as_ref().map(json))),
-    );
+    list.extend((delta.trusted).map(|prefixes| ("trusted/".to_owned(), Some(json(&prefixes)))));
+    list.extend(all("task", &delta.tasks));
+    list.extend(all("network", &delta.networks));
+    list.extend(all("volume", &delta.volumes));
+    list.extend(all("service", &delta.services));
+    list.extend(all("node", &delta.nodes));
     list
 }
 
@@ -291,6 +275,9 @@ fn assignments(entries: &BTreeMap<String, Vec<u8>>) -> Option<Assignments> {
     let version: Version = serde_json::from_slice(entries.get("version")?).ok()?;
     Some(Assignments {
         version,
+        trusted: all(entries, "trusted/", |_| Some(()))?
+            .remove(&())
+            .unwrap_or_default(),
         tasks: all(entries, "task/", |name| name.parse().ok())?,
         networks: all(entries, "network/", |name| {
             Some(NetworkName(name.to_owned()))

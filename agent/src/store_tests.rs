@@ -17,6 +17,7 @@ fn with_services(version: u64, names: &[&str]) -> Assignments {
     Assignments {
         version: Version(version),
         services,
+        trusted: vec!["registry.example".to_owned()],
         ..Assignments::default()
     }
 }

@@ -38,6 +38,13 @@ pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
 pub use size::size_text;
 
+/// Answers `Dispatch.CheckSignature`. The engine provides it, because it needs both the state and a registry.
+#[tonic::async_trait]
+pub trait Signatures: std::fmt::Debug + Send + Sync {
+    /// Succeeds if the image may run under its name.
+    async fn check(&self, request: dispatch::SignatureRequest) -> Result<(), tonic::Status>;
+}
+
 /// The protocol version. Raise it when older clients or engines would misunderstand newer ones.
 pub const PROTOCOL: u32 = 1;
 

@@ -303,6 +303,17 @@ impl Client {
         resources.map_err(|status| incompatible_reply(&status))
     }
 
+    /// Returns the rules for images and tokens. An engine of 0.2 has none.
+    pub async fn rules(&mut self) -> Outcome<cluster::view::Rules> {
+        let reply = self.control.resources(control::ResourcesRequest {}).await;
+        match reply.or_refused("cannot list the rules")?.rules_json {
+            json if json.is_empty() => Ok(Default::default()),
+            json => {
+                convert::from_json(&json, "the rules").map_err(|status| incompatible_reply(&status))
+            }
+        }
+    }
+
     /// Creates or removes a network or volume; returns the version at which that is visible.
     pub async fn set_resource(&mut self, action: &ResourceAction, doing: &str) -> Outcome<u64> {
         let request = control::SetResourceRequest {

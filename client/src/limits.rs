@@ -136,3 +136,5 @@ pub(crate) const CHECK_ANSWER: Duration = Duration::from_secs(3);
 pub(crate) const WRONG_CLOCK_MS: u64 = 60_000;
 /// How long `up --wait` waits for spare copies of images before it says so.
 pub(crate) const COPIES_NOTICE: Duration = Duration::from_secs(1);
+/// The bytes of a seccomp profile. Docker's own has a tenth of that.
+pub(crate) const SECCOMP_BYTES: usize = 128 << 10;

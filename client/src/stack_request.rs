@@ -6,7 +6,7 @@ use api::limits::MAX_BLOB_BYTES;
 use api::node::Port;
 use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
 use cluster::{ApplyStack, FileDigests, FileKind, Refusal, StackName, StackSpec};
-use compose_spec::{Files, Loaded, Project, Unset};
+use compose_spec::{Files, Loaded, Project, SecurityOption, Unset};
 
 use crate::Site;
 use crate::client::Client;
@@ -40,13 +40,14 @@ impl StackRequest {
         let mut project = project.clone();
         crate::build::name_images(&mut project);
         let mounts = Packed::take_at(site, &mut project, loaded)?;
-        let project = &project;
         let mut contents = Contents {
             loaded,
             files,
             blobs: Vec::new(),
             missing: Vec::new(),
         };
+        contents.insert_profiles(&mut project);
+        let project = &project;
         let digests = contents.digests(project);
         let mut wrong = contents.missing;
         let mut spec = match StackSpec::from_project(project, &digests) {
@@ -259,6 +260,27 @@ struct Contents<'a> {
 }
 
 impl Contents<'_> {
+    /// Replaces the path of each seccomp profile with its content, as Compose does. So it reaches all nodes, and is part of a revision.
+    fn insert_profiles(&mut self, project: &mut Project) {
+        for (name, service) in &mut project.services {
+            for option in &mut service.security_opt {
+                let profile = SecurityOption::seccomp_profile(option);
+                let Some(path) = profile.filter(|profile| !profile.starts_with('{')) else {
+                    continue;
+                };
+                let file = self.loaded.project_directory.join(path);
+                let read = self.files.read(&file, crate::limits::SECCOMP_BYTES);
+                match read.and_then(|text| Ok(serde_json::from_slice::<serde_json::Value>(&text)?))
+                {
+                    Ok(json) => *option = format!("seccomp={json}"),
+                    Err(error) => self.missing.push(format!(
+                        "service `{name}`: cannot read the seccomp profile `{path}`: {error}"
+                    )),
+                }
+            }
+        }
+    }
+
     fn digests(&mut self, project: &Project) -> FileDigests {
         let mut digests = FileDigests::default();
         for (key, secret) in &project.secrets {

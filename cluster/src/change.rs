@@ -284,6 +284,8 @@ pub enum ResourceAction {
     Container(String, crate::ContainerAction),
     /// `orc docker grant`, or with `false` `orc docker revoke`.
     GrantDockerApi(ServiceKey, bool),
+    /// Changes the keys for a prefix of image names, in the spelling of [`crate::trust::repository`].
+    Trust(String, crate::TrustAction),
 }
 
 /// An object that is deleted from the state.
@@ -359,7 +361,7 @@ pub enum Event {
     Node(NodeId),
     /// The report about the disk of a node changed.
     Store(NodeId),
-    /// A secret or config was created or removed by hand, a source has given up credentials, or a home was forgotten.
+    /// A secret, config or trusted key has changed, a source has given up credentials, or a home was forgotten.
     Files,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,

@@ -63,12 +63,15 @@ impl State {
 impl Import {
     /// Returns the version that a cluster needs to take these stacks.
     pub(crate) fn needed_version(&self) -> ClusterVersion {
-        if self
-            .stacks
-            .values()
-            .flat_map(|stack| stack.services.values())
-            .any(|service| service.spec.follows_load())
-        {
+        let services = || {
+            self.stacks
+                .values()
+                .flat_map(|stack| stack.services.values())
+        };
+        if services().any(|service| service.spec.needs_new_confinement()) {
+            return ClusterVersion::BOUNDARIES;
+        }
+        if services().any(|service| service.spec.follows_load()) {
             return ClusterVersion::LOAD;
         }
         let standalone = self.stacks.get(&StackName::standalone());

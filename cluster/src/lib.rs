@@ -59,6 +59,7 @@ mod stored_file;
 mod task;
 mod template;
 mod time;
+pub mod trust;
 mod update;
 mod upgrade;
 pub mod view;
@@ -94,7 +95,7 @@ pub use node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
     overlap,
 };
-pub use options::{GatewayMode, NetworkOptions, VolumeDevice};
+pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
 pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
 pub use readers::Conceal;
@@ -116,6 +117,7 @@ pub use task::{
 };
 pub use template::{TEMPLATE_LABEL, Templates, has_template};
 pub use time::{Timestamp, age};
+pub use trust::{Trust, TrustAction};
 pub use update::{Update, UpdateState, UpdateStep};
 pub use upgrade::{ClusterVersion, NewerVersion};
 

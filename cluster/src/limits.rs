@@ -74,3 +74,9 @@ pub const REJOIN_MS: u64 = 10 * 60 * 1_000;
 pub const DEFAULT_PIDS: i64 = 4_096;
 /// Permits of one source.
 pub const PERMITS: usize = 1_000;
+/// Keys for signed images, for all prefixes together.
+pub const TRUSTED_KEYS: usize = 100;
+/// Bytes of such a key.
+pub const KEY_BYTES: usize = 4_096;
+/// Checked images that the state keeps for each key. An older one is checked again.
+pub const SIGNED_IMAGES: usize = 1_000;

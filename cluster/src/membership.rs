@@ -87,9 +87,6 @@ pub struct Member {
     pub overlay: Option<Ipv4Addr>,
     /// Labels for placement that a manager has set, also through a token. They take precedence over the agent's.
     pub labels: BTreeMap<String, String>,
-    /// The labels that a worker has chosen itself when it joined. See [`crate::Node::claimed_label`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub claimed_labels: BTreeMap<String, String>,
     /// Generic resources (`gpu=2`), for `generic_resources`.
     pub resources: BTreeMap<String, String>,
     /// Whether the node gets new tasks.

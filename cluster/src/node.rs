@@ -171,15 +171,14 @@ impl Node {
     /// Returns the value of a label, whoever has set it. It can keep services away, but must attract none.
     #[must_use]
     pub fn claimed_label(&self, name: &str) -> Option<&str> {
-        let own = self.member.claimed_labels.get(name);
-        let own = own.or_else(|| self.description.labels.get(name));
+        let own = self.description.labels.get(name);
         self.label(name).or(own.map(String::as_str))
     }
 
     /// Returns the labels that wait for a manager's word.
     #[must_use]
     pub fn unconfirmed_labels(&self) -> BTreeMap<&String, &String> {
-        let all = (self.description.labels.iter()).chain(&self.member.claimed_labels);
+        let all = self.description.labels.iter();
         all.filter(|(name, _)| self.label(name).is_none()).collect()
     }
 }

@@ -132,12 +132,18 @@ impl NetworkSpec {
 /// The file systems of servers, which every node can mount.
 const REMOTE: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
 
+/// Returns whether a server has the data of a volume.
+#[must_use]
+pub fn is_remote_volume(volume: &compose_spec::Volume) -> bool {
+    let kind = volume.driver_opts.get("type");
+    kind.is_some_and(|kind| REMOTE.contains(&kind.as_str()))
+}
+
 impl VolumeSpec {
     /// Returns whether a server has the volume's data, so that every node can use it.
     #[must_use]
     pub fn is_remote(&self) -> bool {
-        let kind = self.compose.driver_opts.get("type");
-        kind.is_some_and(|kind| REMOTE.contains(&kind.as_str()))
+        is_remote_volume(&self.compose)
     }
 
     /// Returns the file system that the volume mounts, or `None` if the engine stores its data.

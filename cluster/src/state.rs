@@ -46,6 +46,8 @@ pub struct State {
     pub homes: Table<StackName, Vec<crate::Home>>,
     /// Secrets and configs that users created by hand, by [`crate::FileKind::key`].
     pub files: Table<String, StoredFile>,
+    /// The keys for signed images, by prefix.
+    pub trust: Table<String, crate::Trust>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -90,6 +92,7 @@ impl PartialEq for State {
             && self.volumes == other.volumes
             && self.homes == other.homes
             && self.files == other.files
+            && self.trust == other.trust
     }
 }
 

@@ -119,6 +119,15 @@ impl Node {
     }
 }
 
+impl crate::ServiceSpec {
+    /// Returns whether an agent of 0.2 would ignore or refuse the confinement that the service asks for.
+    pub(crate) fn needs_new_confinement(&self) -> bool {
+        let mut options = self.compose.security_opt.iter();
+        self.compose.userns_mode.as_deref() == Some("auto")
+            || options.any(|option| option.parse::<compose_spec::SecurityOption>().is_err())
+    }
+}
+
 impl ChangeKind {
     /// Returns the version that a cluster needs before the change may enter its log. Older managers could not read it.
     #[must_use]
@@ -130,6 +139,19 @@ impl ChangeKind {
             Self::SetResource(ResourceAction::CreateNetwork(spec)) if spec.is_encrypted() => {
                 ClusterVersion::ENCRYPTION
             }
+            Self::ApplyStack(request)
+                if request
+                    .spec
+                    .services
+                    .values()
+                    .any(|spec| spec.needs_new_confinement()) =>
+            {
+                ClusterVersion::BOUNDARIES
+            }
+            Self::CreateOneOff { spec, .. } if spec.needs_new_confinement() => {
+                ClusterVersion::BOUNDARIES
+            }
+            Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
             Self::ApplyStack(request)
                 if request
                     .spec

@@ -34,6 +34,9 @@ pub(crate) struct NodeFile {
     /// The interface that last had the address `control`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) interface: Option<Interface>,
+    /// The labels that a worker has chosen when it joined. They count once a manager confirms them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) labels: BTreeMap<String, String>,
     /// The addresses of managers that the user gave to `orc join`.
     pub(crate) managers: Vec<SocketAddr>,
     /// The managers as the node knows them.

@@ -278,6 +278,9 @@ impl CommitReader<'_> {
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
         let mut prepared = prepare(&self.site, files, &loaded, project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
+        if self.source.has_user_namespaces {
+            crate::restricted::add_user_namespaces(&mut prepared.request.put.spec, &loaded, root)?;
+        }
         prepared
             .request
             .check(self.site.is_node())
@@ -318,7 +321,10 @@ impl CommitReader<'_> {
                 self.age_key.as_deref(),
             ),
         );
-        let sum = digest(&SHA256, &api::convert::to_json(&all));
+        let mut all = api::convert::to_json(&all);
+        // The digests of other sources must stay, or an upgrade would apply their stacks again.
+        all.extend(self.source.has_user_namespaces.then_some(b'u'));
+        let sum = digest(&SHA256, &all);
         api::hex::encode(&sum.as_ref()[..16])
     }
 }

@@ -1,10 +1,14 @@
 //! Checks the stack of a restricted source before anything is built or pulled for it. The state checks the spec again.
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
 
 use api::node::Restriction;
 use client::Client;
 use client::failure::{Failure, Outcome};
+use cluster::attributes::user_namespace::{OPTIONAL, is_requested, obstacles};
+use cluster::compose_spec::{Code, Diagnostic, Loaded};
 use cluster::{Permit, Refusal, StackSpec, State};
 
 use crate::Follower;
@@ -66,4 +70,29 @@ fn restriction(
         source: name,
     };
     Ok(Some((restriction, images.collect())))
+}
+
+/// Asks for a user namespace for each service. The hashes stay, so that adopting or restricting a stack replaces no container.
+pub(crate) fn add_user_namespaces(
+    spec: &mut StackSpec,
+    loaded: &Loaded,
+    root: &Path,
+) -> Result<(), String> {
+    for (name, service) in &mut spec.services {
+        if let Some(attribute) = obstacles(&service.compose).next() {
+            let message = format!(
+                "service `{name}`: `{attribute}` needs the user namespace of the host, and the source is restricted"
+            );
+            let place = loaded.place_of(&["services", name, attribute]);
+            return Err(client::source::located(
+                &Diagnostic::error(Code::Value, place, message),
+                loaded,
+                root,
+            ));
+        }
+        if !is_requested(&service.compose) {
+            Arc::make_mut(service).compose.userns_mode = Some(OPTIONAL.to_owned());
+        }
+    }
+    Ok(())
 }

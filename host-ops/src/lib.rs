@@ -1,8 +1,10 @@
 //! Operations on the host that several crates need.
 
 pub mod abilities;
+pub mod apparmor;
 pub mod file;
 pub mod git;
+pub mod id_range;
 pub mod memory;
 pub mod mounts;
 pub mod names;

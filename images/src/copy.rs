@@ -14,6 +14,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use host_ops::id_range::{CreatesAsRoot, IdRange};
 use rustix::fs::{AtFlags, Mode, OFlags, unlinkat};
 use rustix::io::Errno;
 use tar::Builder;
@@ -29,6 +30,8 @@ pub use select::Selection;
 #[derive(Debug)]
 pub struct Tree {
     root: OwnedFd,
+    /// The ids that the host sees in the tree of a container with a user namespace. Archives have those of the container.
+    ids: Option<IdRange>,
 }
 
 /// Options of [`Tree::pack`].
@@ -73,13 +76,24 @@ impl Tree {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(path, flags, Mode::empty())
             .map_err(Error::file("cannot open", path))?;
-        Ok(Tree { root })
+        Ok(Tree::of(root))
     }
 
     /// Returns the tree below an open directory.
     #[must_use]
     pub fn of(root: OwnedFd) -> Tree {
-        Tree { root }
+        Tree::with_ids(root, None)
+    }
+
+    /// Returns the tree of a running container, which may have a user namespace.
+    #[must_use]
+    pub fn with_ids(root: OwnedFd, ids: Option<IdRange>) -> Tree {
+        Tree { root, ids }
+    }
+
+    fn create_as_root(&self) -> Result<Option<CreatesAsRoot>> {
+        let guard = self.ids.map(IdRange::create_as_root).transpose();
+        guard.map_err(Error::io("cannot act as the container's root"))
     }
 
     /// Writes an archive with the file or directory at `path` under its own name. If `path` ends with `/.`, the
@@ -111,12 +125,19 @@ impl Tree {
         let file = inside::open(&self.root, path, flags).map_err(|e| failed(e.into()))?;
         let stat = stat(&file, "").map_err(|e| failed(e.into()))?;
         let mount = options.one_mount.then_some(stat.stx_mnt_id);
+        let with_own_ids = |_: &Path, _, header: &mut tar::Header| {
+            if let (Some(ids), Ok(uid), Ok(gid)) = (self.ids, header.uid(), header.gid()) {
+                header.set_uid(ids.inside(uid as u32).into());
+                header.set_gid(ids.inside(gid as u32).into());
+            }
+            true
+        };
         let mut packer = Packer {
             tar: Builder::new(to),
             mount,
             layer: options.layer,
             links: options.layer.then(BTreeMap::new),
-            adjust: None,
+            adjust: Some(&with_own_ids),
             skips: &|_| false,
             bytes: 0,
             collector: None,
@@ -137,7 +158,7 @@ impl Tree {
     /// # Errors
     /// The parent directory does not exist, the archive is invalid, or a file cannot be created.
     pub fn unpack(&self, path: &Path, options: UnpackOptions, archive: impl Read) -> Result<()> {
-        let only_content = options.only_content;
+        let (only_content, _guard) = (options.only_content, self.create_as_root()?);
         let failed = |error: Errno| Error::file("cannot write", path)(error);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let (into, name) = match inside::open(&self.root, path, flags) {
@@ -160,10 +181,12 @@ impl Tree {
         };
         let archive = crate::unpack::decoder(io::BufReader::new(archive))
             .map_err(Error::file("cannot write", path))?;
-        unpack_over(archive, into, path, name, options, false).map_err(|error| Error::File {
-            doing: "cannot write",
-            path: path.to_owned(),
-            source: io::Error::other(crate::error::chain(&error)),
+        unpack_over(archive, (into, self.ids), path, name, options, false).map_err(|error| {
+            Error::File {
+                doing: "cannot write",
+                path: path.to_owned(),
+                source: io::Error::other(crate::error::chain(&error)),
+            }
         })
     }
 

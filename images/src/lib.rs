@@ -63,6 +63,7 @@ pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::credentials::export_logins;
 pub use registry::platform::ARCHITECTURE;
+pub use registry::signature::Signed;
 pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
 
 /// Reference of the built-in image, which is created from the program's own executable.

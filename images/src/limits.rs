@@ -102,3 +102,5 @@ pub const MOVE_BLOCK_BYTES: u64 = 256 << 10;
 pub const LISTING_BYTES: u64 = 256 << 20;
 /// Parts with data that an archive lists for one file. Further holes are stored as zeros.
 pub const SPARSE_PARTS: usize = 30_000;
+/// The time that `cosign` gets to check an image with one key.
+pub const COSIGN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,12 +4,14 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use host_ops::id_range::IdRange;
 use rustix::io::Errno;
 
 use crate::limits;
 
 /// The capabilities that a program gets when the file is executed, see capabilities(7).
 const CAPABILITY: &[u8] = b"security.capability";
+const VERSION_2_BYTES: usize = 20;
 
 /// Name and value of an attribute.
 pub(crate) type Attribute = (Vec<u8>, Vec<u8>);
@@ -20,6 +22,29 @@ pub(crate) type Attribute = (Vec<u8>, Vec<u8>);
 /// The attributes cannot be read.
 pub(crate) fn portable(file: impl AsFd) -> io::Result<Vec<Attribute>> {
     read(file, is_portable)
+}
+
+/// Converts the capabilities of a file for a mapped mount, where they must name the root that they belong to (version 3).
+pub(crate) fn add_root((name, value): &mut Attribute, ids: IdRange) {
+    if name == CAPABILITY && value.len() == VERSION_2_BYTES {
+        value[3] = 3;
+        value.extend(ids.outside(0).to_le_bytes());
+    }
+}
+
+/// Reverses [`add_root`].
+pub(crate) fn remove_root((name, value): &mut Attribute) {
+    let root = value
+        .get(VERSION_2_BYTES..)
+        .and_then(|root| root.try_into().ok());
+    if name == CAPABILITY
+        && root
+            .and_then(|root| IdRange::containing(u32::from_le_bytes(root)))
+            .is_some()
+    {
+        value[3] = 2;
+        value.truncate(VERSION_2_BYTES);
+    }
 }
 
 /// Returns whether an attribute belongs to the data of a volume: all do, except the labels of the host.

@@ -15,9 +15,7 @@ use api::control::{
 use api::convert::{from_json, run_action_from, to_json};
 use api::limits::MAX_BLOB_BYTES;
 use api::refusal;
-use cluster::{
-    ApplyStack, ChangeKind, NodeId, ServiceKey, ServiceSpec, StackName, State, VolumeName,
-};
+use cluster::{ApplyStack, ChangeKind, NodeId, ServiceKey, ServiceSpec, StackName, VolumeName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -308,9 +306,11 @@ impl Control for ControlService {
     }
 
     async fn resources(&self, _: Request<ResourcesRequest>) -> Answer<ResourcesReply> {
-        let resources = read(&self.events, State::resources).await?;
+        let (resources, rules) =
+            read(&self.events, |state| (state.resources(), state.rules())).await?;
         Ok(Response::new(ResourcesReply {
             resources_json: to_json(&resources),
+            rules_json: to_json(&rules),
         }))
     }
 
@@ -379,11 +379,9 @@ pub(crate) fn failure_status(failure: &Failure) -> Status {
     match failure {
         Failure::Refused(refused) => refusal::to_status(refused),
         Failure::NoQuorum(reason) => refusal::unavailable(reason),
-        Failure::NotLeader => refusal::status(
-            Code::Unavailable,
-            "there is no leading manager at the moment",
-            Some("try again"),
-        ),
+        Failure::NotLeader => {
+            refusal::status(Code::Unavailable, api::relay::NO_LEADER, Some("try again"))
+        }
         Failure::Overloaded => refusal::status(
             Code::ResourceExhausted,
             "too many requests are queued",

@@ -2,15 +2,15 @@
 //! agent.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use api::assignments::{Outgoing, Queued};
 use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{
     BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest, ObserveRequest,
-    Observed,
+    Observed, SignatureReply, SignatureRequest,
 };
 use api::limits::CHUNK_BYTES;
 use api::refusal;
@@ -38,6 +38,7 @@ pub struct DispatchService {
     sessions: Arc<AtomicU64>,
     origins: Origins,
     group: Option<Group>,
+    pub(crate) signatures: Arc<OnceLock<Arc<dyn api::Signatures>>>,
 }
 
 impl DispatchService {
@@ -48,6 +49,7 @@ impl DispatchService {
             blobs,
             sessions: Arc::default(),
             origins: Origins::default(),
+            signatures: Arc::default(),
         }
     }
 
@@ -135,6 +137,31 @@ impl Dispatch for DispatchService {
             })
             .collect();
         Ok(Response::new(tokio_stream::iter(chunks)))
+    }
+
+    async fn check_signature(
+        &self,
+        request: Request<SignatureRequest>,
+    ) -> Result<Response<SignatureReply>, Status> {
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        if let Some(node) = caller {
+            // The manager asks the registry with its own login.
+            let name = request.name.clone();
+            let is_used = read(&self.events, move |state| {
+                state
+                    .tasks_on(node)
+                    .any(|task| task.spec.images().any(|own| own == name))
+            });
+            if !is_used.await? {
+                return Err(deny(format!("no task on node {node} uses this image")));
+            }
+        }
+        let signatures = self.signatures.get();
+        let signatures =
+            signatures.ok_or_else(|| Status::unavailable("the manager is starting"))?;
+        signatures.check(request).await?;
+        Ok(Response::new(SignatureReply {}))
     }
 
     async fn observe(

@@ -271,6 +271,11 @@ impl Manager {
         api::dispatch_server(self.dispatch.clone())
     }
 
+    /// Sets who answers the agents' questions about signatures.
+    pub fn check_signatures_with(&self, signatures: std::sync::Arc<dyn api::Signatures>) {
+        self.dispatch.signatures.get_or_init(|| signatures);
+    }
+
     /// Returns the nodes of the cluster, for [`api::tls::serve_members`]. The value follows all changes.
     #[must_use]
     pub fn members(&self) -> Members {

@@ -9,8 +9,8 @@ use crate::command::{
     attach, audit, build, bundle, cluster, commit, completion, config, context, cp, df, diff,
     docker, down, engine, events, exec, export, git, graph, history, image, images, import, join,
     kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps, pull, push,
-    rollback, run, scale, secret, stats, top, ui, unshare, up, version, volume, volumes, wait,
-    watch, why,
+    rollback, run, scale, secret, stats, top, trust, ui, unshare, up, version, volume, volumes,
+    wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -187,6 +187,9 @@ pub(crate) enum Command {
     /// Send messages about lost nodes, failing services and commits
     #[command(subcommand)]
     Notify(notify::Command),
+    /// Require signatures for the images with a name
+    #[command(subcommand)]
+    Trust(trust::Command),
     /// Manage secrets and configs that files declare as `external`
     Secret(secret::Args),
     /// Create a cluster, and show its state

@@ -5,7 +5,8 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 
 use crate::cli::Command;
 use crate::command::{
-    cluster, context, docker, engine, git, image, import, network, node, notify, secret, volume,
+    cluster, context, docker, engine, git, image, import, network, node, notify, secret, trust,
+    volume,
 };
 
 /// The effect of a command.
@@ -115,7 +116,7 @@ describe! {
         [Df, Stats, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
-            Notify(notify::Command), Secret(secret::Command), Volume(volume::Command);
+            Notify(notify::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
     }
     cluster::Command {
         [Init, Recover, Restore, Set] => Changes;
@@ -163,6 +164,10 @@ describe! {
     node::Command {
         [Activate, Cordon, Demote, Drain, Promote, Rm, Set] => Changes;
         [Inspect, Ls] => Reads;
+    }
+    trust::Command {
+        [Add, Rm] => Changes;
+        [Ls] => Reads;
     }
     notify::Command {
         [Add, Rm] => Changes;

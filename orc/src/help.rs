@@ -51,6 +51,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "node",
             "rebalance",
             "secret",
+            "trust",
         ],
     ),
     ("Monitoring", &["ui", "notify"]),

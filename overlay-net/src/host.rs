@@ -99,10 +99,11 @@ impl Host {
     /// Opens the DNS sockets inside the namespace, on free ports, and redirects port 53 to them.
     pub(crate) fn open_dns(&mut self, id: &str) -> Result<Sockets> {
         check::id(id)?;
-        let is_translated = self.uplink.is_some();
-        let ports = [if is_translated { TRANSLATED_PORT } else { 0 }, 0];
-        let addresses = ports.map(|port| std::net::SocketAddr::from((DNS_ADDRESS, port)));
+        let is_relayed = self.uplink.is_some();
         self.namespaces.within(id, || {
+            let is_translated = is_relayed || crate::link::netns::has_other_root();
+            let ports = [if is_translated { TRANSLATED_PORT } else { 0 }, 0];
+            let addresses = ports.map(|port| std::net::SocketAddr::from((DNS_ADDRESS, port)));
             let failed = |source| Error::system(format!("open the DNS sockets in {id}"), source);
             let udp = UdpSocket::bind(&addresses[..]).map_err(failed)?;
             let tcp = TcpListener::bind((DNS_ADDRESS, 0)).map_err(failed)?;

@@ -1,6 +1,7 @@
 //! The configuration of the runtime and its containers: plain data, provided by the engine and stored with each
 //! container.
 
+mod confinement;
 mod log;
 mod resources;
 mod tmpfs;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub use confinement::{Need, Seccomp, UserNamespace};
 use images::volume::VolumeDevice;
 pub use log::{Forward, LogConfig, LogDriver, SyslogAddress, SyslogFormat};
 pub use resources::{BlockIo, BlockRate, BlockRateKind, Resources};
@@ -29,6 +31,8 @@ pub struct RuntimeConfig {
     /// The executable that runs as `<program> shim` and `<program> init`. `None`: that of the current process.
     pub program: Option<PathBuf>,
     pub abilities: host_ops::abilities::Abilities,
+    /// Whether containers with [`Need::ByDefault`] get a user namespace.
+    pub has_user_namespaces: bool,
 }
 
 /// Everything that defines a container. User, group and program names are looked up in the image at each start.
@@ -97,6 +101,12 @@ pub struct ContainerConfig {
     pub privileged: bool,
     pub no_new_privileges: bool,
     pub seccomp: Seccomp,
+    /// The name of a loaded AppArmor profile, or `unconfined`. `None`: the default profile, unless it is privileged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apparmor: Option<String>,
+    /// Set if the container can run in the user namespace that owns `netns`; see [`crate::Runtime::hold_netns`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_namespace: Option<UserNamespace>,
     /// Does not hide anything in `/proc` and `/sys`, or make it read-only.
     pub unmasked: bool,
     /// Allows the container to change its own cgroup, including its limits.
@@ -274,13 +284,6 @@ pub struct InjectedFile {
     pub gid: Option<u32>,
     /// Stores the file on disk and lets the container write to it. Otherwise it is in memory and mounted read-only.
     pub writable: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Seccomp {
-    #[default]
-    Default,
-    Unconfined,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,6 +38,7 @@ mod shim;
 mod spec;
 mod status;
 mod user;
+mod user_namespace;
 
 /// The types that [`ContainerFiles`] uses.
 pub use images::copy;
@@ -45,9 +46,9 @@ pub use images::copy;
 pub use cgroup::unit::leave_unit;
 pub use config::{
     ApiSocket, AttachInput, BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig,
-    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, LogDriver, Mount, MountSource,
+    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, LogDriver, Mount, MountSource, Need,
     PreStartCommand, Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress,
-    SyslogFormat, Tmpfs, TtySize, Ulimit, VolumesFrom,
+    SyslogFormat, Tmpfs, TtySize, Ulimit, UserNamespace, VolumesFrom,
 };
 pub use container_dirs::{has_shims, open_any_shim};
 pub use error::{Error, Result};

@@ -35,6 +35,16 @@ impl ProcessId {
     }
 }
 
+/// Returns whether the kernel has at least the version with these numbers.
+pub(crate) fn is_kernel_at_least(version: impl IntoIterator<Item = u32>) -> bool {
+    let host = rustix::system::uname();
+    let release = host.release().to_string_lossy();
+    let numbers = release.split(|letter: char| !letter.is_ascii_digit());
+    numbers
+        .map_while(|number| number.parse::<u32>().ok())
+        .ge(version)
+}
+
 impl ProcessStatus {
     /// Reads a process's status from `/proc`; see proc_pid_stat(5). Returns `None` if the process does not exist.
     pub(crate) fn of(pid: u32) -> Option<ProcessStatus> {
@@ -61,10 +71,11 @@ impl ProcessStatus {
             .map(String::from_utf8_lossy)
             .collect();
         let name = name.split_once('(').map_or(name, |(_, name)| name);
+        let uid = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
         Some(ProcessStatus {
             pid,
             parent: u32::try_from(number(1)).ok()?,
-            uid: fs::metadata(format!("/proc/{pid}")).ok()?.uid(),
+            uid: host_ops::id_range::IdRange::containing(uid).map_or(uid, |ids| ids.inside(uid)),
             terminal: terminal(number(4)),
             started_at_ms: booted * 1000 + number(19) * 1000 / ticks,
             cpu_ms: (number(11) + number(12)) * 1000 / ticks,

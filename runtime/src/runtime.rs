@@ -2,10 +2,12 @@
 
 mod abilities;
 mod adopt;
+mod apparmor;
 mod changes;
 mod create;
 mod exec;
 mod explain;
+mod held;
 mod host;
 mod inner;
 mod inspect;

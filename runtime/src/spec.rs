@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 pub(crate) use init::args;
 
 use crate::bundle::{Bundle, Kind};
-use crate::config::ContainerConfig;
+use crate::config::{ContainerConfig, Seccomp};
+use crate::confine::profile::Profile;
 use crate::confine::{Process, seccomp};
 use crate::device::Devices;
 use crate::limits;
@@ -60,7 +61,11 @@ pub(crate) fn oci(bundle: &Bundle, process: &Process, devices: &Devices, externa
         linux["readonlyPaths"] = json!(READ_ONLY);
     }
     if external && process.filter.is_some() {
-        linux["seccomp"] = seccomp::as_oci(process.caps);
+        linux["seccomp"] = match &config.seccomp {
+            // The filter was compiled from the same text.
+            Seccomp::Profile(text) => json!(Profile::parse(text, process.caps).ok()),
+            _ => seccomp::as_oci(process.caps),
+        };
     }
     if !devices.nodes.is_empty() {
         linux["devices"] = device_nodes(devices);
@@ -123,6 +128,9 @@ fn process_section(config: &ContainerConfig, process: &Process, external: bool) 
         section["oomScoreAdj"] = json!(process.oom_score_adj);
         let rlimit = |u: &crate::config::Ulimit| json!({ "type": format!("RLIMIT_{}", u.name.to_uppercase()), "soft": u.soft, "hard": u.hard });
         section["rlimits"] = process.ulimits.iter().map(rlimit).collect();
+        if let Some(profile) = &process.apparmor {
+            section["apparmorProfile"] = json!(profile);
+        }
         // Omitted if false, because libcontainer only checks whether it is present, and then loads the filter too late.
         if process.no_new_privileges {
             section["noNewPrivileges"] = json!(true);
@@ -208,6 +216,8 @@ mod tests {
                 home: "/".into(),
             },
             own_ids: None,
+            users: None,
+            apparmor: None,
             caps,
             filter: Some(seccomp::Filter::default()),
             no_new_privileges: config.no_new_privileges,

@@ -1,6 +1,6 @@
 //! The confinement of containers. It must be the same for the main process and for `exec`.
 
-use crate::support::{Machine, eventually};
+use crate::support::{Machine, eventually, has_user_namespaces};
 
 /// Returns what a tool prints as main process and with `exec`.
 fn run_both_ways(machine: &Machine, tool: &[&str]) -> [String; 2] {
@@ -31,7 +31,9 @@ fn the_default_confinement_applies_to_main_process_and_exec() {
     }
     // `sshd` does this for each login.
     for text in run_both_ways(&machine, &["try", "audit"]) {
-        assert_eq!(text, "allowed\n");
+        // It also goes on if the kernel has no audit log for it.
+        let is_closed = has_user_namespaces() && text.contains("Connection refused");
+        assert!(text == "allowed\n" || is_closed, "{text}");
     }
     for masked in [
         "/proc/kcore",

@@ -120,7 +120,10 @@ services:
     check("/exec", &["nosuid", "nodev", "noatime"], &["noexec"]);
     check("/part", &["nr_inodes=1024"], &[]);
     assert!(options("/part").contains("size="), "1% of the memory");
-    check("/owned", &["ro", "uid=7", "gid=8", "mode=750"], &["rw"]);
+    check("/owned", &["ro", "mode=750"], &["rw"]);
+    if !crate::support::has_user_namespaces() {
+        check("/owned", &["uid=7", "gid=8"], &[]);
+    }
     check("/long", &["noexec", "size=1024k", "mode=1770"], &[]);
     for (path, expected) in [
         ("/default", "1777 0:0"),

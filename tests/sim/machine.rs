@@ -167,7 +167,7 @@ impl Machine {
                 self.markers.remove(&volume_path(name));
                 Outcome::Done
             }
-            Action::CreateNetns(task, _) => {
+            Action::CreateNetns(task, ..) => {
                 self.namespaces.entry(*task).or_default();
                 Outcome::Path(PathBuf::from(format!("/netns/{task}")))
             }

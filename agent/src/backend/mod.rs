@@ -42,15 +42,16 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns whether containers can name this OCI runtime.
     async fn has_oci_runtime(&self, name: &str) -> bool;
 
-    /// Creates a network namespace for a container, if the back end cannot join one of orc. Returns its path. Can be repeated.
-    async fn hold_netns(&self, _id: &str, _hostname: &str) -> Result<Option<std::path::PathBuf>> {
-        Ok(None)
-    }
+    /// Creates a network namespace for a container, if it cannot join an ordinary one of orc. Returns its path. Can be repeated.
+    async fn hold_netns(
+        &self,
+        id: &str,
+        hostname: &str,
+        users: Option<runtime::UserNamespace>,
+    ) -> Result<Option<std::path::PathBuf>>;
 
     /// Reverses [`Backend::hold_netns`].
-    async fn release_netns(&self, _id: &str) -> Result<()> {
-        Ok(())
-    }
+    async fn release_netns(&self, id: &str) -> Result<()>;
 
     /// Creates a container with a writable layer, and provides its image. Can be repeated while the container is stopped.
     async fn create(&self, config: ContainerConfig) -> Result<()>;

@@ -22,6 +22,22 @@ impl Backend for Runtime {
         Runtime::has_oci_runtime(self, name)
     }
 
+    async fn hold_netns(
+        &self,
+        id: &str,
+        _: &str,
+        users: Option<runtime::UserNamespace>,
+    ) -> Result<Option<std::path::PathBuf>> {
+        match users {
+            Some(wanted) => Runtime::hold_netns(self, id, wanted).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn release_netns(&self, id: &str) -> Result<()> {
+        Runtime::release_netns(self, id).await
+    }
+
     async fn create(&self, config: ContainerConfig) -> Result<()> {
         if let Some(reason) = config
             .log

@@ -154,8 +154,32 @@ impl Build {
             .await
     }
 
-    /// Returns the id of an image. Pulls it if it is missing, or if `pull` is set.
+    /// Returns the id of an image that may run under its name.
     async fn image(
+        &self,
+        name: &str,
+        architecture: &str,
+        pull: bool,
+        location: Location,
+    ) -> Result<String, Diagnostic> {
+        let id = self.obtain(name, architecture, pull, location).await?;
+        if let Some(signatures) = &self.builder.signatures {
+            let found = self.builder.images.get(&id).ok().flatten();
+            let digest = found.and_then(|image| image.digest).unwrap_or_default();
+            let (name, id, architecture) = (name.to_owned(), id.clone(), architecture.to_owned());
+            let checked = signatures.check(api::dispatch::SignatureRequest {
+                name,
+                id,
+                digest,
+                architecture,
+            });
+            (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
+        }
+        Ok(id)
+    }
+
+    /// Returns the id of an image. Pulls it if it is missing, or if `pull` is set.
+    async fn obtain(
         &self,
         name: &str,
         architecture: &str,

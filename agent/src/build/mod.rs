@@ -69,6 +69,7 @@ pub(crate) struct Builder {
     net: Net,
     tracker: PullTracker,
     peers: crate::peers::Peers,
+    signatures: Option<Arc<dyn api::Signatures>>,
     /// Each running build holds it for reading.
     is_idle: tokio::sync::RwLock<()>,
     /// Content of cache mounts, logs and temporary files.
@@ -152,6 +153,7 @@ impl Builder {
             net: net.clone(),
             tracker: tracker.clone(),
             peers: peers.clone(),
+            signatures: config.signatures.clone(),
             is_idle: Default::default(),
             digests: FileDigests::open(&directory.join("digests.json")),
             directory,

@@ -118,6 +118,8 @@ pub enum Action {
         reference: String,
         /// Decides whether the registry is contacted.
         policy: PullPolicy,
+        /// The name under which the image will run, if that may need a signature.
+        signed_as: Option<String>,
     },
     /// Downloads a secret or config from the manager. Results in [`Outcome::Blob`].
     FetchBlob {
@@ -140,7 +142,7 @@ pub enum Action {
     RemoveVolume(String),
     /// Creates the task's network namespace unless it exists. Some back ends need the host name for that. Results in
     /// [`Outcome::Path`].
-    CreateNetns(TaskId, String),
+    CreateNetns(TaskId, String, Option<runtime::UserNamespace>),
     /// Removes the task's network namespace, interfaces and DNS server.
     RemoveNetns(TaskId),
     /// Replaces the interfaces in the task's network namespace.
@@ -260,7 +262,9 @@ impl fmt::Display for Action {
     /// Prints one short line for logs and tests.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::PullImage { reference, policy } => write!(f, "pull {reference} ({policy:?})"),
+            Action::PullImage {
+                reference, policy, ..
+            } => write!(f, "pull {reference} ({policy:?})"),
             Action::FetchBlob { digest } => write!(f, "fetch blob {digest}"),
             Action::EnsureNetwork(spec) => write!(f, "ensure network {}", spec.id),
             Action::RemoveNetwork(name) => write!(f, "remove network {name}"),
@@ -269,7 +273,7 @@ impl fmt::Display for Action {
             Action::FindVolume(name) => write!(f, "find volume {name}"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
-            Action::CreateNetns(task, _) => write!(f, "create netns {task}"),
+            Action::CreateNetns(task, ..) => write!(f, "create netns {task}"),
             Action::RemoveNetns(task) => write!(f, "remove netns {task}"),
             Action::Attach(task, endpoints) => {
                 write!(f, "attach {task}")?;

@@ -40,6 +40,14 @@ pub(crate) struct TaskContext<'a> {
     pub(super) next_update: u64,
 }
 
+impl TaskContext<'_> {
+    /// Returns the name of an image if it needs a signature.
+    pub(super) fn signed(&self, name: Option<&str>) -> Option<String> {
+        let (name, mut prefixes) = (name?, self.assigned?.trusted.iter());
+        (prefixes.any(|prefix| cluster::trust::covers(prefix, name))).then(|| name.to_owned())
+    }
+}
+
 impl AgentCore {
     pub(super) fn context(&self, local: &LocalTask) -> TaskContext<'_> {
         let is_removing = matches!(local.goal(self.synced), Goal::Removed(_));

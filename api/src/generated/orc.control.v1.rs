@@ -233,6 +233,8 @@ pub struct ResourcesRequest {}
 pub struct ResourcesReply {
     #[prost(bytes = "vec", tag = "1")]
     pub resources_json: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub rules_json: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetResourceRequest {

@@ -54,6 +54,21 @@ pub struct BlobData {
     pub data: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignatureRequest {
+    /// as in the Compose file
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// that the node has pulled it by, if it knows that; only a hint
+    #[prost(string, tag = "3")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub architecture: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignatureReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportPart {
     #[prost(oneof = "import_part::Kind", tags = "1, 2")]
     pub kind: ::core::option::Option<import_part::Kind>,
@@ -231,6 +246,28 @@ pub mod dispatch_client {
                 .insert(GrpcMethod::new("orc.dispatch.v1.Dispatch", "GetBlob"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Succeeds if an image may run under a name: no key is trusted for that name, or one of its keys has signed the image.
+        pub async fn check_signature(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SignatureRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignatureReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.dispatch.v1.Dispatch/CheckSignature",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.dispatch.v1.Dispatch", "CheckSignature"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Adds the stacks that ran on the calling node before it joined. The node does this once, before its first session.
         pub async fn import(
             &mut self,
@@ -339,6 +376,11 @@ pub mod dispatch_server {
             &self,
             request: tonic::Request<super::BlobRequest>,
         ) -> std::result::Result<tonic::Response<Self::GetBlobStream>, tonic::Status>;
+        /// Succeeds if an image may run under a name: no key is trusted for that name, or one of its keys has signed the image.
+        async fn check_signature(
+            &self,
+            request: tonic::Request<super::SignatureRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignatureReply>, tonic::Status>;
         /// Adds the stacks that ran on the calling node before it joined. The node does this once, before its first session.
         async fn import(
             &self,
@@ -524,6 +566,51 @@ pub mod dispatch_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.dispatch.v1.Dispatch/CheckSignature" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckSignatureSvc<T: Dispatch>(pub Arc<T>);
+                    impl<
+                        T: Dispatch,
+                    > tonic::server::UnaryService<super::SignatureRequest>
+                    for CheckSignatureSvc<T> {
+                        type Response = super::SignatureReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SignatureRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatch>::check_signature(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckSignatureSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -66,6 +66,13 @@ impl Dispatch for Whoami {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn check_signature(
+        &self,
+        _: Request<crate::dispatch::SignatureRequest>,
+    ) -> Result<Response<crate::dispatch::SignatureReply>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn get_blob(
         &self,
         request: Request<BlobRequest>,

@@ -76,7 +76,17 @@ pub(super) const RULES: [Rule; 16] = [
         risk: High,
         message: "it can use parts of the kernel that let containers escape",
         fix: "security_opt: [no-new-privileges]",
-        find: |it| it.with_access(&["security_opt"]),
+        find: |it| {
+            // A profile of the user's own may be stricter than the default.
+            let removes = |option: &String| {
+                option.ends_with("unconfined") || option.starts_with("writable-cgroups")
+            };
+            it.with_access(if it.service.security_opt.iter().any(removes) {
+                &["security_opt"]
+            } else {
+                &[]
+            })
+        },
     },
     Rule {
         name: "added-capabilities",
@@ -195,7 +205,7 @@ pub(super) const RULES: [Rule; 16] = [
         name: "root-user",
         risk: Medium,
         message: "it runs as root unless its image says otherwise; on an engine of root, that is root of the host",
-        fix: "user: \"65534:65534\"   # with volumes, use the owner of their files, such as 999 for PostgreSQL",
+        fix: "userns_mode: auto   # or `user: \"65534:65534\"`; with volumes, the owner of their files",
         find: |it| {
             let user = it
                 .service
@@ -205,7 +215,8 @@ pub(super) const RULES: [Rule; 16] = [
                 .unwrap_or_default();
             when(
                 "user",
-                user.is_empty() || user == "root" || user.parse() == Ok(0_u32),
+                (user.is_empty() || user == "root" || user.parse() == Ok(0_u32))
+                    && it.service.userns_mode.as_deref() != Some("auto"),
             )
         },
     },

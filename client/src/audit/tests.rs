@@ -104,7 +104,13 @@ const TABLE: &[(&str, &str, &str)] = &[
         "device_cgroup_rules: ['c 188:* rw']",
         "device_cgroup_rules: ['c 188:0 rw']",
     ),
+    (
+        "unconfined",
+        "security_opt: [apparmor=unconfined]",
+        "security_opt: [apparmor=web, seccomp=web.json]",
+    ),
     ("root-user", "user: '0:5'", "user: 'app:0'"),
+    ("root-user", "user: root", "{user: root, userns_mode: auto}"),
     (
         "default-capabilities",
         "cap_drop: !override [MKNOD]",

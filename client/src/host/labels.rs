@@ -1,8 +1,8 @@
-//! Warns about attributes that ask AppArmor or SELinux to confine a container. The engine uses neither.
+//! Warns about attributes that ask AppArmor or SELinux to confine a container, where that has no effect.
 
 use std::path::Path;
 
-use compose_spec::Project;
+use compose_spec::{Project, SecurityOption};
 
 use super::Findings;
 
@@ -11,15 +11,27 @@ const SELINUX: &str = "/sys/fs/selinux/enforce";
 
 const HINT: &str = "confine it with `cap_drop`, `read_only` and `user`; `orc audit` suggests more";
 
-/// Returns warnings about the default profile of Docker.
+/// Returns warnings about profiles that this host cannot apply.
 pub(crate) fn apparmor(project: &Project) -> Findings {
+    let has_default =
+        host_ops::apparmor::parser().is_some() && rustix::process::geteuid().is_root();
+    missing_profiles(project, host_ops::apparmor::is_enabled(), has_default)
+}
+
+fn missing_profiles(project: &Project, is_enabled: bool, has_default: bool) -> Findings {
     let mut findings = Findings::default();
     for (name, service) in &project.services {
         for (index, option) in service.security_opt.iter().enumerate() {
-            if option.split_once([':', '=']) == Some(("apparmor", "docker-default")) {
-                let message = format!("service `{name}` gets no AppArmor profile");
-                findings.warning(name, &["security_opt", &index.to_string()], message, HINT);
-            }
+            let reason = match SecurityOption::apparmor_profile(option) {
+                None | Some("unconfined") => continue,
+                Some(_) if !is_enabled => "this host does not use AppArmor",
+                Some("docker-default" | "orc-default") if !has_default => {
+                    "loading it needs root and `apparmor_parser`"
+                }
+                Some(_) => continue,
+            };
+            let message = format!("service `{name}` gets no AppArmor profile: {reason}");
+            findings.warning(name, &["security_opt", &index.to_string()], message, HINT);
         }
     }
     findings
@@ -63,12 +75,14 @@ mod tests {
                 json!({"security_opt": ["apparmor:unconfined", "label:disable"]}),
                 0,
             ),
+            (json!({"security_opt": ["apparmor:web"]}), 1),
             (bind("Z"), 1),
             (bind("z"), 0),
         ] {
             let project =
                 serde_json::from_value(json!({"name": "a", "services": {"web": web}})).unwrap();
-            let mut findings = apparmor(&project);
+            assert!(missing_profiles(&project, true, true).list.is_empty());
+            let mut findings = missing_profiles(&project, false, false);
             private_labels(&project, &mut findings);
             assert_eq!(findings.list.len(), expect, "{web}");
         }

@@ -7,6 +7,7 @@ mod findings;
 pub(crate) mod labels;
 mod limits;
 mod mounts;
+pub(crate) mod user_namespace;
 
 pub(crate) use findings::Findings;
 pub(crate) use mounts::mounts_below;
@@ -37,6 +38,7 @@ fn check(project: &Project) -> Findings {
     let mut findings = Findings::default();
     mounts::check(project, &mut findings);
     labels::selinux(project, &mut findings);
+    findings.list.extend(labels::apparmor(project).list);
     for (name, service) in project
         .services
         .iter()

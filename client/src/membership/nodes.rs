@@ -132,7 +132,6 @@ pub(crate) mod tests {
             authority: String::new(),
             created_at: Timestamp(0),
             tokens: Default::default(),
-            token_labels: Default::default(),
             group: Default::default(),
             version: Default::default(),
             certificates: Default::default(),

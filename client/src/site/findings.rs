@@ -32,9 +32,12 @@ impl Site {
                 host::docker::accept_its_drivers(loaded, &mut findings);
             }
             findings.extend(host::docker::refusals(project).place(loaded));
-        } else {
+        }
+        // The nodes of a cluster are usually alike. Each writes to its log what it cannot apply.
+        if self.is_node() && self.remote().is_none() {
             findings.extend(host::labels::apparmor(project).place(loaded));
         }
+        findings.extend(host::user_namespace::refusals(project).place(loaded));
         findings.extend(remote::mounts::check(self, loaded));
         // A source shows only its first error, and other corrections would be in vain.
         let of_source = self.source.iter().flat_map(|source| source.check(loaded));
@@ -178,6 +181,48 @@ mod tests {
     }
 
     #[test]
+    fn a_user_namespace_refuses_what_needs_the_root_of_the_host() {
+        let site = Site::assumed(Target::Cluster);
+        let nfs = "volumes: {data: {driver_opts: {type: nfs, device: ':/a', o: addr=a}}}";
+        for (service, rest, expect) in [
+            (
+                "cap_add: [NET_ADMIN, cap_chown], user: '999:65535', pid: 'service:web2'",
+                "",
+                "joining `web2`",
+            ),
+            ("cap_add: [NET_ADMIN, cap_chown], user: '999:65535'", "", ""),
+            (
+                "cap_add: [SYS_TIME]",
+                "",
+                "`cap_add` needs the user namespace",
+            ),
+            ("user: '1:65536'", "", "`user` needs the user namespace"),
+            (
+                "privileged: true",
+                "",
+                "`privileged` needs the user namespace",
+            ),
+            (
+                "network_mode: host",
+                "",
+                "`network_mode` needs the user namespace",
+            ),
+            ("gpus: all", "", "`gpus` needs the user namespace"),
+            ("volumes: ['data:/a']", nfs, "a volume on a file server"),
+        ] {
+            let service = format!("userns_mode: auto, {service}}}, web2: {{image: a");
+            check(&site, &service, rest, expect);
+        }
+        check(&site, "userns_mode: 'auto:size=1'", "", "only `optional`");
+        check(
+            &with_docker(Target::Node),
+            "userns_mode: auto",
+            "",
+            "`userns_mode: auto`",
+        );
+    }
+
+    #[test]
     fn a_cluster_leaves_hosts_and_back_ends_to_its_nodes() {
         let site = with_docker(Target::Cluster);
         check(&site, "devices: [/dev/no-such]", "", "");
@@ -193,6 +238,12 @@ mod tests {
         for (service, of_free, of_restricted) in [
             ("logging: {driver: gelf}", "", "does not have this log"),
             ("privileged: true", "", "`privileged` can give access"),
+            (
+                "security_opt: [apparmor=unconfined]",
+                "",
+                "`security_opt` can",
+            ),
+            ("security_opt: [seccomp=all.json]", "", "`security_opt` can"),
             (syslog, "", "`logging.options.syslog-address` can"),
             (
                 "pre_start: [{command: id, privileged: true}]",

@@ -126,7 +126,8 @@ impl Step<'_> {
         let mut node = new_node(candidate, token.role, overlay, (now, self.version));
         let member = &mut node.member;
         if token.role == Role::Worker && self.state.has_boundaries() {
-            member.claimed_labels = std::mem::take(&mut member.labels);
+            // Its agent keeps reporting them.
+            node.description.labels.append(&mut member.labels);
         }
         let given = self.state.token_labels.get(&id).cloned();
         member.labels.extend(given.unwrap_or_default());
@@ -240,7 +241,6 @@ pub(super) fn new_node(
             key: candidate.key,
             overlay: Some(overlay),
             labels: candidate.labels,
-            claimed_labels: BTreeMap::new(),
             resources: candidate.resources,
             availability: Availability::Active,
             stops_tasks: false,

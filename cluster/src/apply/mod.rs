@@ -35,6 +35,7 @@ mod standalone;
 mod stored_file;
 mod token;
 mod touch;
+mod trust;
 mod update;
 mod volume;
 mod volume_move;

@@ -46,7 +46,6 @@ impl Step<'_> {
         availability: Option<Availability>,
     ) -> Result<(), Refusal> {
         let member = &mut self.node(node)?.member;
-        (member.claimed_labels).retain(|name, _| !labels.contains_key(name));
         for (values, changes) in [
             (&mut member.labels, labels),
             (&mut member.resources, resources),

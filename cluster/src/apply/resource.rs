@@ -23,6 +23,7 @@ impl Step<'_> {
             ResourceAction::Data(action) => self.change_data(action),
             ResourceAction::Container(service, action) => self.change_container(&service, action),
             ResourceAction::GrantDockerApi(key, is_full) => self.grant_docker_api(key, is_full),
+            ResourceAction::Trust(prefix, action) => self.change_trust(prefix, action),
         }
     }
 

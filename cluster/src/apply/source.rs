@@ -37,9 +37,12 @@ impl Step<'_> {
         self.events
             .extend(drops_credentials.then_some(Event::Files));
         match action {
-            SourceAction::Follow(settings) if settings == source.settings => {}
             SourceAction::Follow(settings) => {
-                (source.settings, source.version) = (settings, self.version)
+                let is_mapped = settings.restricted && self.state.has_boundaries();
+                if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
+                    (source.settings, source.version) = (settings, self.version);
+                    source.has_user_namespaces = is_mapped;
+                }
             }
             SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
             SourceAction::Unfollow => return self.rename_source(name, None),

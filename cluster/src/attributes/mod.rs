@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod page;
 mod table;
+pub mod user_namespace;
 
 use std::collections::BTreeMap;
 use std::path::Path;

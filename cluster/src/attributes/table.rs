@@ -67,7 +67,10 @@ classify! { |at|
         ulimits => [] [] [values(PRIORITIES, ulimits.keys().any(|name| is_priority(name)))];
         use_api_socket => [] [whole(*use_api_socket)] [whole(*use_api_socket)];
         user => [missing_user(at, user)] [] [];
-        userns_mode => [] [] [foreign(userns_mode)];
+        userns_mode =>
+            [values("`userns_mode: auto`", is(userns_mode, "auto"))]
+            [values("`userns_mode: auto`", is(userns_mode, "auto"))]
+            [foreign(userns_mode)];
         uts => [] [] [foreign(uts)];
         volumes_from =>
             []
@@ -224,11 +227,15 @@ fn controller(name: &'static str, is_used: bool) -> Rule {
 
 /// Refuses the namespaces of the host, and those of another stack's container, which may have the access itself.
 fn foreign(mode: &Option<String>) -> Rule {
-    let is_foreign = |mode: &String| mode == "host" || mode.starts_with("container:");
     values(
         "the namespace of the host or of another stack",
-        mode.iter().any(is_foreign),
+        is_foreign(mode),
     )
+}
+
+pub(super) fn is_foreign(mode: &Option<String>) -> bool {
+    mode.iter()
+        .any(|mode| mode == "host" || mode.starts_with("container:"))
 }
 
 fn negative_score(score: Option<i64>) -> Rule {
@@ -316,15 +323,20 @@ fn is_shared(mode: &Option<String>) -> bool {
     mode.as_ref().is_some_and(|mode| mode.contains(':'))
 }
 
-fn is_harmless(capability: &str) -> bool {
+pub(super) fn is_harmless(capability: &str) -> bool {
     HARMLESS_CAPABILITIES.contains(&capability.to_uppercase().trim_start_matches("CAP_"))
 }
 
 fn weakens(option: &str) -> bool {
+    if let Some(profile) = SecurityOption::apparmor_profile(option) {
+        return !["docker-default", "orc-default"].contains(&profile);
+    }
     match option.parse() {
         Ok(SecurityOption::Seccomp(is_on) | SecurityOption::SystemPaths(is_on)) => !is_on,
         Ok(SecurityOption::WritableCgroups(is_writable)) => is_writable,
-        Ok(SecurityOption::NoNewPrivileges(_) | SecurityOption::Nothing) | Err(()) => false,
+        Ok(SecurityOption::NoNewPrivileges(_) | SecurityOption::Nothing) => false,
+        // A profile can allow everything.
+        Err(()) => SecurityOption::seccomp_profile(option).is_some(),
     }
 }
 

@@ -68,6 +68,8 @@ struct OwnChanges {
     tasks: BTreeMap<TaskId, Option<Task<SpecId>>>,
     networks: BTreeMap<NetworkName, Option<Network>>,
     volumes: BTreeMap<VolumeName, Option<Volume>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    trusted: Option<Vec<String>>,
 }
 
 /// The content of a list.

@@ -13,6 +13,7 @@ pub(super) struct Own {
     tasks: BTreeMap<TaskId, SentTask>,
     networks: BTreeMap<NetworkName, u64>,
     volumes: BTreeMap<VolumeName, u64>,
+    trusted: Vec<String>,
 }
 
 struct SentTask {
@@ -43,6 +44,10 @@ impl Own {
             ..OwnChanges::default()
         };
         self.update_tasks(state, node, &mut changes);
+        if !state.trust.keys().eq(&self.trusted) {
+            self.trusted = state.trust.keys().cloned().collect();
+            changes.trusted = Some(self.trusted.clone());
+        }
 
         let mut networks = state.reachable_networks(node);
         let known = self
@@ -115,7 +120,10 @@ impl Own {
 
 impl OwnChanges {
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.networks.is_empty() && self.volumes.is_empty()
+        self.tasks.is_empty()
+            && self.networks.is_empty()
+            && self.volumes.is_empty()
+            && self.trusted.is_none()
     }
 }
 

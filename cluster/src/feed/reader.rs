@@ -138,6 +138,7 @@ impl Reader {
             delta.tasks.insert(id, task);
         }
         (delta.networks, delta.volumes) = (changes.networks, changes.volumes);
+        delta.trusted = changes.trusted;
         Some(())
     }
 

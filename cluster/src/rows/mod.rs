@@ -122,6 +122,7 @@ enum Key {
     Homes(StackName),
     Store(NodeId),
     TokenLabels(String),
+    Trust(String),
 }
 
 #[derive(Serialize, Deserialize)]

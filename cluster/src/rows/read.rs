@@ -103,6 +103,7 @@ impl Reader {
             Key::Volume(name) => _ = state.volumes.unrecorded().insert(name, from_slice(value)?),
             Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
             Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
+            Key::Trust(prefix) => _ = state.trust.unrecorded().insert(prefix, from_slice(value)?),
             Key::TokenLabels(id) => {
                 (state.token_labels.unrecorded()).insert(id, from_slice(value)?);
             }

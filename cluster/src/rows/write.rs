@@ -43,6 +43,7 @@ impl KnownRows {
         writer.write(&Key::ClusterVersion, version, Vec::new());
         writer.write(&Key::Cluster, state.cluster.as_ref(), Vec::new());
         writer.write_table(&mut state.token_labels, Key::TokenLabels);
+        writer.write_table(&mut state.trust, Key::Trust);
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
         writer.write_table(&mut state.stores, Key::Store);

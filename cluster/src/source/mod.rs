@@ -48,6 +48,9 @@ pub struct Source {
     /// The objects of others that it may use while it is restricted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub permits: BTreeSet<Permit>,
+    /// Whether its stacks get user namespaces. A source that an earlier release has restricted gets them with its next options.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_user_namespaces: bool,
 }
 
 /// An environment file, secret or config outside of the repository.

@@ -54,6 +54,7 @@ impl State {
                 .filter_map(|id| Some((*id, self.node_addresses(*id)?)))
                 .collect(),
             tasks,
+            trusted: self.trust.keys().cloned().collect(),
         }
     }
 
@@ -293,6 +294,7 @@ impl Assignments {
             volumes: difference(&self.volumes, &new.volumes),
             services: difference(&self.services, &new.services),
             nodes: difference(&self.nodes, &new.nodes),
+            trusted: (self.trusted != new.trusted).then(|| new.trusted.clone()),
         }
     }
 
@@ -313,6 +315,9 @@ impl Assignments {
         apply_entries(&mut self.volumes, delta.volumes);
         apply_entries(&mut self.services, delta.services);
         apply_entries(&mut self.nodes, delta.nodes);
+        if let Some(trusted) = delta.trusted {
+            self.trusted = trusted;
+        }
         Ok(())
     }
 }
@@ -326,6 +331,7 @@ impl AssignmentsDelta {
             && self.volumes.is_empty()
             && self.services.is_empty()
             && self.nodes.is_empty()
+            && self.trusted.is_none()
     }
 }
 

@@ -18,9 +18,6 @@ pub struct ClusterView {
     pub created_at: Timestamp,
     /// The tokens, by id.
     pub tokens: BTreeMap<String, Token>,
-    /// See [`State::token_labels`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub token_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// The nodes, by name.
     pub nodes: Vec<NodeView>,
     /// The group of managers. The state does not contain it: the manager that answers fills it in.
@@ -199,7 +196,6 @@ impl State {
             authority: cluster.authority.certificate.clone(),
             created_at: cluster.created_at,
             tokens: cluster.tokens.clone(),
-            token_labels: BTreeMap::clone(&self.token_labels),
             nodes,
             group: GroupView::default(),
             version: self.cluster_version,

@@ -24,7 +24,7 @@ pub use group::{GroupView, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use outlook::Outlook;
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};
-pub use resources::{FileView, Member, NetworkView, Object, Resources, VolumeView};
+pub use resources::{FileView, Member, NetworkView, Object, Resources, Rules, VolumeView};
 pub use session::Report;
 
 /// Everything that a manager sends to an agent. It is sent completely when a session opens, and then as
@@ -44,6 +44,9 @@ pub struct Assignments {
     /// The addresses of all nodes, this one included; empty on a single machine.
     #[serde(default)]
     pub nodes: BTreeMap<NodeId, NodeAddresses>,
+    /// The prefixes of images that need a signature.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted: Vec<String>,
 }
 
 /// The addresses of a node for the other nodes.
@@ -91,6 +94,9 @@ pub struct AssignmentsDelta {
     /// New, changed and removed nodes.
     #[serde(default)]
     pub nodes: BTreeMap<NodeId, Option<NodeAddresses>>,
+    /// The prefixes of images that need a signature, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted: Option<Vec<String>>,
 }
 
 /// The endpoints of a service, for DNS names and load balancers.

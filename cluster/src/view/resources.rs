@@ -27,6 +27,17 @@ pub struct Resources {
     pub node_names: BTreeMap<NodeId, String>,
 }
 
+/// The rules for images and tokens.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Rules {
+    /// The keys for signed images, by prefix.
+    pub trusted_keys: BTreeMap<String, Vec<String>>,
+    /// See [`State::token_labels`].
+    pub token_labels: BTreeMap<String, BTreeMap<String, String>>,
+}
+
 /// A new, changed or removed object that does not belong to one stack's view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -124,6 +135,18 @@ impl State {
                     users: self.users_of_file(file),
                 })
                 .collect(),
+        }
+    }
+
+    /// Returns the rules for images and tokens.
+    #[must_use]
+    pub fn rules(&self) -> Rules {
+        let keys = |(prefix, trust): (&String, &crate::Trust)| {
+            (prefix.clone(), trust.keys.keys().cloned().collect())
+        };
+        Rules {
+            trusted_keys: self.trust.iter().map(keys).collect(),
+            token_labels: BTreeMap::clone(&self.token_labels),
         }
     }
 

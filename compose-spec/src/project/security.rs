@@ -13,8 +13,27 @@ pub enum SecurityOption {
     SystemPaths(bool),
     /// Whether the container can change its own control groups.
     WritableCgroups(bool),
-    /// Disables AppArmor or SELinux. This has no effect, because orc does not use them.
+    /// Disables SELinux, which orc does not use. Also `unconfined` and `docker-default` of [`SecurityOption::apparmor_profile`].
     Nothing,
+}
+
+impl SecurityOption {
+    /// Returns the name in `apparmor=NAME`, which may be `unconfined`.
+    #[must_use]
+    pub fn apparmor_profile(text: &str) -> Option<&str> {
+        let is_name =
+            |name: &&str| (1..=255).contains(&name.len()) && !name.contains(char::is_control);
+        text.strip_prefix("apparmor")?
+            .strip_prefix([':', '='])
+            .filter(is_name)
+    }
+
+    /// Returns the path in `seccomp=PATH`. Once the file has been read, its JSON stands there.
+    #[must_use]
+    pub fn seccomp_profile(text: &str) -> Option<&str> {
+        let profile = text.strip_prefix("seccomp")?.strip_prefix([':', '='])?;
+        Some(profile).filter(|profile| !["", "builtin", "unconfined"].contains(profile))
+    }
 }
 
 impl FromStr for SecurityOption {

@@ -126,7 +126,11 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
         &["no", "always", "on-failure", "unless-stopped"],
         Refused("unknown restart policy"),
     ),
-    ("services.*.userns_mode", &["host"], Refused("unknown mode")),
+    (
+        "services.*.userns_mode",
+        &["auto", "host"],
+        Refused("unknown mode; use `auto`, `auto:optional` or `host`"),
+    ),
     ("services.*.uts", &["host"], Refused("unknown mode")),
     (
         "services.*.volumes.*.bind.recursive",

@@ -140,7 +140,12 @@ fn value_support(node: &Node, pattern: &str) -> Option<Support> {
 
 fn text_support(text: &str, pattern: &str) -> Option<Support> {
     let fits = match pattern {
-        "services.*.security_opt.*" => text.parse::<SecurityOption>().is_ok(),
+        "services.*.security_opt.*" => {
+            let profile =
+                SecurityOption::apparmor_profile(text).or(SecurityOption::seccomp_profile(text));
+            profile.is_some() || text.parse::<SecurityOption>().is_ok()
+        }
+        "services.*.userns_mode" => !text.contains(':') || text == "auto:optional",
         "services.*.ports.*.published" => crate::canonical::short_syntax::port_range(text).is_ok(),
         "services.*.restart" => text
             .strip_prefix("on-failure:")
@@ -163,6 +168,7 @@ fn text_support(text: &str, pattern: &str) -> Option<Support> {
             "services.*.network_mode" | "services.*.ipc" | "services.*.pid" => {
                 Support::Refused("the service or container name is missing")
             }
+            "services.*.userns_mode" => Support::Refused("only `optional` can follow `auto:`"),
             "services.*.restart" => {
                 Support::Refused("a number of attempts must follow `on-failure:`")
             }

@@ -32,7 +32,7 @@ fn supported_attributes_are_accepted() {
 #[test]
 fn unsupported_attributes_are_refused_with_their_location() {
     let text = unsupported(
-        "services:\n  web:\n    image: a\n    isolation: hyperv\n    security_opt: [apparmor=x]\n    credential_spec: {file: x}\n",
+        "services:\n  web:\n    image: a\n    isolation: hyperv\n    security_opt: [label=user:x]\n    credential_spec: {file: x}\n",
         Target::Node,
     );
     assert_eq!(

@@ -228,7 +228,8 @@ pub(super) fn add_host_config(
         limit.finish()?;
     }
     file.set(host.path("Ulimits"), "ulimits", limits);
-    host.only("UsernsMode", &["host"])?;
+    let users = host.text("UsernsMode")?;
+    file.set(host.path("UsernsMode"), "userns_mode", users);
     host.only("Isolation", &["default"])?;
     host.only("VolumeDriver", &["local"])?;
     host.skip(&["ConsoleSize", "ContainerIDFile"]);

@@ -9,7 +9,7 @@ use client::failure::{Context, Failure, Outcome};
 use rustix::process::Pid;
 
 /// The variables that configure an engine.
-const NAMES: &str = "ORC_LOG ORC_RUNTIME ORC_NODE_LABELS HOME DOCKER_CONFIG REGISTRY_AUTH_FILE SSL_CERT_FILE \
+const NAMES: &str = "ORC_LOG ORC_RUNTIME ORC_USERNS ORC_NODE_LABELS HOME DOCKER_CONFIG REGISTRY_AUTH_FILE SSL_CERT_FILE \
     SSL_CERT_DIR HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY http_proxy https_proxy all_proxy no_proxy";
 
 /// Adds the variables of a running engine to the file, and then those of this process.

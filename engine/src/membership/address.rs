@@ -60,6 +60,7 @@ impl Addresses {
             is_address_fixed: self.is_fixed,
             translated: foreign(&[self.control, self.data]),
             interface: None,
+            labels: Default::default(),
             managers: Vec::new(),
             roster: Roster::default(),
         }

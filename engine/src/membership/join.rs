@@ -60,6 +60,9 @@ impl MembershipService {
         };
         let mut file = addresses.node_file(identity, candidate.name);
         file.managers = vec![address];
+        if token.role == cluster::Role::Worker {
+            file.labels = candidate.labels;
+        }
         // The stacks may have changed in the meantime.
         let stacks = self.stacks(&request.recreate).await?;
         import::save(&self.data, &stacks)?;

@@ -136,6 +136,12 @@ impl MembershipService {
             .chain(state.volumes.keys().map(|name| format!("volume `{name}`")))
             .chain(state.sources.keys().map(|name| format!("source `{name}`")))
             .chain(state.files.keys().map(|key| format!("`{key}`")))
+            .chain(
+                state
+                    .trust
+                    .keys()
+                    .map(|prefix| format!("keys for `{prefix}`")),
+            )
             .collect();
         if found.is_empty() || state.managers().is_some_and(|managers| managers.epoch > 1) {
             return Ok(own);

@@ -3,6 +3,7 @@
 
 mod docker;
 mod routers;
+mod signatures;
 mod sources;
 pub(crate) mod start;
 

@@ -59,7 +59,12 @@ impl Services {
         {
             import::send(&dirs.data, &channel).await?;
         }
-        let (config, task_sockets) = agent_config(dirs, engine_id, node, member)?;
+        let (mut config, task_sockets) = agent_config(dirs, engine_id, node, member)?;
+        if let Some(manager) = &manager {
+            let signatures = Arc::new(super::signatures::Signatures::new(manager, &config));
+            manager.check_signatures_with(signatures.clone());
+            config.signatures = Some(signatures);
+        }
         let is_root = config.abilities.is_root();
         let agent = agent::start(config, channel.clone()).await;
         let agent = agent.doing(|| "cannot start the agent".to_owned())?;
@@ -247,6 +252,8 @@ fn agent_config(
 ) -> Outcome<(AgentConfig, mpsc::UnboundedReceiver<TaskSocket>)> {
     let (api_sockets, receiver) = mpsc::unbounded_channel();
     let key = crate::wireguard_key::load(&dirs.data, member.is_some())?;
+    let mut labels = node_labels(&project::variable("ORC_NODE_LABELS").unwrap_or_default())?;
+    labels.extend(member.iter().flat_map(|(file, _)| file.labels.clone()));
     let member = member
         .zip(key)
         .map(|((file, identity), wireguard)| MemberConfig {
@@ -263,8 +270,17 @@ fn agent_config(
         engine_id: engine_id.to_owned(),
         node,
         member,
-        labels: node_labels(&project::variable("ORC_NODE_LABELS").unwrap_or_default())?,
+        labels,
         oci_runtime: project::variable("ORC_RUNTIME").map(PathBuf::from),
+        has_user_namespaces: match project::variable("ORC_USERNS").as_deref() {
+            None | Some("" | "host") => false,
+            Some("auto") => true,
+            Some(other) => {
+                return Err(Failure::new(format!("`ORC_USERNS={other}` is not valid"))
+                    .hint("use `auto` or `host`"));
+            }
+        },
+        signatures: None,
         docker: client::engine::backend::docker_socket(dirs)?,
         docker_config: project::docker_config(),
         podman_logins: project::podman_logins(),

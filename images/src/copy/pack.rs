@@ -178,7 +178,8 @@ impl<W: Write> Packer<'_, W> {
 
     /// Adds the extended attributes of the next entry as pax records that Docker and GNU tar understand.
     fn add_attributes(&mut self, file: &File) -> io::Result<()> {
-        let all = xattr::portable(file)?;
+        let mut all = xattr::portable(file)?;
+        all.iter_mut().for_each(xattr::remove_root);
         let named = all.iter().filter_map(|(name, value)| {
             Some((
                 format!("SCHILY.xattr.{}", str::from_utf8(name).ok()?),

@@ -83,7 +83,7 @@ impl Tree {
         let into = inside::open(&self.root, directory, OFlags::RDONLY | OFlags::DIRECTORY);
         crate::unpack_over(
             archive,
-            into.map_err(Error::file("cannot write", directory))?,
+            (into.map_err(Error::file("cannot write", directory))?, None),
             directory,
             None,
             Default::default(),

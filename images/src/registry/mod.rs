@@ -12,6 +12,7 @@ pub(super) mod manifest;
 pub(super) mod mirror;
 pub(super) mod platform;
 mod retry;
+pub(super) mod signature;
 mod token;
 mod upload;
 

@@ -115,7 +115,7 @@ pub(super) fn unpack(
 /// [`Error::Malformed`] with the path of an invalid entry, [`Error::Limit`], or an I/O error.
 pub(crate) fn unpack_over(
     archive: impl Read,
-    into: OwnedFd,
+    (into, ids): (OwnedFd, Option<host_ops::id_range::IdRange>),
     display_path: &Path,
     name: Option<&OsStr>,
     options: UnpackOptions,
@@ -123,10 +123,13 @@ pub(crate) fn unpack_over(
 ) -> Result<()> {
     let mut reader = Reader::new(archive);
     let mut tree = Tree::over(into, display_path);
+    let outside = |(uid, gid)| ids.map_or((uid, gid), |ids| (ids.outside(uid), ids.outside(gid)));
     tree.options = options;
+    tree.options.owner = Some(outside(options.owner.unwrap_or_default()));
     while let Some(mut entry) = reader.next()? {
-        if let Some((uid, gid)) = options.owner {
-            (entry.uid, entry.gid) = (uid, gid);
+        (entry.uid, entry.gid) = outside(options.owner.unwrap_or((entry.uid, entry.gid)));
+        if let Some(ids) = ids {
+            (entry.xattrs.iter_mut()).for_each(|own| crate::xattr::add_root(own, ids));
         }
         if let Some(name) = name {
             replace_first_component(&mut entry.path, name);

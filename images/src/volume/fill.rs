@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use host_ops::id_range::IdRange;
 use rustix::fs::{
     AtFlags, FileType, FlockOperation, Gid, Mode, OFlags, Stat, Timestamps, Uid, XattrFlags,
 };
@@ -56,7 +57,14 @@ pub fn copy_up(root: &Path, target: &str, volume: &Path) -> Result<()> {
 
 pub(super) fn is_unused(dir: &Path) -> Result<bool> {
     let metadata = fs::metadata(dir).map_err(Error::file("cannot read", dir))?;
-    if (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777) != (0, 0, INITIAL_MODE) {
+    // On a mapped mount, root has the first id of a range.
+    let own = |id| IdRange::containing(id).map_or(id, |ids| ids.inside(id));
+    if (
+        own(metadata.uid()),
+        own(metadata.gid()),
+        metadata.mode() & 0o7777,
+    ) != (0, 0, INITIAL_MODE)
+    {
         return Ok(false);
     }
     let mut entries = fs::read_dir(dir).map_err(Error::file("cannot list", dir))?;

@@ -22,7 +22,14 @@ impl Volumes {
         let data = new.path().join(DATA);
         let into = fs::create_dir(&data).and_then(|()| File::open(&data));
         let into = into.map_err(Error::file("cannot create", &data))?;
-        unpack_over(archive, into.into(), &data, None, Default::default(), false)?;
+        unpack_over(
+            archive,
+            (into.into(), None),
+            &data,
+            None,
+            Default::default(),
+            false,
+        )?;
         touch_and_sync(&data, SystemTime::now()).map_err(Error::file("cannot write", &data))?;
         match fs::rename(new.path(), &dir) {
             Err(error) if !dir.exists() => Err(Error::file("cannot create", &dir)(error)),

@@ -50,6 +50,7 @@ pub(crate) mod scale;
 pub(crate) mod secret;
 pub(crate) mod stats;
 pub(crate) mod top;
+pub(crate) mod trust;
 pub(crate) mod ui;
 pub(crate) mod unshare;
 pub(crate) mod up;
@@ -154,6 +155,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Audit(args) => run_async(audit::run(&args, global, output)),
         Command::Bundle(args) => run_async(bundle::run(&args, global, output)),
         Command::Ui(args) => run_async(ui::run(&args, global, output)),
+        Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),
     }

@@ -212,6 +212,11 @@ fn make(path: &Path, source: Option<&Path>) -> Result<()> {
     mount_bind("/proc/thread-self/ns/net", path).map_err(|source| failed("mount", source.into()))
 }
 
+/// Returns whether the calling thread's namespace belongs to the user namespace of a stack. Its files belong to that root.
+pub(crate) fn has_other_root() -> bool {
+    rustix::fs::stat("/proc/thread-self/net/dev").is_ok_and(|file| file.st_uid != 0)
+}
+
 /// Returns whether a namespace is mounted at the path. An interrupted `create` leaves an empty file.
 fn is_namespace(path: &Path) -> bool {
     /// `NSFS_MAGIC`.

@@ -1,8 +1,8 @@
 //! The table inside a container's network namespace. It leads port 53 of 127.0.0.11 to the ports that the engine's DNS
 //! server listens on, so that the container can use port 53 itself.
 //!
-//! The rules rewrite packets without connection tracking, which would cost every packet of the container. Only
-//! the host's root may do that, so other users get address translation.
+//! The rules rewrite packets without connection tracking, which would cost every packet of the container. The kernel
+//! allows that only outside of user namespaces, so other users and stacks with a user namespace get address translation.
 
 use std::fmt;
 use std::net::Ipv4Addr;

@@ -33,6 +33,23 @@ impl Cgroup {
         Ok(names)
     }
 
+    /// Creates what libcontainer would, while it acts as the root of a user namespace: the files would belong to that id. With
+    /// `with_own`, this includes the cgroup itself.
+    pub(crate) fn create_path(&self, with_own: bool) -> io::Result<()> {
+        if let Some(own) = self.unified() {
+            let parents = Vec::from_iter(own.ancestors().skip(1));
+            for parent in parents.into_iter().rev() {
+                let available = fs::read_to_string(parent.join("cgroup.controllers"));
+                for name in available.unwrap_or_default().split_whitespace() {
+                    // libcontainer reports a controller that it needs and cannot enable.
+                    let _ = fs::write(parent.join("cgroup.subtree_control"), format!("+{name}"));
+                }
+            }
+        }
+        let mut own = self.limit_directories().filter(|_| with_own);
+        own.try_for_each(fs::create_dir_all)
+    }
+
     /// Creates this cgroup and its missing parents, and marks them as created by `engine`.
     pub(crate) fn ensure_owned_by(&self, engine: &str) -> io::Result<()> {
         self.limit_directories()

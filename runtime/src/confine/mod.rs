@@ -9,6 +9,7 @@
 pub(crate) mod caps;
 mod file_caps;
 pub(crate) mod own_ids;
+pub(crate) mod profile;
 pub(crate) mod search;
 pub(crate) mod seccomp;
 mod syscalls;
@@ -21,6 +22,9 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{CapabilitySets, set_capabilities};
 
@@ -28,7 +32,7 @@ use crate::bundle::Failure;
 use crate::config::Ulimit;
 use crate::user::Ids;
 use caps::Caps;
-pub(crate) use own_ids::enter_own_ids;
+pub(crate) use own_ids::enter_user_namespace;
 use seccomp::Filter;
 pub(crate) use ulimits::{limit_processes, resource};
 use ulimits::{set_ulimit, with_default_nofile};
@@ -42,6 +46,9 @@ pub(crate) struct Process {
     pub(crate) cwd: String,
     pub(crate) user: Ids,
     pub(crate) own_ids: Option<own_ids::OwnIds>,
+    pub(crate) users: Option<std::rc::Rc<crate::user_namespace::Users>>,
+    /// The AppArmor profile that the program gets.
+    pub(crate) apparmor: Option<String>,
     /// The bounding set. For root, also the permitted and effective sets.
     pub(crate) caps: Caps,
     /// `None` allows all system calls.
@@ -57,7 +64,8 @@ pub(crate) struct Process {
 /// Restricts this process and executes the program. Returns only if that fails.
 pub(crate) fn become_program(process: &Process) -> Failure {
     let confined = set_limits(process)
-        .and_then(|()| enter_own_ids(process))
+        .and_then(|()| enter_user_namespace(process))
+        .and_then(|()| own_mounts(process))
         .and_then(|()| restrict(process));
     match confined.and_then(|()| limit_processes(process)) {
         Ok(()) => execute(process),
@@ -65,10 +73,21 @@ pub(crate) fn become_program(process: &Process) -> Failure {
     }
 }
 
-/// Sets limits, which requires capabilities and the `/proc` of the process's own pid namespace.
+/// Lets a container with a user namespace and `CAP_SYS_ADMIN` mount, and set its host name. The host's root owns the namespaces
+/// that it was created with. The kernel locks the copied mounts, so what they hide stays hidden.
+fn own_mounts(process: &Process) -> Result<(), Failure> {
+    if process.users.is_none() || !process.caps.contains(caps::SYS_ADMIN) {
+        return Ok(());
+    }
+    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)
+        .map_err(failed("cannot copy the container's mounts"))
+}
+
+/// Sets limits and the AppArmor profile, which requires capabilities and the `/proc` of the process's own pid namespace.
 pub(crate) fn set_limits(process: &Process) -> Result<(), Failure> {
     reset_signals();
     set_oom_score(process.oom_score_adj)?;
+    process.apparmor.as_deref().map_or(Ok(()), set_profile)?;
     with_default_nofile(&process.ulimits)
         .iter()
         .try_for_each(set_ulimit)
@@ -124,6 +143,28 @@ fn set_oom_score(score: i32) -> Result<(), Failure> {
         Err(error) if score < 0 => Err(failed("cannot set oom_score_adj")(error)),
         _ => Ok(()),
     }
+}
+
+/// Chooses the AppArmor profile for the next execve(2).
+fn set_profile(name: &str) -> Result<(), Failure> {
+    let write = || {
+        let flags = OFlags::WRONLY | OFlags::CLOEXEC;
+        let proc = rustix::fs::open("/proc", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        // A container that could put an ordinary file there would run unconfined (CVE-2019-16884).
+        if rustix::fs::fstatfs(&proc)?.f_type != rustix::fs::PROC_SUPER_MAGIC {
+            return Err(Errno::XDEV);
+        }
+        let open = |path| openat2(&proc, path, flags, Mode::empty(), ResolveFlags::NO_XDEV);
+        let file =
+            open("thread-self/attr/apparmor/exec").or_else(|_| open("thread-self/attr/exec"))?;
+        rustix::io::write(file, format!("exec {name}").as_bytes()).map(drop)
+    };
+    write().map_err(|error| match error {
+        Errno::NOENT => Failure::new(format!(
+            "the host has not loaded the AppArmor profile `{name}`; hint: run `apparmor_parser -r FILE` there"
+        )),
+        error => failed("cannot set the AppArmor profile")(error),
+    })
 }
 
 /// Enters the working directory, and creates it if possible. Works as root, like runc, because a directory that only

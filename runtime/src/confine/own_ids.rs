@@ -95,18 +95,26 @@ impl OwnIds {
 impl Process {
     /// Returns the user and the group as the shim sees them.
     pub(crate) fn owner(&self) -> (u32, u32) {
-        self.own_ids
-            .as_ref()
-            .map_or((self.user.uid, self.user.gid), |own| own.owner)
+        let Ids { uid, gid, .. } = self.user;
+        match (&self.own_ids, &self.users) {
+            (Some(own), _) => own.owner,
+            (None, Some(users)) => (users.ids.outside(uid), users.ids.outside(gid)),
+            (None, None) => (uid, gid),
+        }
     }
 }
 
-pub(crate) fn enter_own_ids(process: &Process) -> Result<(), Failure> {
-    let Some(own) = &process.own_ids else {
-        return Ok(());
+/// Enters this namespace, or that of the container's stack.
+pub(crate) fn enter_user_namespace(process: &Process) -> Result<(), Failure> {
+    let entered = match (&process.own_ids, &process.users) {
+        (Some(own), _) => {
+            move_into_link_name_space(own.namespace.as_fd(), Some(LinkNameSpaceType::User))
+                .map_err(io::Error::from)
+        }
+        (None, Some(users)) => users.enter(),
+        (None, None) => Ok(()),
     };
-    move_into_link_name_space(own.namespace.as_fd(), Some(LinkNameSpaceType::User))
-        .map_err(failed("cannot enter the user namespace"))
+    entered.map_err(failed("cannot enter the user namespace"))
 }
 
 /// Returns a map of the ids up to `highest`, in which 0 and `id` have changed places. See user_namespaces(7).

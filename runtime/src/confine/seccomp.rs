@@ -95,7 +95,7 @@ fn allow_list(calls: &[Call], caps: Caps) -> Result<BpfProgram, String> {
     Ok(program)
 }
 
-fn statement(code: u32, jt: u8, jf: u8, k: u32) -> seccompiler::sock_filter {
+pub(super) fn statement(code: u32, jt: u8, jf: u8, k: u32) -> seccompiler::sock_filter {
     let code = u16::try_from(code).expect("BPF codes are small constants");
     seccompiler::sock_filter { code, jt, jf, k }
 }
@@ -252,6 +252,10 @@ pub(crate) fn as_oci(caps: Caps) -> serde_json::Value {
 mod tests {
     use super::*;
 
+    fn evaluate(filter: &Filter, arch: u32, call: u32, argument: u32) -> u32 {
+        super::super::profile::tests::evaluate(filter, arch, call, argument.into())
+    }
+
     #[test]
     fn privileged_calls_are_rejected_without_their_capability() {
         let has = |caps: Caps, call: i64| {
@@ -277,37 +281,6 @@ mod tests {
             assert!(!has(Caps::all(), never), "{never}");
         }
         assert!(has(Caps(0), libc::SYS_execve));
-    }
-
-    /// Evaluates the filter like the kernel: applies the strictest result, and the newest of equally strict ones.
-    fn evaluate(filter: &Filter, arch: u32, call: u32, argument: u32) -> u32 {
-        let data = [call, arch, 0, 0, argument, 0];
-        let answer = |program: &BpfProgram| {
-            let (mut at, mut accumulator) = (0, 0);
-            loop {
-                let step = &program[at];
-                at += 1;
-                let jump = |yes: bool| usize::from(if yes { step.jt } else { step.jf });
-                match u32::from(step.code) {
-                    0x20 => accumulator = data[step.k as usize / 4],
-                    0x54 => accumulator &= step.k,
-                    0x05 => at += step.k as usize,
-                    0x15 => at += jump(accumulator == step.k),
-                    0x25 => at += jump(accumulator > step.k),
-                    0x35 => at += jump(accumulator >= step.k),
-                    0x06 => return step.k,
-                    other => panic!("unknown operation {other:#x}"),
-                }
-            }
-        };
-        // Stricter actions have smaller numbers.
-        filter
-            .0
-            .iter()
-            .rev()
-            .map(answer)
-            .min_by_key(|answer| answer >> 16)
-            .unwrap()
     }
 
     #[test]

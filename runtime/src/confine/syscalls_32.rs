@@ -74,7 +74,7 @@ impl Arch32 {
         }
     }
 
-    fn number(self, name: &str) -> Option<i32> {
+    pub(super) fn number(self, name: &str) -> Option<i32> {
         Some(match self {
             Self::I386 => name.parse::<syscalls::x86::Sysno>().ok()?.id(),
             Self::Arm => name.parse::<syscalls::arm::Sysno>().ok()?.id(),

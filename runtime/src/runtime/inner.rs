@@ -1,7 +1,9 @@
 //! The shared state of a [`super::Runtime`], and helpers to run its operations.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::RwLock;
@@ -29,6 +31,9 @@ pub(super) struct Inner {
     pub(super) sealed: Sealed,
     pub(super) containers: Mutex<BTreeMap<String, Arc<Entry>>>,
     pub(super) volume_mounts: VolumeMounts,
+    pub(super) held: super::held::Held,
+    /// Whether this engine has loaded the default AppArmor profile.
+    pub(super) has_profile: Mutex<bool>,
     /// Read-locked while a container starts, write-locked while parent cgroups are removed.
     pub(super) starting: RwLock<()>,
 }
@@ -65,9 +70,23 @@ impl Inner {
             sealed,
             containers: Mutex::default(),
             volume_mounts: VolumeMounts::default(),
+            held: Mutex::default(),
+            has_profile: Mutex::default(),
             starting: RwLock::default(),
             config,
         })
+    }
+
+    /// Returns the command that starts a shim.
+    pub(super) fn shim(&self) -> Command {
+        let mut command = Command::new(self.sealed.path());
+        let path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+        command
+            .arg0("orc")
+            .arg("shim")
+            .env_clear()
+            .env("PATH", path);
+        command
     }
 
     pub(super) fn directories(&self, id: &str) -> ContainerDirs {

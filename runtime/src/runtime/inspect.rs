@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use host_ops::id_range::IdRange;
 use rustix::fs::{Mode, OFlags};
 use serde_json::{Map, Value, json};
 
@@ -28,19 +29,11 @@ impl Runtime {
             _ => None,
         };
         if let Some(pid) = running() {
-            let top = blocking(move || root_of(pid)).await?;
-            return Ok(ContainerFiles {
-                tree: Tree::of(top),
-                _guard: None,
-            });
+            return blocking(move || files_of_process(pid)).await;
         }
         let guard = entry.lock.clone().lock_owned().await;
         if let Some(pid) = running() {
-            let top = blocking(move || root_of(pid)).await?;
-            return Ok(ContainerFiles {
-                tree: Tree::of(top),
-                _guard: None,
-            });
+            return blocking(move || files_of_process(pid)).await;
         }
         let (inner, id) = (self.inner.clone(), id.to_owned());
         let top = blocking(move || stopped::mount_tree(&inner, &id)).await?;
@@ -171,6 +164,11 @@ pub struct ContainerFiles {
     /// The container's file tree, valid while this value is held.
     pub tree: Tree,
     _guard: Option<tokio::sync::OwnedMutexGuard<()>>,
+}
+
+fn files_of_process(pid: u32) -> Result<ContainerFiles> {
+    let tree = Tree::with_ids(root_of(pid)?, IdRange::of_process(pid));
+    Ok(ContainerFiles { tree, _guard: None })
 }
 
 pub(super) fn root_of(pid: u32) -> Result<OwnedFd> {

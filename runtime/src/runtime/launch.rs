@@ -3,14 +3,13 @@
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 
 use tokio::io::AsyncReadExt;
 
 use super::watch::{Entry, clean_up, watch};
-use super::{Inner, blocking, create, join, oci_runtime};
+use super::{Inner, apparmor, blocking, create, join, oci_runtime};
 use crate::bundle::{Bundle, Launched};
 use crate::config::ContainerConfig;
 use crate::container_dirs;
@@ -82,15 +81,9 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
     container_dirs::remove_file(&directories.exit())?;
     let log = File::create(directories.shim_log())
         .map_err(Error::file("cannot create", &directories.shim_log()))?;
-    let mut child = Command::new(inner.sealed.path())
-        .arg0("orc")
-        .arg("shim")
+    let mut child = inner
+        .shim()
         .arg(&directories.run)
-        .env_clear()
-        .env(
-            "PATH",
-            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        )
         .stdin(early_attach.map_or_else(Stdio::null, |stream| OwnedFd::from(stream).into()))
         .stdout(Stdio::piped())
         .stderr(log)
@@ -133,10 +126,11 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
         .directories(stored.config.log.append_to.as_deref().unwrap_or(id))
         .logs();
     let joined = join::resolve(inner, &mut stored.config)?;
+    stored.config.apparmor = apparmor::profile(inner, &stored.config);
     if stored.config.hostname.is_empty() {
         stored.config.hostname = default_hostname(&stored.config);
     }
-    Ok(Bundle {
+    let mut bundle = Bundle {
         config: stored.config,
         joined,
         root: stored.root,
@@ -149,7 +143,9 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
         libraries: inner.libraries.clone(),
         oci_runtime,
         abilities: inner.config.abilities.clone(),
-    })
+    };
+    super::held::decide(&mut bundle).map_err(start_error)?;
+    Ok(bundle)
 }
 
 /// Creates the cgroup that contains all containers, and the one that the user requested.

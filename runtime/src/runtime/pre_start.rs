@@ -70,6 +70,7 @@ fn derive_config(inner: &Inner, id: &str, command: PreStartCommand) -> Result<Co
         user: command.user,
         working_dir: command.working_dir,
         privileged: config.privileged || command.privileged,
+        user_namespace: config.user_namespace.filter(|_| !command.privileged),
         mounts,
         files: Vec::new(),
         tty: false,

@@ -23,6 +23,19 @@ pub(super) fn check_id(id: &str) -> Result<()> {
     Ok(())
 }
 
+fn check_confinement(config: &ContainerConfig) -> Result<(), String> {
+    let caps = confine::caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)?;
+    match &config.seccomp {
+        crate::Seccomp::Profile(text) => {
+            let profile = confine::profile::Profile::parse(text, caps)?;
+            profile
+                .compile()
+                .and_then(|_| profile.check_start(config.no_new_privileges))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks everything that does not depend on the image.
 pub(super) fn check(config: &ContainerConfig) -> Result<()> {
     check_id(&config.id)?;
@@ -30,8 +43,7 @@ pub(super) fn check(config: &ContainerConfig) -> Result<()> {
         id: config.id.clone(),
         reason,
     };
-    confine::caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
-        .map_err(invalid)?;
+    check_confinement(config).map_err(invalid)?;
     if let Some(ulimit) = config
         .ulimits
         .iter()

@@ -17,6 +17,7 @@ use libcontainer::workload::{
 };
 
 use super::late_mounts::LateMounts;
+use super::mapping::Mapping;
 use super::{Stdio, cgroup_mounts, read_report};
 use crate::bundle::{Bundle, Failure, Kind};
 use crate::confine::{Process, become_program};
@@ -52,12 +53,16 @@ pub(super) fn create(
     process: &Process,
     devices: &Devices,
     stdio: Stdio,
+    mapping: Option<&Mapping>,
 ) -> Result<Created, Failure> {
     let external = bundle.oci_runtime.is_some();
     let complete = with_secret_env(bundle, process)?;
     // The specification is written to a file. Only another runtime takes the variables from there.
     let specified = if external { &complete } else { process };
     let mut config = spec::oci(bundle, specified, devices, external);
+    if let Some(mapping) = mapping {
+        mapping.adjust(bundle, &mut config)?;
+    }
     if !external && bundle.joined(Kind::Pid).is_some() {
         cgroup_mounts::bind_each(&mut config).map_err(Error::system("cannot list the cgroups"))?;
     }
@@ -82,6 +87,8 @@ pub(super) fn create(
                 process: Rc::new(complete),
                 report: Rc::new(write.into()),
             };
+            // libcontainer creates mount points, file systems in memory and the terminal.
+            let _guard = mapping.map(Mapping::create_as_root).transpose()?;
             create_with_libcontainer(
                 bundle,
                 last_step,

@@ -10,7 +10,9 @@ use rustix::thread::{LinkNameSpaceType, ThreadNameSpaceType, move_into_thread_na
 
 use crate::bundle::Failure;
 use crate::cgroup::Cgroup;
-use crate::confine::{Process, enter_own_ids, execute, limit_processes, restrict, set_limits};
+use crate::confine::{
+    Process, enter_user_namespace, execute, limit_processes, restrict, set_limits,
+};
 
 /// A process that has been started, but may not have entered the container yet.
 pub(super) struct Spawned {
@@ -43,8 +45,8 @@ pub(super) fn spawn(
         .ok_or(io::ErrorKind::InvalidInput)?;
     let handle = pidfd_open(pid, PidfdFlags::empty())?;
     let mut namespaces = namespaces_to_enter(init)?;
-    if main.own_ids.is_some() {
-        // That namespace is only for commands of the same user.
+    if main.own_ids.is_some() || main.users.is_some() {
+        // The command enters its user namespace afterwards.
         namespaces.remove(ThreadNameSpaceType::USER);
     }
     // SAFETY: this process has one thread, so no lock of the C library is held in the child.
@@ -128,7 +130,7 @@ fn enter(
     move_into_thread_name_spaces(init.as_fd(), namespaces).map_err(|error| {
         Failure::new(format!("cannot enter the container's namespaces: {error}"))
     })?;
-    enter_own_ids(process)
+    enter_user_namespace(process)
 }
 
 /// Clones this process, and exits in the original one.

@@ -13,6 +13,7 @@ mod errors;
 mod exec;
 mod join;
 mod late_mounts;
+mod mapping;
 mod prepare;
 mod process_config;
 mod serve;
@@ -39,13 +40,20 @@ use crate::preview::Preview;
 use crate::process::{ProcessId, now_ms};
 use crate::protocol::Request;
 use crate::status::{Exit, Started};
+use crate::user_namespace;
+use mapping::Mapping;
 
 /// Runs a shim and returns its exit code. `args` are the arguments after `shim`: the container's run directory. Must
 /// be called at the beginning of `main`, before there is another thread.
 pub fn shim_main(args: Vec<OsString>) -> i32 {
-    let Some(run) = args.into_iter().next().map(PathBuf::from) else {
+    let Some(run) = args.first().map(PathBuf::from) else {
         return 2;
     };
+    if args[0] == user_namespace::CREATE {
+        let owner = args.get(1).and_then(|id| id.to_str()?.parse().ok());
+        let failed = user_namespace::create_main(owner).err();
+        return failed.map_or(0, |error| write!(io::stderr(), "{error}").map_or(2, |()| 1));
+    }
     close_inherited();
     isolate();
     let launched = launch(&run);
@@ -149,7 +157,9 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
     }
     let initial_request =
         connection::take_initial_request().map_err(Error::system("cannot read standard input"))?;
-    let root = prepare::mount_root(bundle)?;
+    let mapping = Mapping::of(bundle)?;
+    let mapping = mapping.as_ref();
+    let root = prepare::mount_root(bundle, mapping)?;
     let mut config = bundle.config.clone();
     config.netns = config
         .netns
@@ -164,15 +174,21 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
     };
     join::mount_namespaces(bundle)?;
     let devices = Devices::of(&bundle.config)?;
-    let process = process_config::main_process(bundle, &devices, &root)?;
+    let users = mapping.map(|mapping| mapping.users.clone());
+    let process = process_config::main_process(bundle, &devices, &root, users)?;
+    let guard = mapping.map(Mapping::create_as_root).transpose()?;
     prepare::create_working_directory(&root, &process.cwd);
-    drop(root);
+    drop((root, guard));
     let streams = Streams::new(&bundle.config, process.owner())?;
     process_config::check_resources(&bundle.config, cgroup)?;
     if cgroup.is_unavailable() {
         prepare::hide_cgroups().map_err(Error::system("cannot mount cgroups"))?;
     }
-    let mut container = backend::create(bundle, &process, &devices, streams.container)?;
+    if mapping.is_some() {
+        let created = cgroup.create_path(!bundle.config.writable_cgroups);
+        created.map_err(Error::system("cannot create the container's cgroup"))?;
+    }
+    let mut container = backend::create(bundle, &process, &devices, streams.container, mapping)?;
     complete_cgroup(bundle, cgroup, &devices, container.pid)?;
     let terminal = container.terminal.take();
     let request = initial_request.as_ref().map(|initial| &initial.request);

@@ -15,6 +15,7 @@ use rustix::mount::{
 };
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+use super::mapping::{Mapping, unmappable};
 use crate::bundle::{Bundle, Failure};
 use crate::config::{MountSource, Recursive};
 use crate::error::{Error, chain};
@@ -24,13 +25,13 @@ use images::snapshot::{self, OverlayMount};
 use images::volume;
 
 /// Mounts the root filesystem, and opens its top directory.
-pub(super) fn mount_root(bundle: &Bundle) -> Result<OwnedFd, Failure> {
+pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<OwnedFd, Failure> {
     let shared = clone_shared_sources(bundle)?;
     enter_new_mount_namespace().map_err(Error::system("cannot create a mount namespace"))?;
     let directories = bundle.directories();
     let rootfs = directories.rootfs();
     fs::create_dir_all(&rootfs).map_err(Error::file("cannot create", &rootfs))?;
-    snapshot::mount(&bundle.root, &rootfs).map_err(|e| Failure::new(chain(&e)))?;
+    mount_overlay(&bundle.root, &rootfs, mapping)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(&rootfs, flags, Mode::empty())
         .map_err(Error::file("cannot open", &rootfs))?;
@@ -57,8 +58,7 @@ pub(super) fn mount_root(bundle: &Bundle) -> Result<OwnedFd, Failure> {
             } => {
                 fs::create_dir_all(path).map_err(Error::file("cannot create volume", path))?;
                 if *copy_up {
-                    volume::copy_up(&rootfs, &mount.target, path)
-                        .map_err(|e| Failure::new(chain(&e)))?;
+                    fill(&rootfs, &mount.target, path, mapping)?;
                 }
                 if let Some(subpath) = subpath {
                     mount_subpath(path, subpath, &directories.subpath_mount(index)).map_err(
@@ -79,7 +79,7 @@ pub(super) fn mount_root(bundle: &Bundle) -> Result<OwnedFd, Failure> {
             .map_err(Error::system("cannot attach a shared mount"))?;
     }
     for (index, image) in &bundle.images {
-        mount_image(bundle, *index, image)?;
+        mount_image(bundle, *index, image, mapping)?;
     }
     if bundle.config.init {
         for (file, target) in bundle.init_files() {
@@ -88,6 +88,34 @@ pub(super) fn mount_root(bundle: &Bundle) -> Result<OwnedFd, Failure> {
         }
     }
     Ok(root)
+}
+
+fn mount_overlay(
+    overlay: &OverlayMount,
+    target: &Path,
+    mapping: Option<&Mapping>,
+) -> Result<(), Failure> {
+    match mapping {
+        Some(mapping) => mapping.mount_overlay(overlay, target),
+        None => snapshot::mount(overlay, target).map_err(|e| Failure::new(chain(&e))),
+    }
+}
+
+/// Fills a new volume from the image. If the image is mapped, so must the volume be, or its files would get the host's ids.
+fn fill(
+    rootfs: &Path,
+    target: &str,
+    volume: &Path,
+    mapping: Option<&Mapping>,
+) -> Result<(), Failure> {
+    let (mut volume, mut _guard) = (volume.to_owned(), None);
+    if let (Some(mapping), Some(parent), Some(name)) =
+        (mapping, volume.parent(), volume.file_name())
+    {
+        let view = mapping.view(parent, true).map_err(|_| unmappable(target))?;
+        (volume, _guard) = (view.join(name), Some(mapping.create_as_root()?));
+    }
+    volume::copy_up(rootfs, target, &volume).map_err(|e| Failure::new(chain(&e)))
 }
 
 /// Clones the sources of shared bind mounts, by mount index. Must run before this process enters its own mount
@@ -159,7 +187,7 @@ fn mount_private(path: &Path, recursive: Recursive, target: &Path) -> io::Result
 }
 
 /// Attaches a detached mount at `target`.
-fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
+pub(super) fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
     create_mount_point(
         fs::metadata(format!("/proc/self/fd/{}", tree.as_raw_fd()))?.is_dir(),
         target,
@@ -174,10 +202,15 @@ fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
 }
 
 /// Mounts the image of an image mount, and its `subpath` if there is one.
-fn mount_image(bundle: &Bundle, index: usize, image: &OverlayMount) -> Result<(), Failure> {
+fn mount_image(
+    bundle: &Bundle,
+    index: usize,
+    image: &OverlayMount,
+    mapping: Option<&Mapping>,
+) -> Result<(), Failure> {
     let directory = bundle.directories().image(index);
     fs::create_dir_all(&directory).map_err(Error::file("cannot create", &directory))?;
-    snapshot::mount(image, &directory).map_err(|e| Failure::new(chain(&e)))?;
+    mount_overlay(image, &directory, mapping)?;
     let mount = &bundle.config.mounts[index];
     let MountSource::Image {
         subpath: Some(subpath),

@@ -2,17 +2,22 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
+
+use host_ops::id_range::IdRange;
 
 use crate::bundle::{Bundle, Failure};
 use crate::cgroup::Cgroup;
 use crate::config::{ContainerConfig, ExecConfig, Seccomp};
 use crate::confine::caps::{self, Caps};
 use crate::confine::own_ids::OwnIds;
+use crate::confine::profile::Profile;
 use crate::confine::{Process, seccomp};
 use crate::device::Devices;
 use crate::limits;
 use crate::spec;
 use crate::user::{Database, Ids};
+use crate::user_namespace::Users;
 
 /// `PATH` if the image does not set it; the same value as Docker's.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -21,10 +26,12 @@ pub(super) fn main_process(
     bundle: &Bundle,
     devices: &Devices,
     root: &OwnedFd,
+    users: Option<Rc<Users>>,
 ) -> Result<Process, Failure> {
     let config = &bundle.config;
     let mut user = check_process(config, root)?;
     user.groups.extend(&devices.groups);
+    check_range(&user, users.as_deref())?;
     let own_ids = OwnIds::create(config, &user, &bundle.abilities)?;
     let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
         .map_err(Failure::new)?;
@@ -46,8 +53,24 @@ pub(super) fn main_process(
         env,
         user: with_possible_groups(user, bundle),
         own_ids,
+        users,
+        apparmor: config.apparmor.clone(),
         caps,
     })
+}
+
+fn check_range(user: &Ids, users: Option<&Users>) -> Result<(), Failure> {
+    let mut ids = user.groups.iter().chain([&user.uid, &user.gid]);
+    match ids.find(|id| users.is_some() && **id >= IdRange::COUNT) {
+        Some(id) => Err(Failure::command(
+            126,
+            format!(
+                "the user namespace has only the ids below {}, but not {id}; hint: choose another `user`, or set `userns_mode: host`",
+                IdRange::COUNT
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// A user namespace with a single id does not allow setgroups(2).
@@ -88,9 +111,10 @@ pub(super) fn exec_process(
         }
         None => (main.user.clone(), main.own_ids.clone()),
     };
-    let (caps, filter) = match exec.privileged {
-        true => (Caps::all(), None),
-        false => (main.caps, main.filter.clone()),
+    check_range(&user, main.users.as_deref())?;
+    let (caps, filter, apparmor) = match exec.privileged {
+        true => (Caps::all(), None, None),
+        false => (main.caps, main.filter.clone(), main.apparmor.clone()),
     };
     let env = environment(config, &exec.env, &user, exec.tty.is_some());
     check_size(&exec.args, &env)?;
@@ -102,13 +126,18 @@ pub(super) fn exec_process(
         own_ids,
         caps,
         filter,
+        apparmor,
         init: None,
         ..main.clone()
     })
 }
 
 fn filter(config: &ContainerConfig, caps: Caps) -> Result<Option<seccomp::Filter>, Failure> {
-    match config.seccomp {
+    match &config.seccomp {
+        Seccomp::Profile(text) => {
+            let compiled = Profile::parse(text, caps).and_then(|profile| profile.compile());
+            compiled.map(Some).map_err(Failure::new)
+        }
         Seccomp::Default if !config.privileged => {
             seccomp::compile(caps).map(Some).map_err(Failure::new)
         }

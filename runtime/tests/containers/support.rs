@@ -29,6 +29,7 @@ impl Machine {
             run_dir: directory.path().join("run"),
             engine_id: format!("test-{}-{number}", std::process::id()),
             oci_runtime: None,
+            has_user_namespaces: false,
             abilities: Default::default(),
             program: Some(env!("CARGO_BIN_EXE_runtime-kit").into()),
         };

@@ -20,12 +20,13 @@ x-web: &web
 services:
   db:
     image: postgres:17
+    userns_mode: auto:optional
     restart: always
     environment: [POSTGRES_PASSWORD=x]
     volumes: ['data:/var/lib/postgresql/data']
     ports: ['5432:5432']
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 1m, start_interval: 200ms}
-  built: {<<: *web, build: app, ports: ['8081:80'], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
+  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
   pulled: {<<: *web, image: 'nginx:1', ports: ['8082:80']}
   global: {<<: *web, image: 'nginx:1', ports: ['8083:80'], deploy: {mode: global}}
 volumes: {data: }

@@ -69,13 +69,20 @@ impl<'a> GitServer<'a> {
 impl Machine {
     /// Installs the real `sops` and `age-keygen` on the machine.
     pub(crate) fn install_sops(&self) {
-        let programs = super::conda(&["go-sops", "age"]);
+        self.install_packages(&["go-sops", "age"]);
+    }
+
+    /// Installs the programs of packages from conda-forge on the machine.
+    pub(crate) fn install_packages(&self, packages: &[&str]) {
+        let programs = super::conda(packages);
         self.shell(&format!(
             "mount -t tmpfs none /usr/local/sbin && cp '{}'/* /usr/local/sbin",
             programs.display()
         ))
         .ok();
-        self.others().iter().for_each(Self::install_sops);
+        self.others()
+            .iter()
+            .for_each(|other| other.install_packages(packages));
     }
 }
 

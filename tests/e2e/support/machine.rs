@@ -232,6 +232,7 @@ impl Machine {
             )
             .env("HOME", self.dir.path())
             .env("ORC_DATA_DIR", self.data())
+            .envs(std::env::var("ORC_TESTS_USERNS").map(|on| ("ORC_USERNS", on)))
             .stdin(Stdio::null());
         command
     }

@@ -52,3 +52,8 @@ fn is_listed(list: &str) -> bool {
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .any(|name| thread.name().is_some_and(|own| own.starts_with(name)))
 }
+
+/// Returns whether each engine gives its containers user namespaces by default.
+pub(crate) fn has_user_namespaces() -> bool {
+    std::env::var("ORC_TESTS_USERNS").is_ok_and(|mode| mode == "auto")
+}

@@ -68,6 +68,8 @@ impl Requests<'_> {
                 self.service(|_| true)?,
                 false,
             )),
+            Kind::Trust if self.is_old() => return None,
+            Kind::Trust => SetResource(self.trust()),
             Kind::Follow => follow(),
             Kind::Rename => self.on_source(SourceAction::Rename(format!("in-{node}")))?,
             Kind::Unfollow => self.on_source(SourceAction::Unfollow)?,
@@ -169,6 +171,16 @@ impl Requests<'_> {
             4 => RunAction::RestartNoDeps(options),
             _ => RunAction::Remove(options),
         }
+    }
+
+    fn trust(&mut self) -> ResourceAction {
+        let (key, image) = (self.rng.range(0, 2).to_string(), "sha256:0".to_owned());
+        let action = match self.rng.range(0, 4) {
+            0 => cluster::TrustAction::Remove(Some(key)),
+            1 => cluster::TrustAction::Signed { key, image },
+            _ => cluster::TrustAction::Add(key),
+        };
+        ResourceAction::Trust("docker.io".to_owned(), action)
     }
 
     fn autoscale(&mut self) -> Option<ChangeKind> {

@@ -72,8 +72,16 @@ pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
         (None, false) => "none".to_owned(),
     };
     let options = [
-        (config.no_new_privileges, "no-new-privileges"),
-        (config.seccomp == Seccomp::Unconfined, "seccomp=unconfined"),
+        config
+            .no_new_privileges
+            .then(|| "no-new-privileges".to_owned()),
+        match &config.seccomp {
+            Seccomp::Default => None,
+            Seccomp::Unconfined => Some("seccomp=unconfined".to_owned()),
+            Seccomp::Profile(json) => Some(format!("seccomp={json}")),
+        },
+        (config.apparmor.as_ref())
+            .map(|name| format!("apparmor={}", name.replace("orc-default", "docker-default"))),
     ];
     let limit = |value: u64| i64::try_from(value).unwrap_or(-1);
     let mut annotations = config.annotations.clone();
@@ -83,7 +91,7 @@ pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
         "Mounts": Vec::from_iter(config.mounts.iter().filter_map(bind)), "Tmpfs": Map::from_iter(config.mounts.iter().filter_map(tmpfs)),
         "CgroupnsMode": mode(config.host.cgroup), "IpcMode": mode(config.host.ipc), "PidMode": mode(config.host.pid), "UTSMode": mode(config.host.uts),
         "CapAdd": config.cap_add, "CapDrop": config.cap_drop, "Privileged": config.privileged, "GroupAdd": config.groups,
-        "SecurityOpt": Vec::from_iter(options.iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option)),
+        "SecurityOpt": Vec::from_iter(options.iter().flatten()),
         "MaskedPaths": unmasked, "ReadonlyPaths": unmasked, "ReadonlyRootfs": config.read_only, "Init": config.init, "Sysctls": config.sysctls,
         "CgroupParent": config.cgroup_parent, "DeviceCgroupRules": config.device_rules,
         "Devices": Vec::from_iter(config.devices.iter().map(|device| json!({"PathOnHost": device.source, "PathInContainer": device.target, "CgroupPermissions": device.access}))),

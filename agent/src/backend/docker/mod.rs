@@ -187,7 +187,23 @@ impl Backend for Docker {
         runtimes.is_some_and(|all| all.contains_key(name))
     }
 
-    async fn hold_netns(&self, id: &str, hostname: &str) -> Result<Option<PathBuf>> {
+    async fn hold_netns(
+        &self,
+        id: &str,
+        hostname: &str,
+        users: Option<runtime::UserNamespace>,
+    ) -> Result<Option<PathBuf>> {
+        let reason = "the Docker back end does not support `userns_mode: auto`";
+        match users.map(|users| users.need) {
+            Some(runtime::Need::Always) => {
+                let (id, reason) = (id.to_owned(), reason.to_owned());
+                return Err(runtime::Error::Invalid { id, reason });
+            }
+            Some(runtime::Need::IfPossible) => {
+                tracing::warn!("container {id} gets no user namespace: {reason}")
+            }
+            _ => {}
+        }
         let holder = Self::holder(id);
         if self.running(&holder).await.is_err() {
             self.ensure(&holder, ::images::DEMO_REFERENCE, config::holder(hostname))

@@ -32,8 +32,19 @@ impl LocalTask {
             }
             let Some((image, config)) = &self.hooks.pre_start.image else {
                 let (own, policy) = self.or_permanent_failure(translate::image_of(&task))?;
-                let reference = step.image.clone().unwrap_or(own);
-                return Step::PreStartImage.with(Action::PullImage { reference, policy });
+                // The container's image has passed the check of its signature, so that a restart needs no manager.
+                let is_signed = context.signed(task.spec.compose.image.as_deref()).is_some();
+                let checked = self.origin.as_ref().filter(|_| is_signed);
+                let own = checked.map_or(own, |origin| origin.image.clone());
+                let (reference, signed_as) = (
+                    step.image.clone().unwrap_or(own),
+                    context.signed(step.image.as_deref()),
+                );
+                return Step::PreStartImage.with(Action::PullImage {
+                    reference,
+                    policy,
+                    signed_as,
+                });
             };
             let command = translate::pre_start(&task, step, image, config);
             let command = self.or_permanent_failure(command)?;

@@ -69,7 +69,7 @@ impl LocalTask {
             return Ok(());
         }
         if matches!(self.netns, NetnsState::Absent | NetnsState::Left) {
-            return Step::Netns.with(Action::CreateNetns(self.id, translate::hostname(task)));
+            return create_netns(task);
         }
         let endpoints = translate::endpoints(task);
         self.or_permanent_failure(endpoints)?;
@@ -96,7 +96,12 @@ impl LocalTask {
     fn prepare_inputs(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
         let Some((image, config)) = self.preparation.image.clone() else {
             let (reference, policy) = self.or_permanent_failure(translate::image_of(task))?;
-            return Step::Pull.with(Action::PullImage { reference, policy });
+            let signed_as = context.signed(task.spec.compose.image.as_deref());
+            return Step::Pull.with(Action::PullImage {
+                reference,
+                policy,
+                signed_as,
+            });
         };
         if self.origin.is_none() {
             let origin = translate::origin(task, &image, &config);
@@ -109,10 +114,13 @@ impl LocalTask {
         if let Some(reference) =
             mounted.find(|reference| !self.preparation.mounted_images.contains_key(*reference))
         {
-            let reference = reference.to_owned();
             let policy = self.or_permanent_failure(translate::pull_policy(task))?;
-            return Step::PullMounted(reference.clone())
-                .with(Action::PullImage { reference, policy });
+            let (signed_as, reference) = (context.signed(Some(reference)), reference.to_owned());
+            return Step::PullMounted(reference.clone()).with(Action::PullImage {
+                reference,
+                policy,
+                signed_as,
+            });
         }
         self.fetch(task)?;
         self.prepare_volumes(task, context)
@@ -141,9 +149,7 @@ impl LocalTask {
             return Ok(());
         }
         match &self.netns {
-            NetnsState::Absent | NetnsState::Left => {
-                Step::Netns.with(Action::CreateNetns(self.id, translate::hostname(task)))
-            }
+            NetnsState::Absent | NetnsState::Left => create_netns(task),
             NetnsState::Made(_) if isolated && task.spec.standalone().is_none() => Ok(()),
             NetnsState::Made(_) => {
                 let networks = translate::networks(task);
@@ -257,6 +263,16 @@ impl LocalTask {
             retry_at: None,
         });
     }
+}
+
+fn create_netns(task: &Task) -> Todo {
+    // Creating the container reports the error.
+    let users = translate::user_namespace(task).unwrap_or_default();
+    Step::Netns.with(Action::CreateNetns(
+        task.id,
+        translate::hostname(task),
+        users,
+    ))
 }
 
 /// Returns the devices that are mounted as the container's named volumes.

@@ -235,7 +235,7 @@ impl Bench {
                 id: "sha256:1".into(),
                 config: Arc::new(self.image.clone()),
             },
-            Action::CreateNetns(task, _) => {
+            Action::CreateNetns(task, ..) => {
                 Outcome::Path(PathBuf::from(format!("/run/netns/{task}")))
             }
             Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {

@@ -173,7 +173,7 @@ fn the_retry_delay_doubles() {
 #[test]
 fn invalid_values_wait_for_a_new_spec() {
     let mut bench = Bench::new();
-    bench.task("web", 1, json!({"security_opt": ["apparmor:special"]}));
+    bench.task("web", 1, json!({"security_opt": ["label:special"]}));
     bench.up();
     bench.clear();
     assert_eq!(bench.alarm(), None);

@@ -406,8 +406,8 @@ fn invalid_values_are_refused() {
             "`SIGFOO` is not the name of a signal",
         ),
         (
-            json!({"security_opt": ["apparmor:special"]}),
-            "`security_opt: apparmor:special` is not supported",
+            json!({"security_opt": ["label:special"]}),
+            "`security_opt: label:special` is not supported",
         ),
         (
             json!({"tmpfs": ["/t:huge=always"]}),

@@ -24,6 +24,7 @@ pub(super) use mounts::{
 pub(super) use network::{endpoints, network_spec, protocol};
 
 use security::Security;
+pub(super) use security::user_namespace;
 
 use super::task::health::Check;
 use super::task::record::{ORIGIN_LABEL, Origin};
@@ -273,6 +274,8 @@ pub(super) fn container(
         privileged: compose.privileged,
         no_new_privileges: security.no_new_privileges,
         seccomp: security.seccomp,
+        apparmor: security.apparmor,
+        user_namespace: user_namespace(task)?,
         unmasked: security.unmasked,
         writable_cgroups: security.writable_cgroups,
         read_only: compose.read_only,

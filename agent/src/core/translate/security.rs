@@ -1,12 +1,15 @@
-//! Translates `security_opt`.
+//! Translates `security_opt` and `userns_mode`.
 
+use cluster::Task;
+use cluster::attributes::user_namespace::{OPTIONAL, obstacles};
 use cluster::compose_spec::SecurityOption;
-use runtime::Seccomp;
+use runtime::{Need, Seccomp, UserNamespace};
 
 /// The changes of `security_opt` to the default confinement.
 pub(super) struct Security {
     pub(super) no_new_privileges: bool,
     pub(super) seccomp: Seccomp,
+    pub(super) apparmor: Option<String>,
     pub(super) unmasked: bool,
     pub(super) writable_cgroups: bool,
 }
@@ -21,10 +24,19 @@ impl Security {
         let mut security = Security {
             no_new_privileges: false,
             seccomp: Seccomp::Default,
+            apparmor: None,
             unmasked: false,
             writable_cgroups: false,
         };
         for option in options {
+            if let Some(name) = SecurityOption::apparmor_profile(option) {
+                security.apparmor = Some(name.to_owned());
+                continue;
+            }
+            if let Some(json) = SecurityOption::seccomp_profile(option) {
+                security.seccomp = Seccomp::Profile(json.to_owned());
+                continue;
+            }
             match option
                 .parse()
                 .map_err(|()| format!("`security_opt: {option}` is not supported"))?
@@ -39,4 +51,26 @@ impl Security {
         }
         Ok(security)
     }
+}
+
+/// Returns the task's request for a user namespace, unless it needs that of the host.
+///
+/// # Errors
+///
+/// Fails if the service asks for both.
+pub(crate) fn user_namespace(task: &Task) -> Result<Option<UserNamespace>, String> {
+    let compose = &task.spec.compose;
+    let need = match (compose.userns_mode.as_deref(), obstacles(compose).next()) {
+        (Some("auto" | OPTIONAL), Some(attribute)) => {
+            return Err(format!(
+                "`{attribute}` needs the user namespace of the host"
+            ));
+        }
+        (Some("auto"), None) => Need::Always,
+        (Some(OPTIONAL), None) => Need::IfPossible,
+        (None | Some(""), None) => Need::ByDefault,
+        _ => return Ok(None),
+    };
+    let stack = task.service.stack.0.clone();
+    Ok(Some(UserNamespace { stack, need }))
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use client::cluster::view::ClusterView;
 use client::cluster::{MembershipAction, Role, Timestamp, Token};
 use client::docker::joined;
 use client::failure::Outcome;
@@ -64,7 +63,7 @@ pub(super) async fn run(client: &mut Client, command: &TokenCommand, output: &Ou
     match command {
         TokenCommand::Worker(args) => add_token(client, Role::Worker, args, output).await,
         TokenCommand::Manager(args) => add_token(client, Role::Manager, args, output).await,
-        TokenCommand::Ls { format } => list_tokens(&client.cluster().await?, format, output),
+        TokenCommand::Ls { format } => list_tokens(client, format, output).await,
         TokenCommand::Revoke { id, .. } => {
             let action = MembershipAction::RevokeToken(id.clone());
             let name = id
@@ -134,13 +133,14 @@ pub(super) fn in_words(duration: Duration) -> String {
     }
 }
 
-fn list_tokens(cluster: &ClusterView, format: &Form, output: &Output) -> Outcome {
+async fn list_tokens(client: &mut Client, format: &Form, output: &Output) -> Outcome {
+    let (cluster, rules) = (client.cluster().await?, client.rules().await?);
     let now = Timestamp(now_ms());
     let mut table = Table::new(&["ID", "ROLE", "NODES LEFT", "EXPIRES", "LABELS"]);
     let mut rows = Vec::new();
     for (id, token) in &cluster.tokens {
         let expires = expiry(token, now);
-        let labels = cluster.token_labels.get(id).map(joined).unwrap_or_default();
+        let labels = rules.token_labels.get(id).map(joined).unwrap_or_default();
         rows.push(json!({
             "ID": id, "Role": token.role.to_string(), "Uses": token.uses, "Expires": expires,
             "CreatedAt": ps::time(token.created_at), "ExpiresAt": ps::time(token.expires_at), "Labels": labels,
