@@ -1,7 +1,9 @@
 //! Starts the manager, the connection to the leader and the agent, as the engine's files require.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent::{AgentConfig, MemberConfig, TaskSocket};
 use api::{Router, SharedIdentity, tls};
@@ -96,7 +98,7 @@ impl Services {
             tasks,
         };
         if let Some((file, uplink)) = file.zip(uplink) {
-            services.start_node(&file, uplink).await?;
+            services.start_node(&file, uplink);
         }
         Ok(services)
     }
@@ -118,21 +120,12 @@ impl Services {
         Ok(())
     }
 
-    async fn start_node(&mut self, file: &NodeFile, uplink: Uplink) -> Outcome {
-        let listener = TcpListener::bind(file.listen).await.map_err(|error| {
-            Failure::new(format!("cannot listen on {} for other nodes", file.listen))
-                .because(&error)
-                .hint("stop the program that uses the port, for example another engine")
-        })?;
+    fn start_node(&mut self, file: &NodeFile, uplink: Uplink) {
         let (identity, members) = (uplink.identity.clone(), self.members());
-        let server = tls::serve_members(
-            listener,
-            identity,
-            self.node_routers(uplink.clone()),
-            members,
-            std::future::pending(),
-        );
-        self.tasks.spawn(async {
+        let (address, routers) = (file.listen, self.node_routers(uplink.clone()));
+        self.tasks.spawn(async move {
+            let (listener, forever) = (listen(address).await, std::future::pending());
+            let server = tls::serve_members(listener, identity, routers, members, forever);
             if let Err(error) = server.await {
                 tracing::error!("cannot answer other nodes: {error}");
             }
@@ -142,7 +135,20 @@ impl Services {
             .spawn(self.membership.clone().follow_address(routes));
         self.tasks
             .spawn(self.membership.clone().follow_roster(uplink));
-        Ok(())
+    }
+}
+
+/// Waits for the port. Any user can take it before the engine does, which must not keep the containers from starting.
+async fn listen(address: SocketAddr) -> TcpListener {
+    let mut is_reported = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(error) if !std::mem::replace(&mut is_reported, true) => tracing::error!(
+                "cannot listen on {address} for other nodes: {error}; stop the program that uses the port"
+            ),
+            Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+        }
     }
 }
 

@@ -150,3 +150,30 @@ fn a_followed_stack_names_its_lost_node_also_during_an_election() {
     let why = n2.run("-p shop why db");
     assert_eq!(why.ok().matches(" placed ").count(), 1, "{why}");
 }
+
+#[test]
+fn a_node_starts_although_another_program_has_taken_its_ports() {
+    let mut cluster = Cluster::new("taken-ports", 1);
+    cluster.on(1).compose(SHOP).run("up -d --wait").ok();
+    cluster.power_off(2);
+    cluster.plug_in(2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let taken = (
+        n2.listen("0.0.0.0:4790"),
+        [4790, 4791].map(|port| n2.datagrams(&format!("0.0.0.0:{port}"))),
+    );
+    n2.run("ls").ok();
+    eventually("its replica runs", || !n2.pids_of("demo serve").is_empty());
+    n1.run("cluster status").says("n1 cannot reach");
+    n2.run("engine logs").says("0.0.0.0:4790").says("in use");
+
+    drop(taken);
+    has_no_problem(&cluster);
+    let mut answers = std::collections::BTreeSet::new();
+    eventually("both replicas answer again", || {
+        let answer = n1.get("10.0.0.11:8080", "/");
+        answers.extend(answer.map(|answer| answer.body.lines().next().map(str::to_owned)));
+        answers.len() == 2
+    });
+    cluster.leaves_nothing();
+}
