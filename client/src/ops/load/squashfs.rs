@@ -107,19 +107,20 @@ impl Source {
         archive.finish()
     }
 
-    fn open<'a>(&self, mut file: &'a File) -> io::Result<FilesystemReader<'a>> {
+    fn open<'a>(&self, file: &'a File) -> io::Result<FilesystemReader<'a>> {
         let mut used = [0; 8];
         let has_start = file.read_exact_at(&mut used, self.offset + 40).is_ok();
         if !has_start || u64::from_le_bytes(used) > file.metadata()?.len() - self.offset {
             return Err(io::Error::other("the file is truncated"));
         }
-        file.seek(io::SeekFrom::Start(self.offset))?;
+        let mut file = Partition(file, self.offset);
+        file.rewind()?;
         let limit = (u64::from_le_bytes(used) as usize).saturating_mul(SQUASHFS_TREE_RATIO);
         let limit = limit.clamp(*SQUASHFS_TREE_BYTES.start(), *SQUASHFS_TREE_BYTES.end());
         // An inode is several times larger in memory than in its table.
         TABLE_BYTES.set(Some(limit / 4));
         let (file, kind) = (BufReader::new(file), Kind::new_v4(&Decoders));
-        let image = Squashfs::from_reader_with_offset_and_kind(file, self.offset, kind);
+        let image = Squashfs::from_reader_with_offset_and_kind(file, 0, kind);
         if TABLE_BYTES.take() == Some(0) {
             return Err(io::Error::other(
                 "its tables are too large for a file of its size",
@@ -250,6 +251,25 @@ fn write_layer<W: Write>(
         }
     }
     archive.finish()
+}
+
+/// A file from an offset on. The reader could add the offset itself, but a damaged position overflows there.
+struct Partition<'a>(&'a File, u64);
+
+impl Read for Partition<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.0.read(bytes)
+    }
+}
+
+impl Seek for Partition<'_> {
+    fn seek(&mut self, to: io::SeekFrom) -> io::Result<u64> {
+        let to = match to {
+            io::SeekFrom::Start(position) => io::SeekFrom::Start(position.saturating_add(self.1)),
+            relative => relative,
+        };
+        Ok(self.0.seek(to)?.saturating_sub(self.1))
+    }
 }
 
 struct Counted(u64);

@@ -74,3 +74,16 @@ fn fuzz_single_files_become_whole_archives_or_are_refused() {
     });
     assert!(converted > 0, "the samples are valid");
 }
+
+#[test]
+fn a_table_at_the_highest_position_is_refused() {
+    const FRAGMENT_TABLE: usize = 80;
+    let [mut sif, squashfs] = samples();
+    let start = sif.len() - squashfs.len();
+    // The place of the table's first block is stored where the header points.
+    let field = sif[start + FRAGMENT_TABLE..][..8].try_into().unwrap();
+    sif[start + u64::from_le_bytes(field) as usize..][..8].fill(0xff);
+    let file = spool(&sif[..]).unwrap();
+    let source = sif::read(&file).unwrap();
+    assert!(source.write_archive(&file, None, &mut Vec::new()).is_err());
+}
