@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::host::{Host, endpoint_owner};
-use crate::nft::names::{FamilyNames, KEPT_OUT, OPEN, SAME, V4, V6, WITHIN};
+use crate::nft::names::{FamilyNames, KEPT_FROM, KEPT_OUT, OPEN, SAME, V4, V6, WITHIN};
 use crate::nft::{Datum, Element, Value};
 use crate::plan;
 use crate::spec::{EndpointSpec, GatewayMode, NetworkSpec};
@@ -52,13 +52,19 @@ impl Host {
             };
             let network = &self.wanted.networks[&endpoint.network];
             let owner = endpoint_owner(netns, &endpoint.interface);
-            changes.insert(owner, Some(endpoint_entry(endpoint, &port.name, network)));
+            let entry = endpoint_entry(endpoint, &port.name, network, &self.relayed_host);
+            changes.insert(owner, Some(entry));
         }
         Ok(changes)
     }
 }
 
-fn endpoint_entry(endpoint: &EndpointSpec, port: &str, network: &NetworkSpec) -> Entry {
+fn endpoint_entry(
+    endpoint: &EndpointSpec,
+    port: &str,
+    network: &NetworkSpec,
+    relayed_host: &[IpAddr],
+) -> Entry {
     let mut entry = Entry::default();
     let mac = Datum::Mac(plan::endpoint_mac(endpoint));
     let names = |ip: IpAddr| -> &FamilyNames { if ip.is_ipv4() { &V4 } else { &V6 } };
@@ -88,7 +94,7 @@ fn endpoint_entry(endpoint: &EndpointSpec, port: &str, network: &NetworkSpec) ->
         let masquerade = network.masquerade && !network.internal && reach != GatewayMode::Routed;
         let names = names(ip);
         if endpoint.is_kept_from_host && ip.is_ipv4() {
-            (entry.inet).insert(Element::new(KEPT_OUT, vec![Datum::ip(ip)], Value::None));
+            entry.inet.extend(kept_from_host(ip, relayed_host));
         }
         let ip = Datum::ip(ip);
         match reach {
@@ -125,4 +131,11 @@ fn endpoint_entry(endpoint: &EndpointSpec, port: &str, network: &NetworkSpec) ->
         }
     }
     entry
+}
+
+fn kept_from_host(ip: IpAddr, relayed_host: &[IpAddr]) -> impl Iterator<Item = Element> {
+    let pairs =
+        (relayed_host.iter()).map(move |host| (KEPT_FROM, vec![Datum::ip(ip), Datum::ip(*host)]));
+    let all = pairs.chain([(KEPT_OUT, vec![Datum::ip(ip)])]);
+    all.map(|(set, key)| Element::new(set, key, Value::None))
 }

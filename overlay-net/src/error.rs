@@ -10,7 +10,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum Error {
     /// A system call or a netlink request failed.
-    #[error("cannot {action}{}", hint(source))]
+    #[error("cannot {action}{}", hint(action, source))]
     System {
         /// The action that failed, and its object.
         action: String,
@@ -44,12 +44,50 @@ impl Error {
     }
 }
 
-fn hint(source: &io::Error) -> &'static str {
-    match source.kind() {
-        io::ErrorKind::PermissionDenied => {
-            " (networks need root, or CAP_NET_ADMIN and CAP_SYS_ADMIN)"
+fn hint(action: &str, source: &io::Error) -> String {
+    use libc::{EAFNOSUPPORT, ENOENT, EOPNOTSUPP, EPROTONOSUPPORT};
+    let options = crate::nft::kernel::options_for(action).join(" or ");
+    match source.raw_os_error() {
+        Some(ENOENT | EOPNOTSUPP | EAFNOSUPPORT | EPROTONOSUPPORT) if !options.is_empty() => {
+            format!(" (this kernel lacks {options}, or cannot load its module)")
         }
-        io::ErrorKind::Unsupported => " (this kernel lacks nftables, bridge or veth support)",
-        _ => "",
+        _ if source.kind() == io::ErrorKind::PermissionDenied => {
+            " (networks need root, or CAP_NET_ADMIN and CAP_SYS_ADMIN)".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_part_of_the_kernel_is_named_by_its_option() {
+        for (action, number, expect) in [
+            (
+                "add `ct state established accept` to a",
+                libc::ENOENT,
+                Some("NFT_CT"),
+            ),
+            (
+                "add `ip saddr @out4 masquerade` to a",
+                libc::ENOENT,
+                Some("NFT_MASQ"),
+            ),
+            (
+                "create the interface eth0 and its port a",
+                libc::EOPNOTSUPP,
+                Some("VETH"),
+            ),
+            ("add `ip saddr @out4 masquerade` to a", libc::ENOMEM, None),
+            ("remove elements", libc::ENOENT, None),
+        ] {
+            let text = Error::system(action, io::Error::from_raw_os_error(number)).to_string();
+            let named = text
+                .split_once("lacks CONFIG_")
+                .and_then(|(_, rest)| rest.split(',').next());
+            assert_eq!(named, expect, "{text}");
+        }
     }
 }

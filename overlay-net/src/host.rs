@@ -38,6 +38,8 @@ pub(crate) struct Host {
     pub(crate) wireguard: WireGuard,
     /// The relay, with the balancer that was last asked for.
     pub(crate) uplink: Option<(Uplink, Option<BalancerSpec>)>,
+    /// The IPv4 addresses that led to the host through the relay, when an endpoint was last kept from it.
+    pub(crate) relayed_host: Vec<std::net::IpAddr>,
 }
 
 impl Host {
@@ -56,7 +58,7 @@ impl Host {
             Links::open().map_err(|source| Error::system("open route netlink", source))?;
         let observed = Observed::new(&names, links.list()?);
         let mut host = Host {
-            tables: Tables::open(&names)?,
+            tables: Tables::open(&names, uplink.is_some())?,
             namespaces: Namespaces::new(&config.run_dir),
             links,
             wanted: Wanted::default(),
@@ -66,6 +68,7 @@ impl Host {
             overlay: Overlay::new(config),
             wireguard: WireGuard::new(config),
             uplink: uplink.map(|uplink| (uplink, None)),
+            relayed_host: Vec::new(),
             names,
         };
         host.namespaces.sweep()?;
@@ -315,11 +318,12 @@ impl Host {
         self.tables.accept_in_foreign_chains()
     }
 
-    /// Moves the engine's rules in chains of other programs behind rules that were added later.
+    /// Moves the engine's rules in chains of other programs behind rules that were added later, and notes new addresses.
     pub(crate) fn restore_order(&mut self) -> Result<()> {
         if self.wanted.networks.is_empty() && self.overlay.is_empty() {
             Ok(())
         } else {
+            self.tables.follow_addresses()?;
             self.tables.accept_in_foreign_chains()
         }
     }

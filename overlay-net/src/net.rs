@@ -63,6 +63,17 @@ impl Net {
         })
     }
 
+    /// Works as on a kernel that lacks all optional parts of nftables.
+    #[cfg(test)]
+    pub(crate) async fn assume_small_kernel(&self) {
+        let lacks = crate::nft::kernel::Lacks {
+            bridge_table: true,
+            fib: true,
+        };
+        let assume = move |host: &mut Host| Ok(host.tables.lacks = lacks);
+        self.worker.run(assume).await.unwrap();
+    }
+
     /// Creates a network namespace with `lo` up, and returns the path where it is mounted. It exists until
     /// [`Net::remove_netns`]. An existing namespace is kept.
     pub async fn create_netns(&self, id: &str) -> Result<PathBuf> {
@@ -128,9 +139,16 @@ impl Net {
     /// in a network that is not internal gets the default route.
     pub async fn attach(&self, netns_id: &str, endpoints: &[EndpointSpec]) -> Result<()> {
         let (id, endpoints) = (netns_id.to_owned(), endpoints.to_vec());
-        self.worker
-            .run(move |host| host.attach(&id, endpoints))
-            .await
+        // The worker's thread is behind the relay, and cannot see the addresses of the host.
+        let is_kept = self.relay.is_some() && endpoints.iter().any(|own| own.is_kept_from_host);
+        let addresses = is_kept.then(crate::relay::host_addresses).transpose()?;
+        let attach = move |host: &mut Host| {
+            if let Some(addresses) = addresses {
+                host.relayed_host = addresses;
+            }
+            host.attach(&id, endpoints)
+        };
+        self.worker.run(attach).await
     }
 
     /// Removes all interfaces of a namespace, like [`Net::attach`] with an empty list.

@@ -4,13 +4,15 @@
 //! only the differences. If the kernel rejects it, another program changed the tables, and they are replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use crate::link::Links;
 use crate::link::watch::{Own, Sources};
 use crate::netlink::{self, Socket};
+use crate::nft::kernel::{self, Lacks};
 use crate::nft::names::{V4, V6};
 use crate::nft::table::{balance_chain, skeleton};
-use crate::nft::{Element, Family, Names, Transaction, foreign};
+use crate::nft::{Element, Family, Names, Transaction, foreign, relay};
 use crate::{Error, Result};
 
 /// A chain that must exist before an element can refer to it: the `*_be*` map and the number of backends.
@@ -46,11 +48,15 @@ pub(crate) struct Tables {
     presence: Presence,
     entries: BTreeMap<String, Entry>,
     chains: BTreeSet<NeededChain>,
+    pub(crate) lacks: Lacks,
+    /// Without `fib`: the addresses of the host that the sets have.
+    local: BTreeSet<IpAddr>,
+    is_relayed: bool,
 }
 
 impl Tables {
     /// Checks for tables of a previous engine, without changing them.
-    pub(crate) fn open(names: &Names) -> Result<Tables> {
+    pub(crate) fn open(names: &Names, is_relayed: bool) -> Result<Tables> {
         let open = |source| Error::system("open nftables netlink", source);
         let socket = Socket::open(netlink::Family::Netfilter, 0).map_err(open)?;
         socket.enlarge_send_buffer().map_err(open)?;
@@ -60,9 +66,16 @@ impl Tables {
             presence: Presence::Absent,
             entries: BTreeMap::new(),
             chains: BTreeSet::new(),
+            lacks: Lacks::default(),
+            local: BTreeSet::new(),
+            is_relayed,
         };
-        if tables.count()? > 0 {
+        let count = tables.count()?;
+        if count > 0 {
             tables.presence = Presence::Inherited;
+        }
+        if count == 1 {
+            tables.lacks = Lacks::probe(&mut tables.socket, &names.table());
         }
         Ok(tables)
     }
@@ -87,14 +100,15 @@ impl Tables {
         self.presence == Presence::Installed
     }
 
-    /// Returns whether both tables still exist.
+    /// Returns whether the tables still exist.
     pub(crate) fn are_intact(&mut self) -> Result<bool> {
-        Ok(self.count()? == 2)
+        Ok(self.count()? == self.families().count())
     }
 
     /// Changes the entries of these owners, in one transaction.
     pub(crate) fn update(&mut self, changes: Changes) -> Result<()> {
         let transaction = self.difference(&changes);
+        self.filter_ports(changes.values().flatten())?;
         let chains: Vec<_> = changes
             .values()
             .flatten()
@@ -109,7 +123,7 @@ impl Tables {
         if self.presence == Presence::Absent {
             return self.install();
         }
-        match transaction.commit(&mut self.socket) {
+        match (transaction.commit(&mut self.socket)).and_then(|()| self.follow_addresses()) {
             Ok(()) => {
                 self.chains.extend(chains);
                 Ok(())
@@ -129,6 +143,19 @@ impl Tables {
 
     /// Replaces both tables in one transaction, so that no packet sees an intermediate state.
     pub(crate) fn install(&mut self) -> Result<()> {
+        if let Err(error) = self.replace() {
+            let lacks = Lacks::probe(&mut self.socket, &self.names.table());
+            if std::mem::replace(&mut self.lacks, lacks) == lacks {
+                return Err(error);
+            }
+            tracing::info!("working without some parts of nftables: {lacks:?}");
+            self.replace()?;
+            self.filter_ports(self.entries.values())?;
+        }
+        foreign::add_user_table(&mut self.socket)
+    }
+
+    fn replace(&mut self) -> Result<()> {
         let mut transaction = Transaction::new();
         let name = self.names.table();
         let needed = self
@@ -137,17 +164,63 @@ impl Tables {
             .flat_map(|entry| entry.chains.iter().copied())
             .collect();
         let (inet, bridge) = merge(self.entries.values());
-        for table in skeleton(&self.names) {
+        let tables = skeleton(&self.names).map(|table| self.lacks.adapt(table));
+        for table in tables.iter().flatten() {
             transaction.remove_table(table.family, &name);
-            transaction.add_table(&table);
+            transaction.add_table(table);
         }
         self.add_chains(&mut transaction, &needed);
-        transaction.add_elements(Family::Inet, &name, inet);
-        transaction.add_elements(Family::Bridge, &name, bridge);
+        for (family, elements) in self.families().zip([inet, bridge]) {
+            transaction.add_elements(family, &name, elements);
+        }
+        let local = self.set_local(&mut transaction, &BTreeSet::new())?;
         transaction.commit(&mut self.socket)?;
-        self.chains = needed;
+        (self.chains, self.local) = (needed, local);
         self.presence = Presence::Installed;
-        foreign::add_user_table(&mut self.socket)
+        Ok(())
+    }
+
+    /// Updates the sets that stand in for `fib`, after the addresses of the host have changed.
+    pub(crate) fn follow_addresses(&mut self) -> Result<()> {
+        let mut transaction = Transaction::new();
+        let local = self.set_local(&mut transaction, &self.local)?;
+        transaction.commit(&mut self.socket)?;
+        self.local = local;
+        Ok(())
+    }
+
+    fn set_local(
+        &self,
+        into: &mut Transaction,
+        known: &BTreeSet<IpAddr>,
+    ) -> Result<BTreeSet<IpAddr>> {
+        if !self.lacks.fib {
+            return Ok(BTreeSet::new());
+        }
+        let all = BTreeSet::from_iter(links()?.addresses()?.into_iter().map(|(_, ip)| ip));
+        if all != *known {
+            kernel::set_local(into, &self.names.table(), &all);
+            if self.is_relayed {
+                kernel::set_local(into, relay::TABLE, &all);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Does the work of the table for bridges, if the kernel cannot have one.
+    fn filter_ports<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Result<()> {
+        if !self.lacks.bridge_table {
+            return Ok(());
+        }
+        let mut links = links()?;
+        entries
+            .into_iter()
+            .try_for_each(|entry| links.filter_port(&entry.bridge))
+    }
+
+    fn families(&self) -> impl Iterator<Item = Family> + use<> {
+        let bridge = (!self.lacks.bridge_table).then_some(Family::Bridge);
+        [Family::Inet].into_iter().chain(bridge)
     }
 
     /// Removes all entries except that of one owner.
@@ -161,7 +234,7 @@ impl Tables {
     pub(crate) fn remove(&mut self) -> Result<()> {
         if self.presence != Presence::Absent {
             let mut transaction = Transaction::new();
-            for family in [Family::Inet, Family::Bridge] {
+            for family in self.families() {
                 transaction.remove_table(family, &self.names.table());
             }
             transaction.commit(&mut self.socket)?;
@@ -215,10 +288,8 @@ impl Tables {
         let name = self.names.table();
         let mut transaction = Transaction::new();
         self.add_chains(&mut transaction, &needed);
-        for (family, former, wanted) in [
-            (Family::Inet, &former.0, &wanted.0),
-            (Family::Bridge, &former.1, &wanted.1),
-        ] {
+        let pairs = [(&former.0, &wanted.0), (&former.1, &wanted.1)];
+        for (family, (former, wanted)) in self.families().zip(pairs) {
             transaction.remove_elements(family, &name, former.difference(wanted).copied());
             transaction.add_elements(family, &name, wanted.difference(former).copied());
         }
@@ -239,6 +310,10 @@ impl Tables {
             );
         }
     }
+}
+
+fn links() -> Result<Links> {
+    Links::open().map_err(|source| Error::system("open route netlink", source))
 }
 
 /// Returns all elements of several entries, in the order of their sets.

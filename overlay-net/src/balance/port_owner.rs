@@ -1,6 +1,7 @@
 //! Finds the process that uses a port, from the kernel's lists of sockets.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use crate::spec::{PortOwner, Protocol};
@@ -22,7 +23,31 @@ pub(crate) fn find_on_host(protocol: Protocol, ip: Option<IpAddr>, port: u16) ->
     }))
 }
 
+/// Returns the TCP ports on which the network namespace of a process listens only at loopback addresses.
+#[must_use]
+pub fn loopback_ports(pid: u32) -> BTreeSet<u16> {
+    let all = listeners(&format!("/proc/{pid}/net"), Protocol::Tcp);
+    let ports = |is_loopback: bool| {
+        let found = all
+            .iter()
+            .filter(|(own, _)| own.ip().is_loopback() == is_loopback);
+        BTreeSet::from_iter(found.map(|(own, _)| own.port()))
+    };
+    &ports(true) - &ports(false)
+}
+
 fn sockets(tables: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Vec<u64> {
+    let all = listeners(tables, protocol).into_iter();
+    let found = all.filter(|(bound, _)| collides(*bound, ip, port));
+    found.map(|(_, inode)| inode).collect()
+}
+
+fn collides(bound: SocketAddr, ip: Option<IpAddr>, port: u16) -> bool {
+    let overlaps = |ip: IpAddr| ip.is_unspecified() || ip == bound.ip();
+    bound.port() == port && (bound.ip().is_unspecified() || ip.is_none_or(overlaps))
+}
+
+fn listeners(tables: &str, protocol: Protocol) -> Vec<(SocketAddr, u64)> {
     let files = match protocol {
         Protocol::Tcp => ["tcp", "tcp6"],
         Protocol::Udp => ["udp", "udp6"],
@@ -30,13 +55,11 @@ fn sockets(tables: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> V
     let texts =
         files.map(|file| std::fs::read_to_string(Path::new(tables).join(file)).unwrap_or_default());
     let lines = texts.iter().flat_map(|text| text.lines().skip(1));
-    lines
-        .filter_map(|line| bound_inode(line, protocol, ip, port))
-        .collect()
+    lines.filter_map(|line| listener(line, protocol)).collect()
 }
 
-/// Returns the inode of the socket in this line of `/proc/net/tcp` or a similar file, if it is bound to the port.
-fn bound_inode(line: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<u64> {
+/// Returns the address and the inode of the socket in this line of `/proc/net/tcp` or a similar file, if it waits for clients.
+fn listener(line: &str, protocol: Protocol) -> Option<(SocketAddr, u64)> {
     let fields: Vec<_> = line.split_whitespace().collect();
     let (address, number) = fields.get(1)?.rsplit_once(':')?;
     let state = u8::from_str_radix(fields.get(3)?, 16).ok()?;
@@ -49,10 +72,11 @@ fn bound_inode(line: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) ->
         } else {
             CLOSE
         };
-    let same_port = u16::from_str_radix(number, 16).ok()? == port;
-    let bound = parse_address(address)?;
-    let overlaps = bound.is_unspecified() || ip.is_none_or(|ip| ip.is_unspecified() || ip == bound);
-    (waits && same_port && overlaps).then(|| fields.get(9)?.parse().ok())?
+    let bound = SocketAddr::new(
+        parse_address(address)?,
+        u16::from_str_radix(number, 16).ok()?,
+    );
+    Some((bound, fields.get(9)?.parse().ok()?)).filter(|_| waits)
 }
 
 /// Parses an address in groups of four bytes, each in the host's byte order.
@@ -106,6 +130,11 @@ fn process_with_socket(inode: u64) -> Option<PortOwner> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn bound_inode(line: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<u64> {
+        let (bound, inode) = listener(line, protocol)?;
+        collides(bound, ip, port).then_some(inode)
+    }
 
     #[test]
     fn a_line_of_proc_net() {

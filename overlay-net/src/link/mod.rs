@@ -8,6 +8,7 @@
 
 pub(crate) mod netns;
 pub(crate) mod policy;
+mod port_filter;
 pub(crate) mod requests;
 pub(crate) mod sysctl;
 pub(crate) mod tunnel;

@@ -145,21 +145,22 @@ impl Links {
 
     /// Returns the index of the link that has this address.
     pub(crate) fn with_address(&mut self, address: IpAddr) -> Result<Option<u32>> {
-        let mut found = None;
-        let wanted = octets(address);
+        let found = self.addresses()?.into_iter().rfind(|own| own.1 == address);
+        Ok(found.map(|(index, _)| index))
+    }
+
+    /// Returns all addresses, each with the index of its link.
+    pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpAddr)>> {
+        let mut found = Vec::new();
         self.socket
             .dump(
                 Message::route(&GetAddress(Default::default()), DUMP),
                 |_, payload| {
-                    let Some(index) = payload.get(4..8).and_then(|bytes| bytes.try_into().ok())
-                    else {
-                        return;
-                    };
+                    let index = payload.get(4..8).and_then(|bytes| bytes.try_into().ok());
                     // IFA_LOCAL differs from IFA_ADDRESS on point-to-point links, and is missing for IPv6.
                     let attributes = attrs(payload.get(8..).unwrap_or(&[]));
-                    if attributes.get(2).or(attributes.get(1)) == Some(&wanted) {
-                        found = Some(u32::from_ne_bytes(index));
-                    }
+                    let own = attributes.get(2).or(attributes.get(1)).and_then(address);
+                    found.extend(index.map(u32::from_ne_bytes).zip(own));
                 },
             )
             .map_err(|source| Error::system("list the addresses", source))?;

@@ -36,6 +36,7 @@ const RULE_GROUPS: u32 = 0x80 | 1 << 18;
 const LINK_GROUPS: u32 = 0x1 | 0x10 | 0x100;
 const NEW_LINK: u16 = 16;
 const DEL_LINK: u16 = 17;
+const NEW_ADDRESS: u16 = 20;
 const DEL_ADDRESS: u16 = 21;
 const DEL_ROUTE: u16 = 25;
 const DEL_RULE: u16 = 33;
@@ -220,6 +221,7 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
     // A new bridge of another program may need a forwarding rule.
     let foreign = |link: &Link| link.is_bridge && !is_bridge_of_an_engine(&link.name);
     let damages = messages(bytes).map(|message| match message.kind {
+        NEW_ADDRESS if is_foreign_address(message.payload, names) => Damage::Order,
         DEL_ADDRESS => Damage::Perhaps,
         DEL_RULE if message.sender != own.links => Damage::Perhaps,
         DEL_ROUTE if message.sender != own.links && is_tunnel_route(message.payload) => {
@@ -237,6 +239,14 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
         _ => Damage::None,
     });
     damages.max().unwrap_or_default()
+}
+
+/// Ignores the addresses of the engine's own links, as far as a report shows that: only those of IPv4 have a label.
+fn is_foreign_address(payload: &[u8], names: &Names) -> bool {
+    let label = crate::netlink::attrs(payload.get(8..).unwrap_or(&[])).text(3);
+    // Each new port gets an IPv6 address with the scope of a link.
+    payload.get(3) != Some(&libc::RT_SCOPE_LINK)
+        && !label.is_some_and(|name| names.is_own_link(name))
 }
 
 /// Returns whether a complete link was set down, and is not being removed.

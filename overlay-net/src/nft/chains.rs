@@ -1,7 +1,7 @@
 //! The chains and rules of an engine's tables.
 
 use super::data::protocol_number;
-use super::names::{FamilyNames, KEPT_OUT, Names, OPEN, SAME, V4, V6, WITHIN};
+use super::names::{FamilyNames, KEPT_FROM, KEPT_OUT, Names, OPEN, SAME, V4, V6, WITHIN};
 use super::overlay;
 use super::routing::{between_others, guard_rule};
 use super::rule::{Family, Field, Rule, Statement};
@@ -98,6 +98,11 @@ fn forward_chains(names: &Names) -> Vec<Chain> {
             vec![
                 rule([bridge_name(names, Oifname, false), goto("to-network")]),
                 rule([overlay::name(names, Oifname), goto("to-network")]),
+                rule([
+                    Statement::IsFamily(Family::V4),
+                    in_set(&[Saddr4, Daddr4], KEPT_FROM),
+                    RejectProhibited,
+                ]),
                 overlay::forged(&V4),
                 overlay::forged(&V6),
                 rule([Accept]),

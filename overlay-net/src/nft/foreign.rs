@@ -66,7 +66,7 @@ fn parse_chain(payload: &[u8]) -> Option<ForeignChain> {
 pub(crate) enum Damage {
     #[default]
     None,
-    /// A rule may follow the engine's rules in another program's chain.
+    /// A rule may follow the engine's rules in another program's chain, or the host has a new address.
     Order,
     /// Something may be missing, so a check is needed.
     Perhaps,

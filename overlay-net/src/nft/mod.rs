@@ -5,6 +5,7 @@ pub(crate) mod container;
 mod data;
 mod encode;
 pub(crate) mod foreign;
+pub(crate) mod kernel;
 mod mark;
 pub(crate) mod names;
 mod overlay;

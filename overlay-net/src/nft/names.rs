@@ -232,6 +232,8 @@ pub(crate) const OPEN: &str = "open";
 pub(crate) const WITHIN: &str = "within";
 /// IPv4 addresses of members that must not reach the host.
 pub(crate) const KEPT_OUT: &str = "kept_out";
+/// Pairs of such a member and an address that leads to the host through the relay.
+pub(crate) const KEPT_FROM: &str = "kept_from";
 /// Address families for which an engine turned on forwarding.
 pub(crate) const GUARDED: &str = "guarded";
 /// (UDP . port) for traffic between nodes.

@@ -4,14 +4,15 @@ use std::net::IpAddr;
 
 use super::container::End;
 use super::data::protocol_number;
+use super::kernel::Lacks;
 use super::rule::{Family, Field, Rule, Statement};
-use super::table::{Chain, Hook, base, rule};
+use super::table::{Chain, Hook, Table, base, rule};
 use super::transaction::Transaction;
 use crate::netlink::{self, Socket};
 use crate::spec::Protocol;
 use crate::{Error, Result};
 
-const TABLE: &str = "relay";
+pub(crate) const TABLE: &str = "relay";
 
 /// Gives all connections to the relay's sockets at `port`.
 pub(crate) fn intercept(port: u16) -> Result<()> {
@@ -66,10 +67,19 @@ fn protocols() -> [Statement; 2] {
 fn install(chains: &[Chain]) -> Result<()> {
     let socket = Socket::open(netlink::Family::Netfilter, 0);
     let mut socket = socket.map_err(|source| Error::system("open nftables netlink", source))?;
-    let mut transaction = Transaction::new();
-    transaction.add_bare_table(Family::Inet, TABLE);
-    chains
-        .iter()
-        .for_each(|chain| transaction.add_chain(Family::Inet, TABLE, chain));
-    transaction.commit(&mut socket)
+    let table = Table {
+        family: Family::Inet,
+        name: TABLE.to_owned(),
+        sets: Vec::new(),
+        chains: chains.to_vec(),
+    };
+    let add = |socket: &mut Socket, lacks: Lacks| {
+        let mut transaction = Transaction::new();
+        (lacks.adapt(table.clone()).iter()).for_each(|table| transaction.add_table(table));
+        transaction.commit(socket)
+    };
+    add(&mut socket, Lacks::default()).or_else(|_| {
+        let lacks = Lacks::probe(&mut socket, TABLE);
+        add(&mut socket, lacks)
+    })
 }

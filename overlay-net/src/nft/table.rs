@@ -9,7 +9,7 @@ use std::fmt;
 
 use super::chains::{base_chains, bridge_chains, family_chains};
 use super::names::{
-    DATA_PORT, FamilyNames, GUARDED, KEPT_OUT, Names, OPEN, ROUTED, SAME, V4, V6, WITHIN,
+    DATA_PORT, FamilyNames, GUARDED, KEPT_FROM, KEPT_OUT, Names, OPEN, ROUTED, SAME, V4, V6, WITHIN,
 };
 use super::rule::{Family, Field, Rule, Statement};
 
@@ -111,6 +111,7 @@ fn inet(names: &Names) -> Table {
         set(OPEN, vec![Iifname]),
         set(WITHIN, vec![Iifname, Oifname]),
         set(KEPT_OUT, vec![Saddr4]),
+        set(KEPT_FROM, vec![Saddr4, Field::Daddr4]),
         set(GUARDED, vec![NfProto]),
         set(ROUTED, vec![Iifname]),
         set(DATA_PORT, vec![L4Proto, DestPort]),

@@ -111,6 +111,13 @@ impl Transaction {
         self.elements(DEL_ELEMENTS, family, table, elements);
     }
 
+    /// Removes all elements of a set.
+    pub(crate) fn flush_set(&mut self, family: Family, table: &str, set: &str) {
+        let mut message = Message::new(DEL_ELEMENTS, REQUEST, &body(family));
+        message.attr_str(1, table).attr_str(2, set);
+        self.push(message, "remove elements");
+    }
+
     /// Puts a rule at the end of a foreign chain, marked with a comment.
     pub(crate) fn append_rule(
         &mut self,

@@ -81,6 +81,13 @@ pub(super) fn lay(run_dir: &Path) -> Result<()> {
     outer.wait_for_carrier(CABLE)
 }
 
+/// Returns the IPv4 addresses at which containers reach the host. The calling thread must be in the host's network.
+pub(crate) fn host_addresses() -> Result<Vec<IpAddr>> {
+    let mut links = Links::open().map_err(|source| Error::system("open route netlink", source))?;
+    let own = links.addresses()?.into_iter().map(|(_, address)| address);
+    Ok(own.filter(IpAddr::is_ipv4).chain([OUTER_END[0]]).collect())
+}
+
 /// The two ends of a connection that the relay opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {

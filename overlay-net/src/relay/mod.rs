@@ -22,6 +22,7 @@ mod udp;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use cable::host_addresses;
 pub use control::Connection;
 pub(crate) use control::Uplink;
 pub use server::serve;

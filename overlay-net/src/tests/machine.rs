@@ -47,6 +47,17 @@ pub(super) struct Machine {
     balance: RefCell<BalancerSpec>,
 }
 
+thread_local! {
+    static IS_SMALL: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Runs tests as on a kernel that lacks all optional parts of nftables.
+pub(super) fn with_small_kernel(tests: &[fn()]) {
+    IS_SMALL.set(true);
+    tests.iter().for_each(|test| test());
+    IS_SMALL.set(false);
+}
+
 /// Runs a test on a machine of its own.
 pub(super) fn on_a_machine(test: impl AsyncFnOnce(&Machine) + Send + 'static) {
     skip::unless_privileged();
@@ -54,7 +65,7 @@ pub(super) fn on_a_machine(test: impl AsyncFnOnce(&Machine) + Send + 'static) {
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let run_dir = std::env::temp_dir().join(format!("orc-net-{}-{number}", std::process::id()));
     std::fs::create_dir_all(&run_dir).unwrap();
-    let directory = run_dir.clone();
+    let (directory, is_small) = (run_dir.clone(), IS_SMALL.get());
     let outcome = std::thread::spawn(move || {
         netns::isolate_this_thread().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -63,6 +74,9 @@ pub(super) fn on_a_machine(test: impl AsyncFnOnce(&Machine) + Send + 'static) {
             .unwrap();
         runtime.block_on(async {
             let machine = Machine::new(directory).await;
+            if is_small {
+                machine.net.assume_small_kernel().await;
+            }
             test(&machine).await;
             machine.net.teardown_all().await.unwrap();
             machine.namespaces.remove(LAN).unwrap();

@@ -397,3 +397,39 @@ fn a_container_cannot_speak_in_anothers_name() {
         }
     });
 }
+
+#[test]
+fn a_kernel_without_bridge_tables_and_fib_gives_the_same_isolation() {
+    super::machine::with_small_kernel(&[
+        a_published_port_is_reached_from_everywhere,
+        containers_reach_their_network_and_the_outside_and_nothing_else,
+        an_internal_network_has_no_way_out,
+        link_local_addresses_reach_one_another_without_being_routed,
+        isolated_members_cannot_use_link_local_addresses,
+        a_port_published_at_one_address_is_only_available_there,
+        loopback_is_not_open_to_containers,
+        a_container_cannot_speak_in_anothers_name,
+        a_published_port_follows_a_new_address_of_the_host,
+    ]);
+}
+
+#[test]
+fn a_published_port_follows_a_new_address_of_the_host() {
+    on_a_machine(async |machine| {
+        machine.network(1).await;
+        machine.container("a", &[1], 10).await;
+        let balance = machine.published_balance(8080, "10.1.0.10");
+        machine.net.set_balancer(&balance).await.unwrap();
+        let (mut links, mut requests) = (Links::open().unwrap(), Requests::default());
+        let lan = links.get("lan0").unwrap().index;
+        requests.address(lan, "192.168.50.7/24".parse().unwrap(), true);
+        links.apply(requests).unwrap();
+        let answered = async {
+            while machine.ask(LAN, "192.168.50.7:8080").await != "a 192.168.50.2" {
+                tokio::task::yield_now().await;
+            }
+        };
+        let limit = std::time::Duration::from_secs(10);
+        tokio::time::timeout(limit, answered).await.unwrap();
+    });
+}

@@ -323,7 +323,7 @@ fn the_rests_of_an_interrupted_engine_are_removed() {
                 .add_bridge(&format!("o{ENGINE}{name}"), [2, 0, 0, 0, 0, 9], None)
                 .unwrap();
         }
-        Tables::open(&Names::new(ENGINE))
+        Tables::open(&Names::new(ENGINE), false)
             .unwrap()
             .install()
             .unwrap();
@@ -345,4 +345,13 @@ fn more_requests_at_once_than_answers_fit_into_a_socket_are_carried_out() {
         (0..5_000).for_each(|_| requests.up(1));
         Links::open().unwrap().apply(requests).unwrap();
     });
+}
+
+#[test]
+fn a_kernel_without_bridge_tables_and_fib_gets_the_same_repairs() {
+    super::machine::with_small_kernel(&[
+        a_foreign_flush_is_repaired,
+        a_removed_bridge_is_recreated,
+        nothing_is_left_when_the_last_network_goes,
+    ]);
 }

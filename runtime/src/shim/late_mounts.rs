@@ -230,7 +230,12 @@ fn set_attributes(
     let kernel = SyscallType::Linux.create_syscall();
     kernel
         .mount_setattr(mount.as_fd(), Path::new(""), flags, &attributes, size)
-        .map_err(io::Error::other)
+        .map_err(|error| match error {
+            libcontainer::syscall::SyscallError::Nix(own) if own as i32 == libc::ENOSYS => {
+                io::Error::other("this kernel lacks `mount_setattr`; orc needs Linux 5.12 or later")
+            }
+            error => io::Error::other(error),
+        })
 }
 
 fn text<'a>(mount: &'a Value, name: &str) -> &'a str {

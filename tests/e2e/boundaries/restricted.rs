@@ -99,7 +99,9 @@ fn a_restricted_build_has_its_own_cache_and_does_not_reach_the_host() {
         ));
         machine.file("Dockerfile", dockerfile).run("build")
     };
-    for dockerfile in [&plant, &read, &get] {
+    machine.shell("ip address add 198.51.100.7/32 dev lo").ok();
+    let direct = get.replace("gateway", "198.51.100.7");
+    for dockerfile in [&plant, &read, &get, &direct] {
         own(dockerfile).ok();
     }
     follow(&machine, &server);
@@ -123,9 +125,11 @@ fn a_restricted_build_has_its_own_cache_and_does_not_reach_the_host() {
         "source/compose.yaml",
         &BUILT.replace("build: .", with_gateway),
     );
-    build(&machine, &server, &get)
-        .exits(1)
-        .says("cannot build `app`");
+    for dockerfile in [&get, &direct] {
+        build(&machine, &server, dockerfile)
+            .exits(1)
+            .says("cannot build `app`");
+    }
     build(&machine, &server, &plant).ok();
     build(&machine, &server, &read).ok();
     remove_all(&machine, &["guest"]);
