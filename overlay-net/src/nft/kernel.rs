@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use super::chains::in_set;
 use super::names::{V4, V6};
 use super::rule::{Family, Field, Rule, Statement};
-use super::table::{Chain, Gives, Hook, Set, Table, base, chain, goto, rule};
-use super::{Datum, Element, Transaction, Value};
+use super::table::{Chain, Gives, Set, Table, chain, goto, rule, skeleton};
+use super::{Datum, Element, Names, Transaction, Value};
 use crate::netlink::Socket;
 
 /// The sets with the addresses of the host, which stand in for `fib`.
@@ -24,22 +24,24 @@ pub(crate) struct Lacks {
 impl Lacks {
     /// Tries each part in a table that is removed in the same transaction. That takes time, so callers wait for a failure first.
     pub(crate) fn probe(socket: &mut Socket, name: &str) -> Lacks {
-        let mut fails = |family, rules| {
-            let table = Table {
-                family,
-                name: format!("{name}-probe"),
-                sets: Vec::new(),
-                // Older kernels accept a table of any family, and refuse only its hooks.
-                chains: vec![base("probe", ("filter", Hook::Prerouting, 0), rules)],
-            };
+        let mut fails = |table| {
+            let name = format!("{name}-probe");
+            let table = Table { name, ..table };
             let mut transaction = Transaction::new();
             transaction.add_table(&table);
-            transaction.remove_table(family, &table.name);
+            transaction.remove_table(table.family, &table.name);
             transaction.commit(socket).is_err()
         };
+        // A kernel may refuse the family, its hooks, or only one of its expressions.
+        let [_, bridge] = skeleton(&Names::new("00000000"));
+        let with_fib = Table {
+            family: Family::Inet,
+            chains: vec![chain("probe", vec![rule([Statement::FromLocal])])],
+            ..bridge.clone()
+        };
         Lacks {
-            bridge_table: fails(Family::Bridge, Vec::new()),
-            fib: fails(Family::Inet, vec![rule([Statement::FromLocal])]),
+            bridge_table: fails(bridge),
+            fib: fails(with_fib),
         }
     }
 
