@@ -53,6 +53,12 @@ pub(crate) async fn answer(
 
 fn provides(runtime: &Runtime, backend: &Containers, need: &HostNeed) -> bool {
     match need {
+        // Docker can have NVIDIA's GPUs without a CDI file.
+        HostNeed::Device(name) if name.trim_start_matches("nvidia.com/").starts_with("gpu=") => {
+            runtime.has_device(name)
+                || !runtime.has_device("nvidia.com/gpu=all")
+                    && Handle::current().block_on(backend.has_oci_runtime("nvidia"))
+        }
         HostNeed::Device(name) => runtime.has_device(name),
         HostNeed::Runtime(name) => Handle::current().block_on(backend.has_oci_runtime(name)),
         HostNeed::Cgroup(path) => runtime.has_cgroup(path),

@@ -146,6 +146,10 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
         view.current && !view.task.is_ready() && exit.is_some_and(|exit| exit.code != 0)
     });
     let failed = &failed.next()?.task;
+    // The line goes into notifications, and only the container's node knows what its secrets contain.
+    if !failed.spec.compose.secrets.is_empty() {
+        return None;
+    }
     let query = Query {
         tail: Some(1),
         ..Query::default()

@@ -211,6 +211,21 @@ impl Client {
         Ok(())
     }
 
+    /// Fails if this node's image lacks the signature that its name needs.
+    pub(crate) async fn check_signature(&mut self, reference: String) -> Outcome {
+        let request = self.request(CheckImageRequest {
+            restriction: None,
+            reference,
+        });
+        match self.node.check_image(request).await {
+            // An earlier release has no signatures.
+            Err(status) if status.code() != tonic::Code::Unimplemented => {
+                Err(Failure::new(status.message()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Pulls an image.
     pub async fn pull(
         &mut self,

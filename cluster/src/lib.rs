@@ -73,7 +73,7 @@ pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Gene
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
 pub use data::*;
 pub use deploy::Constraint;
-pub use devices::device_names;
+pub use devices::{device_names, device_requests};
 pub use docker_access::{
     Access, ApiUse, DOCKER_SOCKETS, HIDDEN_TEXT, OWN_SOCKET, is_api_socket, mounts_api_socket,
 };

@@ -45,7 +45,7 @@ pub struct ContainerConfig {
     pub name: String,
     /// The image's id as the image store resolved it.
     pub image: String,
-    /// `orc` (built in), `crun`, `runc` or `youki`. `None`: the default, [`RuntimeConfig::oci_runtime`].
+    /// `orc` (built in), `nvidia` (the same, with GPUs), `crun`, `runc` or `youki`. `None`: the default, [`RuntimeConfig::oci_runtime`].
     pub runtime: Option<String>,
     /// Entrypoint and command in one list. The program is searched for in the container's `PATH`.
     pub args: Vec<String>,
@@ -91,6 +91,9 @@ pub struct ContainerConfig {
     pub devices: Vec<Device>,
     /// CDI devices, described by files in `/etc/cdi` and `/var/run/cdi`, by full name: `nvidia.com/gpu=all`.
     pub device_names: Vec<String>,
+    /// GPUs, which become CDI devices when the container is created.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gpus: Vec<crate::Gpus>,
     /// Rules of the devices cgroup, such as `c 1:3 rwm`, for nodes that the container creates itself.
     pub device_rules: Vec<String>,
     /// OCI annotations, for external runtimes and tools.
@@ -268,7 +271,7 @@ pub struct VolumesFrom {
 pub struct InjectedFile {
     /// Absolute path in the container. Missing parent directories are created.
     pub target: String,
-    /// A file on the host whose content, at the time the container is created, precedes `content`. It may be missing.
+    /// A file on the host whose content, at each start, precedes `content`. It may be missing.
     #[serde(default)]
     pub begins_with: Option<PathBuf>,
     /// If this is not empty, only those lines of the host's file are used that start with one of these words.

@@ -25,6 +25,7 @@ mod container_dirs;
 mod device;
 mod error;
 mod init;
+mod interpreter;
 mod lease;
 pub mod limits;
 mod log;
@@ -51,6 +52,7 @@ pub use config::{
     SyslogFormat, Tmpfs, TtySize, Ulimit, UserNamespace, VolumesFrom,
 };
 pub use container_dirs::{has_shims, open_any_shim};
+pub use device::gpus::Gpus;
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};

@@ -63,3 +63,9 @@ pub const LEASE_CHECK_MS: u64 = 500;
 pub const CHANGED_FILES: usize = 100_000;
 /// How long a restart waits to learn whether a mounted directory still exists.
 pub(crate) const MOUNT_ANSWER: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// The largest injected file that [`crate::Found`] contains.
+pub(crate) const TEXT_BYTES: u64 = 16 << 10;
+
+/// The largest `/etc/hosts` or `/etc/resolv.conf` of a container that follows the host's file.
+pub(crate) const HOST_FILE_BYTES: u64 = 16 << 20;

@@ -3,12 +3,10 @@
 //! A false alarm would block a good update, so everything that cannot be known counts as correct.
 
 use std::fs::{self, File, Metadata};
-use std::io::Read;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use images::limits::ELF_HEADER_BYTES;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 
@@ -16,6 +14,7 @@ use crate::bundle::Failure;
 use crate::config::{ContainerConfig, MountSource};
 use crate::confine::{own_ids, search};
 use crate::container_dirs::ContainerDirs;
+use crate::interpreter;
 use crate::shim::{check_process, path_variable, resolve_links_outside};
 
 /// Directories that the kernel provides while a container runs.
@@ -129,16 +128,7 @@ impl<'a> Preview<'a> {
             })
         };
         let program = find(&config.args)?;
-        let lacks = |name: &str| {
-            let hint = match name.ends_with('\r') {
-                true => "; the script has Windows line ends",
-                false => "",
-            };
-            let name = name.escape_debug();
-            Failure::new(format!(
-                "`{program}` needs `{name}`, which is not in the image{hint}"
-            ))
-        };
+        let lacks = |name: &str| Failure::new(interpreter::missing(&program, name));
         match self.interpreter(&program).as_slice() {
             [first, ..] if matches!(self.look(first), Entry::Missing) => Err(lacks(first)),
             [env, name] if env.ends_with("/env") && !name.contains(['-', '=']) => {
@@ -216,23 +206,12 @@ impl<'a> Preview<'a> {
 
     /// Returns the loader of a program, or the words after the `#!` of a script.
     fn interpreter(&self, program: &str) -> Vec<String> {
-        let mut header = Vec::new();
-        if let Entry::Found(file, found) = self.look(program)
-            && found.is_file()
-        {
-            // The start reports a file that cannot be read.
-            let _ = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
-                .and_then(|file| file.take(ELF_HEADER_BYTES).read_to_end(&mut header));
+        match self.look(program) {
+            Entry::Found(file, found) if found.is_file() => {
+                interpreter::of(&format!("/proc/self/fd/{}", file.as_raw_fd()))
+            }
+            _ => Vec::new(),
         }
-        let script = header.strip_prefix(b"#!").and_then(|rest| {
-            str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'\n')?]).ok()
-        });
-        let line = script.or_else(|| images::loader(&header));
-        let words = line.unwrap_or_default().split([' ', '\t']);
-        words
-            .filter(|word| !word.is_empty())
-            .map(str::to_owned)
-            .collect()
     }
 
     /// Finds a path as the container's program names it.

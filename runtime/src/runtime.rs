@@ -9,6 +9,7 @@ mod exec;
 mod explain;
 mod held;
 mod host;
+mod host_files;
 mod inner;
 mod inspect;
 mod join;
@@ -299,6 +300,7 @@ impl Runtime {
                             .cgroup(&entry.id)
                             .is_ok_and(|cgroup| cgroup.is_frozen());
                     list.push(Found {
+                        texts: create::texts(&inner.directories(&entry.id), &stored.config),
                         config: stored.config,
                         state,
                         paused,

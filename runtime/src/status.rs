@@ -47,6 +47,8 @@ pub struct Found {
     pub state: FoundState,
     /// Whether the container is running and paused.
     pub paused: bool,
+    /// The read-only injected files that are short texts, by their targets. A reboot loses them.
+    pub texts: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

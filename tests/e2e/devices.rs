@@ -144,3 +144,44 @@ services:
         .says("`nvidia.com/gpu=1`");
     machine.leaves_nothing();
 }
+
+#[test]
+fn replicas_get_different_gpus_of_any_vendor_also_after_an_update() {
+    let machine = Machine::new("gpu-replicas");
+    let describe = |vendor: &str| {
+        let card =
+            |index| format!("{{name: '{index}', containerEdits: {{env: [CARD={vendor}{index}]}}}}");
+        let file = format!(
+            "cdiVersion: 0.6.0\nkind: {vendor}.com/gpu\ndevices: [{}, {}]",
+            card(0),
+            card(1)
+        );
+        write_cdi_file(&machine, &format!("{vendor}.yaml"), &file);
+    };
+    describe("amd");
+    let stack = "
+services:
+  model: {image: orc/demo, command: demo sleep, gpus: [{count: 1}], deploy: {replicas: 2}}
+  media: {image: orc/demo, runtime: nvidia, environment: {NVIDIA_VISIBLE_DEVICES: '1'}, profiles: [media]}";
+    machine.compose(stack);
+    for line in ["up -d", "up -d --force-recreate", "restart"] {
+        machine.run(line).ok();
+        let card = |index| {
+            machine.run(&format!(
+                "exec -T --index {index} model demo cat /proc/1/environ"
+            ))
+        };
+        let both = card(1).ok().to_owned() + card(2).ok();
+        assert!(
+            both.contains("CARD=amd0") && both.contains("CARD=amd1"),
+            "{line}: {both}"
+        );
+    }
+    let media = "run --rm -T media demo env CARD";
+    machine
+        .run(media)
+        .says("describes device `nvidia.com/gpu=1`");
+    describe("nvidia");
+    assert_eq!(machine.run(media).ok(), "nvidia1");
+    machine.leaves_nothing();
+}

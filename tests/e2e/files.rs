@@ -206,3 +206,24 @@ fn a_printed_file_loads_again_with_the_same_result() {
         json
     );
 }
+
+#[test]
+fn a_script_that_cannot_start_names_its_interpreter() {
+    let machine = Machine::new("interpreters");
+    machine.compose(
+        "services: {app: {image: orc/demo, command: /start, volumes: ['./start:/start']}}",
+    );
+    for (script, expect) in [
+        ("#!/bin/demo\r\n", "Windows line ends (CR LF)"),
+        (
+            "#!/bin/bash -e\n",
+            "`/start` needs `/bin/bash`, which is not in the image",
+        ),
+    ] {
+        machine.file("start", script).shell("chmod +x start").ok();
+        machine.run("up -d").exits(1).says(expect);
+        machine.run("run --rm -T app").exits(127).says(expect);
+        machine.run("down").ok();
+    }
+    machine.leaves_nothing();
+}

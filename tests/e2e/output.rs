@@ -143,7 +143,7 @@ services:
     machine
         .orc(&["why", "lost"])
         .exits(0)
-        .says("lost-1 has no image")
+        .says("lost-1 cannot be prepared")
         .says("Connection refused")
         .says("retrying in");
     machine

@@ -88,3 +88,29 @@ fn under_sudo_a_credential_helper_runs_as_the_user() {
         .says("`docker-credential-own get` failed: locked");
     machine.run("engine stop").ok();
 }
+
+#[test]
+fn a_restart_brings_the_hosts_new_name_server_and_keeps_the_containers_own_lines() {
+    let machine = Machine::new("moved-host");
+    machine.own_etc("rm -f etc/resolv.conf && echo nameserver 127.0.1.1 >etc/resolv.conf");
+    machine.compose("services: {app: {image: orc/demo, command: demo sleep, network_mode: host}}");
+    machine.run("up -d").ok();
+    let edited = "nameserver 127.0.1.1\nsearch own.test\n";
+    let write = [
+        "exec",
+        "-T",
+        "app",
+        "demo",
+        "write",
+        "/etc/resolv.conf",
+        edited,
+    ];
+    machine.orc(&write).ok();
+    machine
+        .shell("echo nameserver 127.0.2.2 >etc/resolv.conf")
+        .ok();
+    machine.run("restart").ok();
+    let file = machine.run("exec -T app demo cat /etc/resolv.conf");
+    assert_eq!(file.ok(), "nameserver 127.0.2.2\nsearch own.test");
+    machine.leaves_nothing();
+}

@@ -185,3 +185,26 @@ fn the_port_of_a_stopped_service_is_free_for_others() {
     machine.orc(&["-p", "one", "down", "-t", "1"]).ok();
     machine.leaves_nothing();
 }
+
+#[test]
+fn why_names_a_server_that_listens_only_on_localhost() {
+    let machine = Machine::new("localhost-server");
+    machine.compose("services: {web: {image: orc/demo, command: demo sleep, ports: ['8080:80']}}");
+    machine.run("up -d").ok();
+    let pid = machine.container("web")["Pid"].as_u64().expect("it runs");
+    let listen = |address: &'static str| {
+        machine.inside(pid, || {
+            std::net::TcpListener::bind(address).expect("it is free")
+        })
+    };
+    let (_other, own) = (listen("127.0.0.1:81"), listen("127.0.0.1:80"));
+    machine
+        .run("why")
+        .says("web-1 cannot be reached")
+        .says("port 80 listens only on localhost")
+        .never_says("port 81");
+    drop(own);
+    let _open = listen("0.0.0.0:80");
+    machine.run("why").says("everything is running");
+    machine.leaves_nothing();
+}

@@ -78,6 +78,7 @@ impl Machine {
                 .containers
                 .values()
                 .map(|container| Found {
+                    texts: Vec::new(),
                     config: container.config.clone(),
                     state: container.state.clone(),
                     paused: false,

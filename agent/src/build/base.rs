@@ -163,18 +163,8 @@ impl Build {
         location: Location,
     ) -> Result<String, Diagnostic> {
         let id = self.obtain(name, architecture, pull, location).await?;
-        if let Some(signatures) = &self.builder.signatures {
-            let found = self.builder.images.get(&id).ok().flatten();
-            let digest = found.and_then(|image| image.digest).unwrap_or_default();
-            let (name, id, architecture) = (name.to_owned(), id.clone(), architecture.to_owned());
-            let checked = signatures.check(api::dispatch::SignatureRequest {
-                name,
-                id,
-                digest,
-                architecture,
-            });
-            (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
-        }
+        let checked = self.builder.check_signature(name, id.clone(), architecture);
+        (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
         Ok(id)
     }
 

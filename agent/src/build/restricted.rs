@@ -1,4 +1,4 @@
-//! The images that a restricted source may run, mount and build on.
+//! The images that may run, and those that a restricted source may run, mount and build on.
 
 use api::node::Restriction;
 use dockerfile::{Diagnostic, Location};
@@ -11,6 +11,26 @@ use crate::peers::COPY;
 use crate::pull::on_own_thread;
 
 impl Builder {
+    /// Refuses an image of this node that lacks the signature that its name needs. Only a manager can check that.
+    pub(crate) async fn check_signature(
+        &self,
+        name: &str,
+        id: String,
+        architecture: &str,
+    ) -> Result<(), tonic::Status> {
+        let Some(signatures) = &self.signatures else {
+            return Ok(());
+        };
+        let found = self.images.get(&id).ok().flatten();
+        let request = api::dispatch::SignatureRequest {
+            name: name.to_owned(),
+            id,
+            digest: found.and_then(|image| image.digest).unwrap_or_default(),
+            architecture: architecture.to_owned(),
+        };
+        signatures.check(request).await
+    }
+
     /// Allows the source's own and given images, those that were loaded from a file, and those that everybody can pull.
     pub(crate) async fn check_image(
         &self,

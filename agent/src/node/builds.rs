@@ -19,7 +19,17 @@ impl NodeService {
     }
 
     pub(super) async fn check_for_source(&self, request: CheckImageRequest) -> Answer<Done> {
-        let (restriction, name) = (request.restriction.unwrap_or_default(), request.reference);
+        let name = request.reference;
+        let Some(restriction) = request.restriction else {
+            // The node that gets a task checks an image that this one lacks.
+            if let Ok(Some(image)) = self.images.get(&name) {
+                (self
+                    .builder
+                    .check_signature(&name, image.id, images::ARCHITECTURE))
+                .await?;
+            }
+            return Ok(Response::new(Done {}));
+        };
         let checked = self
             .builder
             .check_image(&restriction, &name, &self.credentials);

@@ -130,15 +130,7 @@ impl Node for NodeService {
     }
 
     async fn inspect(&self, request: Request<TaskRequest>) -> Answer<InspectReply> {
-        let task = request.get_ref().task.parse().ok();
-        let status = self
-            .look(move |core, now| core.status(task?, now))
-            .await
-            .flatten();
-        let status = status.ok_or_else(|| Status::not_found("this node does not have the task"))?;
-        Ok(Response::new(InspectReply {
-            status_json: api::convert::to_json(&status),
-        }))
+        self.inspect_task(request.get_ref()).await
     }
 
     async fn top(&self, request: Request<TaskRequest>) -> Answer<TopReply> {

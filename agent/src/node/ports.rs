@@ -1,9 +1,9 @@
-//! Checks whether other programs use the host ports that a stack will publish.
+//! Checks whether other programs use the host ports that a stack will publish, and where a container listens.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 
-use api::node::{CheckPortsReply, CheckPortsRequest, PortOwner};
+use api::node::{CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, TaskRequest};
 use overlay_net::Protocol;
 use tonic::{Code, Request, Response, Status};
 
@@ -12,6 +12,22 @@ use crate::chain;
 use crate::limits::PORTS;
 
 impl NodeService {
+    pub(super) async fn inspect_task(&self, request: &TaskRequest) -> Answer<InspectReply> {
+        let task = request.task.parse().ok();
+        let status = self.look(move |core, now| core.status(task?, now)).await;
+        let missing = || Status::not_found("this node does not have the task");
+        let status = status.flatten().ok_or_else(missing)?;
+        let pid = status
+            .container
+            .as_ref()
+            .and_then(|container| container.pid);
+        let ports = pid.into_iter().flat_map(overlay_net::loopback_ports);
+        Ok(Response::new(InspectReply {
+            status_json: api::convert::to_json(&status),
+            loopback_ports: ports.map(u32::from).collect(),
+        }))
+    }
+
     pub(super) async fn taken_ports(
         &self,
         request: Request<CheckPortsRequest>,

@@ -141,8 +141,12 @@ pub struct TaskRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectReply {
+    /// cluster::TaskStatus
     #[prost(bytes = "vec", tag = "1")]
     pub status_json: ::prost::alloc::vec::Vec<u8>,
+    /// the TCP ports on which the container listens only for itself
+    #[prost(uint32, repeated, tag = "2")]
+    pub loopback_ports: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {

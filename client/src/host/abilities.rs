@@ -1,6 +1,6 @@
 //! Refuses what the engine of an ordinary user cannot do, and names the remedy.
 
-use compose_spec::Project;
+use compose_spec::{MountKind, Project, Service};
 use host_ops::abilities::Abilities;
 
 use super::Findings;
@@ -40,6 +40,7 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
             findings.refuse(&found, &problem, remedy);
         }
     }
+    shared_volumes(project, own.0, &mut findings);
     let mut with_other_image = project.services.iter().filter(|(_, service)| {
         service.provider.is_none() && service.image.as_deref() != Some("orc/demo")
     });
@@ -51,6 +52,42 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
         findings.warning(name, &[], message.to_owned(), ids.remedy(1));
     }
     findings
+}
+
+/// Warns about two services with one `user` whose files in a volume get different owners. The user's own id keeps its
+/// meaning on the host only in a service that mounts the user's files.
+fn shared_volumes(project: &Project, own: u32, findings: &mut Findings) {
+    let of_kind = |service: &Service, kind: MountKind| {
+        let mounts = service.volumes.iter().filter(|mount| mount.kind == kind);
+        Vec::from_iter(mounts.filter_map(|mount| mount.source.clone()))
+    };
+    let user = |service: &Service| {
+        let name = service.user.as_deref()?.split(':').next()?;
+        let may_be_own = name != "root" && name.parse().ok().is_none_or(|id: u32| id == own);
+        may_be_own.then(|| name.to_owned())
+    };
+    let (with, without): (Vec<_>, Vec<_>) = (project.services.iter())
+        .filter(|(_, service)| user(service).is_some())
+        .partition(|(_, service)| !of_kind(service, MountKind::Bind).is_empty());
+    for (name, service) in without {
+        let volumes = of_kind(service, MountKind::Volume);
+        let mut others = with
+            .iter()
+            .filter(|(_, other)| user(other) == user(service));
+        let shared = others.find_map(|(other, value)| {
+            let mut theirs = of_kind(value, MountKind::Volume).into_iter();
+            Some((other, theirs.find(|volume| volumes.contains(volume))?))
+        });
+        if let Some((other, volume)) = shared {
+            let message = format!(
+                "with your own id {own}, `{name}` cannot change the files that `{other}` writes to volume `{volume}`"
+            );
+            let hint = format!(
+                "without root, only a service that mounts a file of yours writes as you; mount one in `{name}`, too"
+            );
+            findings.warning(name, &["user"], message, hint);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +143,34 @@ mod tests {
             super::super::tests::expect_findings(attributes, "", |loaded| {
                 check(loaded, &Abilities::default())
             });
+        }
+    }
+
+    #[test]
+    fn a_volume_that_gets_two_owners_for_one_user_is_named() {
+        for (user, mount, expect) in [
+            ("app", "v:/v", true),
+            ("1000:1000", "v:/v", true),
+            ("999", "v:/v", false),
+            ("app", "v:/v, /a:/a", false),
+            ("app", "w:/v", false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let text = format!(
+                "volumes: {{v: , w: }}
+services:
+  web: {{image: a, user: '{user}', volumes: ['.:/src', 'v:/v']}}
+  job: {{image: a, user: '{user}', volumes: [{mount}]}}"
+            );
+            std::fs::write(directory.path().join("compose.yaml"), text).unwrap();
+            let request = compose_spec::LoadRequest {
+                working_dir: directory.path().to_owned(),
+                ..Default::default()
+            };
+            let loaded = compose_spec::load(&request, &crate::files::DiskFiles::default());
+            let mut findings = Findings::default();
+            shared_volumes(&loaded.project.unwrap(), 1000, &mut findings);
+            assert_eq!(findings.list.len(), usize::from(expect), "{user} {mount}");
         }
     }
 }

@@ -83,6 +83,10 @@ fn devices(name: &str, service: &Service, findings: &mut Findings) {
     let requests = [
         (&["gpus"][..], !service.gpus.is_empty()),
         (
+            &["runtime"][..],
+            service.runtime.as_deref() == Some("nvidia"),
+        ),
+        (
             &["deploy", "resources", "reservations", "devices"][..],
             reserved.is_some_and(|reserved| !reserved.devices.is_empty()),
         ),
@@ -92,13 +96,11 @@ fn devices(name: &str, service: &Service, findings: &mut Findings) {
             .iter()
             .any(|directory| has_files(Path::new(directory)))
     };
-    for (path, _) in requests
-        .into_iter()
-        .filter(|(_, is_set)| *is_set && !is_described())
-    {
+    let mut requests = requests.into_iter();
+    if let Some((path, _)) = requests.find(|(_, is_set)| *is_set && !is_described()) {
         let message =
             format!("service `{name}` needs devices, but this host describes none in `/etc/cdi`");
-        let hint = "for NVIDIA's GPUs run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`";
+        let hint = "run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`, or for AMD `amd-ctk cdi generate`";
         findings.error(name, path, message, hint);
     }
 }
@@ -176,7 +178,7 @@ fn programs(name: &str, service: &Service, findings: &mut Findings) {
     if let Some(runtime) = service
         .runtime
         .as_deref()
-        .filter(|runtime| *runtime != "orc")
+        .filter(|runtime| !["orc", "nvidia"].contains(runtime))
         && !is_installed(runtime)
     {
         let message = format!("service `{name}`: this host has no runtime `{runtime}`");

@@ -20,7 +20,7 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Stage {
-    /// `requested`, `scaled`, `balanced`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `paused`, `stopping` or
+    /// `requested`, `scaled`, `balanced`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `ports`, `paused`, `stopping` or
     /// `next`.
     pub stage: &'static str,
     pub state: StageState,
@@ -61,13 +61,14 @@ impl Explanation {
             ("docker", _) => "needs more access to Docker's API",
             ("placed", _) => "is waiting for a node",
             ("dependencies", _) => "is waiting for its dependencies",
-            ("image", StageState::Failed) => "has no image",
+            ("image", StageState::Failed) => "cannot be prepared",
             ("image", _) => "is being prepared",
             ("started", StageState::Failed) => "cannot start",
             ("started", _) => "has not started yet",
             ("exited", _) => "has exited",
             ("health", StageState::Failed) => "is unhealthy",
             ("health", _) => "is not healthy yet",
+            ("ports", _) => "cannot be reached",
             ("paused", _) => "is paused",
             ("stopping", _) => "is stopping",
             _ => "is not running",

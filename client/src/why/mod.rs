@@ -2,6 +2,7 @@
 //! Pure: from the state of a stack, the running image pulls and the time.
 
 mod explanation;
+mod listeners;
 
 use std::collections::BTreeSet;
 
@@ -10,6 +11,7 @@ use cluster::{ContainerState, ContainerStatus, Exit, Health, Phase, RunState, Ta
 use compose_spec::Condition;
 
 pub use explanation::{Explanation, Stage, StageState};
+pub use listeners::Unreachable;
 
 use self::StageState::{Failed, Waiting};
 use crate::docker::access;

@@ -114,6 +114,9 @@ impl Step<'_> {
         let former = self.former_node(&candidate, is_replaceable)?;
         let replaced = former.filter(|former| *former != candidate.node);
         replaced.map_or(Ok(()), |node| self.check_lease_ended(node))?;
+        if replaced.is_some() && token.role == Role::Worker && self.state.has_boundaries() {
+            self.check_name_attracts_nothing(&candidate.name)?;
+        }
         let overlay = self.overlay_address(former)?;
         check_import(self.state, (candidate.node, token.role), &candidate.import)?;
         // A refused request must not use up the token, so everything was checked before.
@@ -176,6 +179,25 @@ impl Step<'_> {
             ));
         }
         Ok(Some(other.id))
+    }
+
+    /// Refuses to hand over the name of a node that is down, if a service and its secrets would follow.
+    fn check_name_attracts_nothing(&self, name: &str) -> Result<(), Refusal> {
+        let names_it = |own: &crate::Constraint| {
+            own.equal && own.key == "node.hostname" && own.value.eq_ignore_ascii_case(name)
+        };
+        let mut services = self.state.services();
+        let bound = services.find(|(_, service)| {
+            (service.spec.constraints()).is_ok_and(|all| all.iter().any(names_it))
+        });
+        bound.map_or(Ok(()), |(key, _)| {
+            Err(conflict_with_hint(
+                format!("node {name} is down, and service `{key}` would follow its name"),
+                &format!(
+                    "if this machine replaces it, run `orc node rm {name}` on a manager first"
+                ),
+            ))
+        })
     }
 
     fn dissolve(&mut self) -> Result<(), Refusal> {

@@ -57,7 +57,7 @@ classify! { |at|
         pids_limit => [controller("pids", is_positive(*pids_limit))] [] [more_processes(*pids_limit)];
         pre_start => [] [whole(!pre_start.is_empty())] [];
         privileged => [] [] [whole(*privileged)];
-        runtime => [values("another runtime", runtime.is_some() && !is(runtime, "orc"))] [] [whole(runtime.is_some())];
+        runtime => [values("another runtime", runtime.is_some() && !is(runtime, "orc") && !is(runtime, "nvidia"))] [] [whole(runtime.is_some())];
         security_opt =>
             []
             [values("`writable-cgroups`", security_opt.iter().any(|option| option.starts_with("writable-cgroups")))]

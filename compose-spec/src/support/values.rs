@@ -118,8 +118,8 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
     ),
     (
         "services.*.runtime",
-        &["orc", "crun", "runc", "youki"],
-        Refused("unknown runtime; use `orc`, `crun`, `runc` or `youki`"),
+        &["orc", "crun", "runc", "youki", "nvidia"],
+        Refused("unknown runtime; use `orc`, `crun`, `runc`, `youki` or `nvidia`"),
     ),
     (
         "services.*.restart",
@@ -129,7 +129,9 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
     (
         "services.*.userns_mode",
         &["auto", "host"],
-        Refused("unknown mode; use `auto`, `auto:optional` or `host`"),
+        Refused(
+            "unknown mode; use `auto`, `auto:optional` or `host`, or in place of `keep-id`, your own id as `user`",
+        ),
     ),
     ("services.*.uts", &["host"], Refused("unknown mode")),
     (

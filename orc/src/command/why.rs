@@ -17,7 +17,7 @@ use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
 use client::pulls::Pulls;
-use client::why::{Explanation, explain};
+use client::why::{Explanation, Unreachable, explain};
 
 /// Flags of `orc why`.
 #[derive(Debug, clap::Args)]
@@ -48,7 +48,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
     let (outlook, problems) = risks(&mut client).await;
-    let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook))?;
+    let ports = Unreachable::find(&client, &view).await;
+    let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook, &ports))?;
     advise_sync(&client, &stack.name, &mut found).await;
     let failed: BTreeSet<TaskId> = found
         .iter()
@@ -94,7 +95,7 @@ fn replicas(
     args: &Args,
     stack: &client::project::Stack,
     view: &StackView,
-    (pulls, load, outlook): (&Pulls, &LoadView, &Outlook),
+    (pulls, load, outlook, ports): (&Pulls, &LoadView, &Outlook, &Unreachable),
 ) -> Outcome<Vec<Explanation>> {
     let mut names = BTreeSet::new();
     let mut found = Vec::new();
@@ -107,6 +108,7 @@ fn replicas(
             .collect();
         for mut replica in explain(view, name, pulls, Timestamp(now_ms())) {
             replica.add_load(view, load);
+            ports.explain(&mut replica);
             // The explanations include those of the service's dependencies.
             let service = replica
                 .name

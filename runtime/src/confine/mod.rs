@@ -316,10 +316,15 @@ fn c_strings(strings: impl Iterator<Item = String>) -> Option<Vec<CString>> {
 fn exec_failure(program: &str, error: io::Error, caps: Caps) -> Failure {
     match error.raw_os_error() {
         // The file was found before, so its interpreter must be missing.
-        Some(libc::ENOENT) => Failure::command(
-            127,
-            format!("`{program}` needs an interpreter or loader that is not in the image"),
-        ),
+        Some(libc::ENOENT) => {
+            let reason = match crate::interpreter::of(program).first() {
+                Some(name) if !Path::new(name).exists() => {
+                    crate::interpreter::missing(program, name)
+                }
+                _ => format!("`{program}` needs an interpreter or loader that is not in the image"),
+            };
+            Failure::command(127, reason)
+        }
         Some(libc::ENOEXEC) => Failure::command(
             126,
             format!(

@@ -1,19 +1,14 @@
 //! Devices with names such as `nvidia.com/gpu=all`. The files of the Container Device Interface (CDI) say how to
-//! change a container that uses one. The field names are those of SPEC.md in cncf-tags/container-device-interface.
+//! change a container that uses one.
 
-use std::fs;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::catalog::{Catalog, DeviceNode, Edits};
 use crate::bundle::Failure;
 use crate::device::{Access, Devices, Kind, Node, Rule};
-use crate::limits;
 
-/// The directories of CDI files. Files in the later one take precedence.
-const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The hook types of the OCI runtime specification that a CDI file can use.
 const HOOKS: [&str; 6] = [
     "prestart",
@@ -24,78 +19,6 @@ const HOOKS: [&str; 6] = [
     "poststop",
 ];
 
-/// A CDI file.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Spec {
-    cdi_version: String,
-    /// `vendor.com/class`.
-    kind: String,
-    #[serde(default)]
-    devices: Vec<Named>,
-    /// Applies to every container that uses one of the devices.
-    #[serde(default)]
-    container_edits: Edits,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Named {
-    name: String,
-    #[serde(default)]
-    container_edits: Edits,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Edits {
-    env: Vec<String>,
-    device_nodes: Vec<DeviceNode>,
-    mounts: Vec<Mount>,
-    hooks: Vec<Hook>,
-    additional_gids: Vec<u32>,
-    intel_rdt: Option<Value>,
-    net_devices: Vec<Value>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct DeviceNode {
-    path: String,
-    host_path: Option<String>,
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    major: Option<u32>,
-    minor: Option<u32>,
-    file_mode: Option<u32>,
-    permissions: Option<String>,
-    uid: Option<u32>,
-    gid: Option<u32>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Mount {
-    host_path: String,
-    container_path: String,
-    #[serde(default)]
-    options: Vec<String>,
-    #[serde(default, rename = "type")]
-    kind: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Hook {
-    hook_name: String,
-    path: String,
-    #[serde(default)]
-    args: Vec<String>,
-    #[serde(default)]
-    env: Vec<String>,
-    timeout: Option<u32>,
-}
-
 /// Adds everything that the named devices need to `all`.
 ///
 /// # Errors
@@ -104,102 +27,25 @@ pub(crate) fn add(names: &[String], all: &mut Devices) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
-    let (specs, bad) = read_all(&DIRECTORIES.map(Path::new));
+    let catalog = Catalog::of_host();
     let mut used: Vec<&Path> = Vec::new();
     for name in names {
-        let (path, spec, device) = find(&specs, name).ok_or_else(|| unknown(name, &specs, &bad))?;
-        let failed = |problem: String| {
-            Failure::new(format!("device `{name}` of {}: {problem}", path.display()))
-        };
-        if !used.contains(&path) {
-            used.push(path);
-            apply(&spec.container_edits, all).map_err(failed)?;
+        let found = catalog.find(name);
+        if found.is_empty() {
+            return Err(catalog.unknown(name));
         }
-        apply(&device.container_edits, all).map_err(failed)?;
+        for (path, spec, device) in found {
+            let failed = |problem: String| {
+                Failure::new(format!("device `{name}` of {}: {problem}", path.display()))
+            };
+            if !used.contains(&path) {
+                used.push(path);
+                apply(&spec.container_edits, all).map_err(failed)?;
+            }
+            apply(&device.container_edits, all).map_err(failed)?;
+        }
     }
     Ok(())
-}
-
-type Specs = Vec<(PathBuf, Spec)>;
-
-/// Reads all CDI files. Returns them in order of precedence, and an error message for each unreadable one.
-fn read_all(directories: &[&Path]) -> (Specs, Vec<String>) {
-    let (mut specs, mut bad) = (Vec::new(), Vec::new());
-    for directory in directories.iter().rev() {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-        paths.sort();
-        for path in paths.into_iter().take(limits::CDI_FILES) {
-            match read(&path) {
-                Ok(Some(spec)) => specs.push((path, spec)),
-                Ok(None) => {}
-                Err(problem) => bad.push(format!("{}: {problem}", path.display())),
-            }
-        }
-    }
-    (specs, bad)
-}
-
-/// Reads a CDI file. Returns `None` if the extension is not that of a CDI file.
-fn read(path: &Path) -> Result<Option<Spec>, String> {
-    let extension = path
-        .extension()
-        .and_then(|extension| extension.to_str())
-        .unwrap_or_default();
-    if !matches!(extension, "json" | "yaml" | "yml") {
-        return Ok(None);
-    }
-    let mut text = String::new();
-    let file = fs::File::open(path).map_err(|error| error.to_string())?;
-    file.take(limits::CDI_BYTES)
-        .read_to_string(&mut text)
-        .map_err(|error| error.to_string())?;
-    if text.len() as u64 == limits::CDI_BYTES {
-        return Err(format!(
-            "the file is larger than {} bytes",
-            limits::CDI_BYTES
-        ));
-    }
-    let spec: Spec = match extension {
-        "json" => serde_json::from_str(&text).map_err(|error| error.to_string()),
-        _ => serde_yaml::from_str(&text).map_err(|error| error.to_string()),
-    }?;
-    match spec.cdi_version.trim_start_matches('v').split('.').next() {
-        Some("0" | "1") => Ok(Some(spec)),
-        _ => Err(format!("unsupported CDI version {}", spec.cdi_version)),
-    }
-}
-
-fn find<'s>(specs: &'s Specs, name: &str) -> Option<(&'s Path, &'s Spec, &'s Named)> {
-    let (kind, name) = name.split_once('=')?;
-    let named = |spec: &'s Spec| spec.devices.iter().find(|device| device.name == name);
-    let mut of_kind = specs.iter().filter(|(_, spec)| spec.kind == kind);
-    of_kind.find_map(|(path, spec)| Some((path.as_path(), spec, named(spec)?)))
-}
-
-fn unknown(name: &str, specs: &Specs, bad: &[String]) -> Failure {
-    let known = specs.iter().flat_map(|(_, spec)| {
-        spec.devices
-            .iter()
-            .map(|device| format!("`{}={}`", spec.kind, device.name))
-    });
-    let mut known: Vec<String> = known.collect();
-    known.sort();
-    known.dedup();
-    let known = if known.is_empty() {
-        "none".to_owned()
-    } else {
-        known.join(", ")
-    };
-    let bad = if bad.is_empty() {
-        String::new()
-    } else {
-        format!("; unreadable files: {}", bad.join(", "))
-    };
-    let directories = DIRECTORIES.join(" and ");
-    Failure::new(format!(
-        "no file in {directories} describes device `{name}`; known devices: {known}{bad}"
-    ))
 }
 
 fn apply(edits: &Edits, all: &mut Devices) -> Result<(), String> {
@@ -312,37 +158,6 @@ fn node(requested: &DeviceNode) -> Result<(Node, Rule), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn json_and_yaml_files_are_read_and_bad_ones_are_reported() {
-        let (low, high) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let write = |directory: &Path, name: &str, text: &str| {
-            fs::write(directory.join(name), text).unwrap()
-        };
-        let json = r#"{"cdiVersion": "0.5.0", "kind": "a.com/x", "devices": [
-            {"name": "one", "containerEdits": {"env": ["A=low"]}}, {"name": "two"}]}"#;
-        write(low.path(), "a.json", json);
-        write(low.path(), "bad.json", "{");
-        write(low.path(), "new.yaml", "cdiVersion: 7.0.0\nkind: a.com/y\n");
-        write(low.path(), "notes.txt", "not read");
-        write(
-            high.path(),
-            "a.yaml",
-            "cdiVersion: 0.6.0\nkind: a.com/x\ndevices:\n- name: one\n  containerEdits:\n    env: [A=high]\n",
-        );
-        let (specs, bad) = read_all(&[low.path(), high.path()]);
-        assert_eq!((specs.len(), bad.len()), (2, 2), "{bad:?}");
-        let env =
-            |name: &str| find(&specs, name).map(|(.., device)| device.container_edits.env.clone());
-        assert_eq!(env("a.com/x=one"), Some(vec!["A=high".to_owned()]));
-        assert_eq!(env("a.com/x=two"), Some(Vec::new()));
-        assert_eq!(env("a.com/x=three"), None);
-        let given = unknown("a.com/x=three", &specs, &bad).reason;
-        assert!(
-            given.contains("`a.com/x=one`, `a.com/x=two`; unreadable files:"),
-            "{given}"
-        );
-    }
 
     #[test]
     fn nodes_take_missing_values_from_the_hosts_device() {

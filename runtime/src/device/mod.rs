@@ -1,7 +1,9 @@
 //! Devices of the host in containers: their nodes, and the rules for using them.
 
 pub(crate) mod block;
+pub(crate) mod catalog;
 mod cdi;
+pub(crate) mod gpus;
 
 use std::collections::BTreeMap;
 use std::fs;

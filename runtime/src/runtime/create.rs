@@ -1,6 +1,5 @@
 //! Creates and removes the files of a container. All functions block.
 
-use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -10,12 +9,15 @@ use host_ops::abilities::Abilities;
 use serde::{Deserialize, Serialize};
 
 use super::Inner;
+use super::host_files::{self, content};
 use super::watch::{Entry, clean_up};
 use super::{memory, oci_runtime, validate};
 use crate::config::{ContainerConfig, InjectedFile, MountSource};
 use crate::confine::own_ids;
 use crate::container_dirs::{self, ContainerDirs};
+use crate::device::{catalog::Catalog, gpus};
 use crate::error::{Error, Result};
+use crate::limits;
 use crate::status::FoundState;
 use crate::user::Database;
 use images::Image;
@@ -29,6 +31,9 @@ pub(super) struct Stored {
     /// The images of image mounts, by mount index.
     #[serde(default)]
     pub(super) images: Vec<(usize, OverlayMount)>,
+    /// The CDI names of its GPUs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) gpus: Vec<String>,
 }
 
 /// Returns the stored container. Returns `None` if it does not exist, or if its creation was interrupted.
@@ -63,7 +68,13 @@ pub(super) fn create(inner: &Inner, entry: &Entry, config: ContainerConfig) -> R
         };
     }
     super::abilities::check_limits(&config.resources, &inner.config.abilities)?;
-    let created = create_files(inner, &directories, &config);
+    // Replicas are created at the same time, and each must see the choices of the others.
+    let turn = gpus::are_wanted(&config).then(|| inner.choosing_gpus.lock());
+    let gpus = match turn.is_some() {
+        true => gpus::choose(&config, &Catalog::of_host(), &gpus_in_use(inner, &config)),
+        false => Vec::new(),
+    };
+    let created = create_files(inner, &directories, &config, gpus);
     if created.is_err() && previous.is_none() {
         // Removes what was created before the failure. The caller needs the first error, not one of `remove`.
         let _ = remove(inner, &config.id);
@@ -71,10 +82,25 @@ pub(super) fn create(inner: &Inner, entry: &Entry, config: ContainerConfig) -> R
     created
 }
 
+/// Returns the devices of other containers. One with the same name is about to be replaced.
+fn gpus_in_use(inner: &Inner, config: &ContainerConfig) -> Vec<gpus::Use> {
+    let group = |config: &ContainerConfig| config.gpus.first().map(|own| own.group.clone());
+    let entries = Vec::from_iter(inner.containers().values().cloned());
+    let used = entries.iter().filter_map(|entry| {
+        let other = stored(&inner.directories(&entry.id)).ok()??;
+        let is_replica = group(&other.config) == group(config);
+        let has_ended = matches!(*entry.state.borrow(), FoundState::Exited(_));
+        let counts = other.config.name != config.name && (is_replica || !has_ended);
+        counts.then(|| ([other.gpus, other.config.device_names].concat(), is_replica))
+    });
+    used.collect()
+}
+
 fn create_files(
     inner: &Inner,
     directories: &ContainerDirs,
     config: &ContainerConfig,
+    gpus: Vec<String>,
 ) -> Result<()> {
     let failed = |source| Error::Image {
         id: config.id.clone(),
@@ -126,6 +152,7 @@ fn create_files(
             config: config.clone(),
             root,
             images,
+            gpus,
         },
         false,
     )
@@ -210,8 +237,23 @@ fn write_files(
                 fs::set_permissions(&path, fs::Permissions::from_mode(file.mode & 0o7777))
             })
             .map_err(Error::file("cannot write", &path))?;
+        host_files::remember(&path, file)?;
     }
     Ok(())
+}
+
+/// Returns the read-only injected files that are short texts, by their targets.
+pub(super) fn texts(
+    directories: &ContainerDirs,
+    config: &ContainerConfig,
+) -> Vec<(String, String)> {
+    let read = |(index, file): (usize, &InjectedFile)| {
+        let path = directories.injected(index, file);
+        let is_short = !file.writable && path.metadata().ok()?.len() <= limits::TEXT_BYTES;
+        let text = is_short.then(|| fs::read_to_string(path).ok())??;
+        Some((file.target.clone(), text))
+    };
+    config.files.iter().enumerate().filter_map(read).collect()
 }
 
 /// Returns the user and group that the container runs as. Returns root if the image lacks them; the start will report
@@ -235,31 +277,6 @@ fn owner(
     Ok(user
         .and_then(|user| own_ids::owner(config, &user, abilities).ok())
         .unwrap_or_default())
-}
-
-/// Returns the complete content of an injected file, including the host file that it begins with.
-fn content(file: &InjectedFile) -> Result<Cow<'_, [u8]>> {
-    let Some(path) = &file.begins_with else {
-        return Ok(Cow::Borrowed(&file.content));
-    };
-    let mut all = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        read => read.map_err(Error::file("cannot read", path))?,
-    };
-    if !file.host_lines.is_empty() {
-        let is_wanted = |line: &&[u8]| {
-            file.host_lines
-                .iter()
-                .any(|word| line.starts_with(word.as_bytes()))
-        };
-        let lines = all.split_inclusive(|byte| *byte == b'\n');
-        all = lines.filter(is_wanted).flatten().copied().collect();
-    }
-    if all.last().is_some_and(|last| *last != b'\n') {
-        all.push(b'\n');
-    }
-    all.extend(&file.content);
-    Ok(Cow::Owned(all))
 }
 
 /// Writes a file that only root can read, until its owner and permissions are set.

@@ -30,7 +30,10 @@ impl Runtime {
             runtime: Some(name.to_owned()),
             ..ContainerConfig::default()
         };
-        oci_runtime::program(&config, None).is_ok()
+        match name {
+            crate::device::gpus::NVIDIA => self.has_device("nvidia.com/gpu=all"),
+            _ => oci_runtime::program(&config, None).is_ok(),
+        }
     }
 
     /// Returns whether the host has a cgroup that this engine did not create.

@@ -34,6 +34,7 @@ pub(super) struct Inner {
     pub(super) held: super::held::Held,
     /// Whether this engine has loaded the default AppArmor profile.
     pub(super) has_profile: Mutex<bool>,
+    pub(super) choosing_gpus: Mutex<()>,
     /// Read-locked while a container starts, write-locked while parent cgroups are removed.
     pub(super) starting: RwLock<()>,
 }
@@ -71,6 +72,7 @@ impl Inner {
             containers: Mutex::default(),
             volume_mounts: VolumeMounts::default(),
             held: Mutex::default(),
+            choosing_gpus: Mutex::default(),
             has_profile: Mutex::default(),
             starting: RwLock::default(),
             config,

@@ -71,6 +71,7 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
     let directories = inner.directories(id);
     let bundle = resolve_bundle(inner, id)?;
     super::ready::check_vanished(&directories, &bundle.config)?;
+    super::host_files::renew(&directories, &bundle.config)?;
     inner.volume_mounts.acquire(&bundle.config)?;
     // A killed shim may have left a cgroup, and a container must not start in an old one.
     clean_up(&directories, &inner.cgroup(id)?)?;
@@ -125,6 +126,7 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
     let logs = inner
         .directories(stored.config.log.append_to.as_deref().unwrap_or(id))
         .logs();
+    stored.config.device_names.extend(stored.gpus);
     let joined = join::resolve(inner, &mut stored.config)?;
     stored.config.apparmor = apparmor::profile(inner, &stored.config);
     if stored.config.hostname.is_empty() {

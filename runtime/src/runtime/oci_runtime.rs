@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::config::ContainerConfig;
+use crate::device::gpus::NVIDIA;
 
 /// The built-in runtime.
 const BUILT_IN: &str = "orc";
@@ -26,7 +27,7 @@ pub(super) fn program(
     config: &ContainerConfig,
     default: Option<&Path>,
 ) -> Result<Option<PathBuf>, String> {
-    let Some(name) = config.runtime.as_deref() else {
+    let Some(name) = config.runtime.as_deref().filter(|name| *name != NVIDIA) else {
         return Ok(default.map(Path::to_owned));
     };
     if name == BUILT_IN {

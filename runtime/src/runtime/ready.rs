@@ -20,7 +20,8 @@ pub(super) fn check(inner: &Inner, id: &str, has_final_mounts: bool) -> Result<(
     let directories = inner.directories(id);
     let stored =
         create::stored(&directories)?.ok_or_else(|| Error::NotFound { id: id.to_owned() })?;
-    let config = stored.config;
+    let mut config = stored.config;
+    config.device_names.extend(stored.gpus);
     check_host_paths(&config).map_err(|reason| Error::Host { reason })?;
     let unfit = |failure: Failure| Error::Host {
         reason: failure.reason,

@@ -40,7 +40,8 @@ fn plant(server: &Machine) {
     server.run("secret create stored key").ok();
     server.run("up -d --build").exits(1);
     let git = GitServer::local(server);
-    let job = "name: job\nservices: {job: {image: orc/demo, command: demo cat /proc/self/environ /missing, environment: [A, B]}}";
+    let job = "name: job
+services: {job: {image: orc/demo, command: demo cat /proc/self/environ /missing, environment: [A, B]}}";
     git.push(job, "Fail");
     server.file("b.env", "B=canary-source-file");
     let add = format!(
@@ -144,4 +145,35 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
             "200 OK",
         );
     }
+}
+
+#[test]
+fn secret_files_stay_hidden_in_a_failed_rollout_and_after_a_restart_of_the_engine() {
+    let machine = Machine::new("secret-files");
+    let stack = |command: &str| {
+        format!(
+            "services:
+  app:
+    image: orc/demo
+    command: {command}
+    secrets: [key]
+    healthcheck: {{test: [CMD, demo, cat, /run/secrets/key, /missing, /second], interval: 100ms, retries: 1}}
+secrets: {{key: {{file: key}}}}"
+        )
+    };
+    machine.file("key", "canary-secret\n");
+    machine.compose(&stack("demo sleep")).run("up -d").ok();
+    machine.run("engine restart").ok();
+    machine.run("exec -T app demo write /missing later").ok();
+    eventually("the new engine has run a check", || {
+        machine.run("why").stdout.contains("later")
+    });
+    machine.run("why").never_says(MARKER);
+
+    machine.compose(&stack("demo sleep").replace("/missing, /second", "/run/secrets/key"));
+    machine.run("up -d --wait").ok();
+    machine.compose(&stack("demo cat /missing /run/secrets/key"));
+    machine.run("up -d --wait --rollback").exits(1);
+    machine.run("history").says("app").never_says(MARKER);
+    machine.leaves_nothing();
 }

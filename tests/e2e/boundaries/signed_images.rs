@@ -93,6 +93,8 @@ fn only_signed_images_run_under_a_trusted_name() {
     machine.compose(&stack("foreign"));
     is_refused("up -d", unsigned);
     is_refused("run --rm -T web", unsigned);
+    let direct = machine.docker(&format!("docker run --rm {SHOP}/web:foreign /version"));
+    assert_ne!(direct.says(unsigned).code, 0);
     // A moved tag has lost its signature, and an archive cannot borrow that of the registry's image.
     push(&machine, "new", "moved");
     machine.compose(&stack("new"));
@@ -158,6 +160,7 @@ fn a_checked_image_survives_the_loss_of_the_leader_and_the_registry() {
         .run("up -d --wait")
         .exits(1)
         .says("needs a signature");
+    assert_eq!(first.run("ls -a -q").ok(), "");
     first
         .compose(&on("signed", "!=n0"))
         .run("up -d --wait")

@@ -26,6 +26,11 @@ fn the_stacks_of_a_worker_stay_on_it_until_a_manager_applies_them() {
 services:
   web: {image: orc/demo, command: demo serve, ports: ['8080:80'], deploy: {mode: global}}
   spy: {image: orc/demo, command: demo sleep 777, volumes: ['/run/orc/docker.sock:/api.sock']}";
+    let with_data = "name: left
+services: {db: {image: orc/demo, command: demo sleep, volumes: ['data:/data']}}
+volumes: {data: }";
+    n2.compose(with_data).run("up -d").ok();
+    n2.run("down").ok();
     n2.compose(own).run("up -d").ok();
     cluster
         .join(2, &[])
@@ -43,6 +48,11 @@ services:
     assert!(n1.get("10.0.0.11:8080", "/").is_err());
     n1.run("ls").says("only on its worker");
     n1.run("-p own why spy").says("it came with that worker");
+
+    n1.compose(with_data)
+        .run("plan")
+        .says("node n2 already has data in volume `left_data`");
+    n1.run("volume rm left_data").ok();
 
     n1.compose(own).run("up -d --wait").ok();
     assert_eq!(nodes(n1, "own"), ["n1", "n2", "n2"]);

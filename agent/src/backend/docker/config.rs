@@ -95,7 +95,7 @@ pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
         "MaskedPaths": unmasked, "ReadonlyPaths": unmasked, "ReadonlyRootfs": config.read_only, "Init": config.init, "Sysctls": config.sysctls,
         "CgroupParent": config.cgroup_parent, "DeviceCgroupRules": config.device_rules,
         "Devices": Vec::from_iter(config.devices.iter().map(|device| json!({"PathOnHost": device.source, "PathInContainer": device.target, "CgroupPermissions": device.access}))),
-        "DeviceRequests": (!config.device_names.is_empty()).then(|| json!([{"Driver": "cdi", "DeviceIDs": config.device_names}])),
+        "DeviceRequests": device_requests(config),
         "Ulimits": Vec::from_iter(config.ulimits.iter().map(|own| json!({"Name": own.name, "Soft": limit(own.soft), "Hard": limit(own.hard)}))),
         "LogConfig": config.log.driver.as_ref().map(|driver| json!({"Type": driver.name, "Config": driver.options})),
     });
@@ -108,6 +108,19 @@ pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
         "Tty": config.tty, "OpenStdin": config.stdin_open, "StdinOnce": config.stdin_open, "StopSignal": config.stop_signal,
         "Labels": config.labels, "Healthcheck": {"Test": ["NONE"]}, "HostConfig": host,
     })
+}
+
+/// Passes requests for GPUs on as they are, because Docker may have them without CDI.
+fn device_requests(config: &ContainerConfig) -> Vec<Value> {
+    let gpus = config.gpus.iter().map(|own| {
+        let all = if own.ids.is_empty() { -1 } else { 0 };
+        let mut capabilities = own.capabilities.clone();
+        capabilities.extend(own.capabilities.is_empty().then(|| "gpu".to_owned()));
+        json!({"Driver": own.vendor, "DeviceIDs": own.ids, "Count": own.count.map_or(all, i64::from), "Capabilities": [capabilities]})
+    });
+    let names = &config.device_names;
+    let named = (!names.is_empty()).then(|| json!({"Driver": "cdi", "DeviceIDs": names}));
+    gpus.chain(named).collect()
 }
 
 fn resources(config: &ContainerConfig) -> Value {

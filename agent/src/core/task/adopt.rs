@@ -16,6 +16,7 @@ impl LocalTask {
         if !matches!(found.state, FoundState::Created) {
             self.preparation.files = Files::Current;
         }
+        self.preparation.found_texts = found.texts;
         let generation = origin.as_ref().map_or(0, |origin| origin.generation);
         self.starts.is_saved = record.is_some();
         self.starts.record = record.unwrap_or(Record {
@@ -74,6 +75,15 @@ impl LocalTask {
         };
         if goal(&self.task) != goal(&task) {
             self.lane.retry = None;
+        }
+        if let Some(spec) = task.as_ref().map(|task| &task.spec) {
+            let is_secret = |target: &str| {
+                let mut files = spec.files.iter();
+                files.any(|file| file.target == target && spec.is_secret(&file.digest))
+            };
+            let found = std::mem::take(&mut self.preparation.found_texts).into_iter();
+            let secrets = found.filter_map(|(target, text)| is_secret(&target).then_some(text));
+            self.preparation.secrets.extend(secrets);
         }
         if let (None, Some(status)) = (&self.task, task.as_ref().map(|task| &task.status)) {
             // Phases only rise, even if the agent restarts.

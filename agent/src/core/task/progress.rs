@@ -22,6 +22,8 @@ pub(crate) struct Preparation {
     pub(crate) blobs: BTreeMap<String, Vec<u8>>,
     /// The short secrets among them. They stay after the start, to be masked in the output of checks and hooks.
     pub(crate) secrets: Vec<String>,
+    /// The files of an adopted container, until its spec says which are secrets.
+    pub(crate) found_texts: Vec<(String, String)>,
     /// The paths of anonymous volumes and copies of bundles, by name.
     pub(crate) own_volumes: Volumes,
     /// The task's own volumes that were removed already.

@@ -20,6 +20,7 @@ pub(super) fn found(compose: Value, state: FoundState) -> (Bench, Inventory) {
     };
     let inventory = Inventory {
         containers: vec![Found {
+            texts: Vec::new(),
             config: *config,
             state,
             paused: false,
@@ -294,6 +295,7 @@ fn a_container_of_another_format_can_still_be_removed() {
         ..ContainerConfig::default()
     };
     let containers = vec![Found {
+        texts: Vec::new(),
         config,
         state: running(),
         paused: false,
@@ -336,6 +338,7 @@ fn dead(db: Value, web: Value) -> Bench {
             panic!("it is created");
         };
         Found {
+            texts: Vec::new(),
             config: *config,
             state: exited(137),
             paused: false,

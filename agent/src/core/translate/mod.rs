@@ -231,6 +231,7 @@ pub(super) fn container(
     labels.insert(ORIGIN_LABEL.to_owned(), origin.to_label());
     let security = Security::of(&compose.security_opt)?;
     check_resolvers(&compose.dns)?;
+    let (device_names, gpus) = devices::by_name(task)?;
     Ok(ContainerConfig {
         id: task.id.to_string(),
         name: task.container_name(),
@@ -266,7 +267,8 @@ pub(super) fn container(
             stop_signal: origin.stop_signal,
             grace_ms: origin.grace_ms,
         }),
-        device_names: cluster::device_names(compose)?,
+        device_names,
+        gpus,
         device_rules: compose.device_cgroup_rules.clone(),
         annotations: compose.annotations.clone(),
         cap_add: compose.cap_add.clone(),

@@ -109,8 +109,9 @@ impl Up {
         let before = watch.view().cloned();
         cautions::warn(before.as_ref(), &request.put, output);
         if client.site.is_node() {
-            several_nodes::mention_files(&mut client, before.as_ref(), &request.put, output)
-                .await?;
+            let (before, put) = (before.as_ref(), &request.put);
+            several_nodes::mention_files(&mut client, before, put, output).await?;
+            several_nodes::warn_of_found_volumes(&mut client, before, put, output).await?;
         }
         Ok(Self {
             client,

@@ -58,6 +58,7 @@ pub(super) async fn pin(
         true => BTreeMap::new(),
         false => transfer::pull_all(&Nodes::local(client), pulls.clone(), output).await,
     };
+    let mut checked = BTreeSet::new();
     for (name, tag, spec) in specs {
         let image = find_anywhere(client, &tag).await?;
         let mut id = image.map(|image| exact_name(&tag, image, is_mixed));
@@ -73,6 +74,10 @@ pub(super) async fn pin(
             && let Some(failure) = failures.remove(&tag)
         {
             return Err(failure);
+        }
+        // A refused image must not enter the spec, or a lost replica could not be replaced.
+        if tags != MovedTags::Preview && id.as_deref() != running && checked.insert(tag.clone()) {
+            client.check_signature(tag).await?;
         }
         Arc::make_mut(spec).image_id = id;
     }

@@ -57,6 +57,37 @@ pub(super) async fn mention_files(
     Ok(())
 }
 
+/// Warns about new volumes of a stack whose data another machine has brought, because their services will follow it.
+pub(super) async fn warn_of_found_volumes(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &ApplyStack,
+    output: &dyn Report,
+) -> Outcome {
+    let mut new = Vec::from_iter(put.spec.volumes.values().map(|spec| &spec.name));
+    let services = before.iter().flat_map(|view| view.services.values());
+    for used in services.flat_map(|service| service.spec.volumes.values()) {
+        new.retain(|name| *name != used);
+    }
+    if new.is_empty() {
+        return Ok(());
+    }
+    let (resources, own) = (client.resources().await?, client.describe().await?.name);
+    for volume in resources.volumes.iter().map(|view| &view.volume) {
+        let name = &volume.spec.name;
+        let node = volume.node.and_then(|node| resources.node_names.get(&node));
+        if let Some(node) = node.filter(|node| **node != own)
+            && volume.tracking.is_undeclared
+            && new.contains(&name)
+        {
+            output.warning(&format!(
+                "node {node} already has data in volume `{name}`, so its services will run there, with that data; to start without it, give the volume another `name:`"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns whether a service stayed on the node before.
 fn is_known(before: Option<&StackView>, name: &str, node: &str) -> bool {
     let service = before.and_then(|view| view.services.get(name));

@@ -26,6 +26,11 @@ pub(super) fn confine(import: &mut Import, node: NodeId) {
             specs.for_each(|spec| spec.mark_as_brought(node));
         }
     }
+    // The first stack that declares such a volume gets a warning.
+    for volume in import.volumes.values_mut() {
+        let is_left = !volume.stack.is_standalone() && !import.stacks.contains_key(&volume.stack);
+        volume.tracking.is_undeclared |= is_left;
+    }
     for task in import.tasks.values_mut() {
         task.spec.mark_as_brought(node);
         task.moves_to = None;

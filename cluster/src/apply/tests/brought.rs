@@ -95,6 +95,22 @@ fn a_workers_services_stay_on_it_until_a_manager_applies_them() {
     assert!(!is_confined(&state));
 }
 
+#[test]
+fn a_worker_takes_no_name_that_a_service_follows() {
+    use super::membership::{add_worker, disconnect};
+    for (constraint, is_refused) in [("node.hostname==N2", true), ("node.hostname!=n2", false)] {
+        let mut state = site();
+        add_worker(&mut state, 2);
+        let db = json!({"image": "db", "deploy": {"placement": {"constraints": [constraint]}}});
+        up(&mut state, one_service("vault", db)).unwrap();
+        disconnect(&mut state, 2);
+        add_token(&mut state, "secret", Role::Worker);
+        let joined = join(&mut state, 9, candidate("secret", 7, "n2", "key 7"));
+        assert_eq!(state.nodes.contains_key(&WORKER), is_refused);
+        assert!(!is_refused || text(joined).contains("`vault/web` would follow its name"));
+    }
+}
+
 fn add_volume(import: &mut Import, change: fn(&mut Volume)) {
     let spec = crate::VolumeSpec {
         name: VolumeName("own_data".into()),

@@ -77,7 +77,7 @@ fn connect(state: &mut State, node: u64) -> Result<Vec<Event>, Refusal> {
     apply(state, ChangeKind::PutNode { node, description })
 }
 
-fn disconnect(state: &mut State, node: u64) {
+pub(super) fn disconnect(state: &mut State, node: u64) {
     let node = NodeId(node);
     let version = state.nodes[&node].version;
     apply(state, ChangeKind::NodeDown { node, version }).unwrap();
@@ -117,7 +117,7 @@ pub(super) fn join(
 }
 
 /// Admits a node with a new token, and opens its session.
-fn add_worker(state: &mut State, node: u64) {
+pub(super) fn add_worker(state: &mut State, node: u64) {
     let name = format!("n{node}");
     add_token(state, &name, Role::Worker);
     join(

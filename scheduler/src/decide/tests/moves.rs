@@ -156,7 +156,7 @@ fn tasks_go_to_the_nodes_that_have_what_they_need() {
         (
             "gpus",
             json!([{"count": -1}]),
-            HostNeed::Device(text("nvidia.com/gpu=all")),
+            HostNeed::Device(text("gpu=all")),
         ),
         ("runtime", json!("crun"), HostNeed::Runtime(text("crun"))),
         ("cpuset", json!("8-9"), HostNeed::Cpus(text("8-9"))),

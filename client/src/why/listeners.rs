@@ -1,0 +1,69 @@
+//! Finds servers that listen only on 127.0.0.1 in their container. Their published ports refuse every connection.
+
+use std::collections::BTreeMap;
+
+use api::node::TaskRequest;
+use cluster::view::StackView;
+use cluster::{Task, TaskId};
+use tokio::task::JoinSet;
+
+use super::{Explanation, StageState, stage};
+use crate::Client;
+use crate::limits::NODE_ANSWER;
+
+/// The published ports of each task that only its own container can reach.
+#[derive(Debug, Default)]
+pub struct Unreachable(BTreeMap<TaskId, Vec<u32>>);
+
+impl Unreachable {
+    /// Asks the nodes of a stack's tasks. A node that does not answer has no such port.
+    pub async fn find(client: &Client, view: &StackView) -> Self {
+        let tasks = view.services.values().flat_map(|own| own.tasks.values());
+        let mut asked = JoinSet::new();
+        for task in tasks.filter(|own| !own.is_node_down).map(|own| &own.task) {
+            let (id, mut ports, mut client) = (task.id, targets(task), client.clone());
+            if ports.is_empty() || !task.is_alive() {
+                continue;
+            }
+            asked.spawn(tokio::time::timeout(NODE_ANSWER, async move {
+                let request = client.request(TaskRequest {
+                    task: id.to_string(),
+                });
+                let reply = client.node.inspect(request).await.ok()?.into_inner();
+                ports.retain(|port| reply.loopback_ports.contains(port));
+                Some((id, ports))
+            }));
+        }
+        Self(
+            asked
+                .join_all()
+                .await
+                .into_iter()
+                .flatten()
+                .flatten()
+                .collect(),
+        )
+    }
+
+    /// Adds the ports of a replica to its explanation.
+    pub fn explain(&self, replica: &mut Explanation) {
+        let ports = replica.log.and_then(|task| self.0.get(&task));
+        replica.stages.extend(ports.into_iter().flatten().map(|port| {
+            let text = format!(
+                "the server on port {port} listens only on localhost inside its container, so the published port cannot reach it; let it listen on 0.0.0.0"
+            );
+            stage("ports", StageState::Failed, text)
+        }));
+    }
+}
+
+/// Returns the TCP ports in the container that published ones lead to.
+fn targets(task: &Task) -> Vec<u32> {
+    let compose = &task.spec.compose;
+    let ports = compose.ports.iter().filter(|port| {
+        compose.network_mode.as_deref() != Some("host")
+            && port.protocol.as_deref().is_none_or(|own| own == "tcp")
+    });
+    let all = std::collections::BTreeSet::from_iter(ports.map(|port| port.target));
+    all.into_iter().collect()
+}
