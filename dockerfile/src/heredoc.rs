@@ -55,12 +55,28 @@ pub(crate) fn starts(line: &str, escape: char) -> Vec<Heredoc> {
     {
         return Vec::new();
     }
-    words_with_offsets(line, escape)
-        .filter_map(|(offset, word)| start(word, offset))
-        .collect()
+    let (mut words, mut found) = (words_with_offsets(line, escape), Vec::new());
+    while let Some((offset, mut word)) = words.next() {
+        if name.eq_ignore_ascii_case("RUN")
+            && (word.ends_with("<<") || word.ends_with("<<-"))
+            && !is_in_arithmetic(&line[..offset])
+            && let Some((next, name)) = words.next()
+        {
+            word = &line[offset..next + name.len()];
+        }
+        found.extend(start(word, offset));
+    }
+    found
 }
 
-/// Reads `<<EOF`, `<<-EOF`, `<<"EOF"` or `3<<EOF`.
+/// Whether a command ends inside `(( ))`, where `<<` is a shift.
+fn is_in_arithmetic(command: &str) -> bool {
+    command
+        .rsplit_once("((")
+        .is_some_and(|(_, rest)| rest.matches(')').count() < rest.matches('(').count() + 2)
+}
+
+/// Reads `<<EOF`, `<< EOF`, `<<-EOF`, `<<"EOF"` or `3<<EOF`.
 fn start(word: &str, offset: usize) -> Option<Heredoc> {
     let (descriptor, rest) = word.split_once("<<")?;
     if !descriptor.bytes().all(|byte| byte.is_ascii_digit()) || rest.contains('<') {
@@ -69,6 +85,7 @@ fn start(word: &str, offset: usize) -> Option<Heredoc> {
     let (strip_tabs, rest) = rest
         .strip_prefix('-')
         .map_or((false, rest), |rest| (true, rest));
+    let rest = rest.trim_start();
     let name: String = rest
         .chars()
         .filter(|character| !matches!(character, '"' | '\'' | '\\'))

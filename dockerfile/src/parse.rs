@@ -104,9 +104,13 @@ fn check_frontend(directives: &Directives, problems: &mut Vec<Diagnostic>) {
         return;
     };
     let image = syntax.split_whitespace().next().unwrap_or_default();
-    let image = image.strip_prefix("docker.io/").unwrap_or(image);
-    let name = image.split(['@', ':']).next().unwrap_or_default();
-    if !["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name) {
+    // A mirror puts its host, and perhaps a path, before the name.
+    let mut parts = image.rsplit('/');
+    let name = parts.next().and_then(|last| last.split(['@', ':']).next());
+    if !matches!(
+        (parts.next(), name),
+        (Some("docker"), Some("dockerfile" | "dockerfile-upstream"))
+    ) {
         let hint = "remove the line, or build elsewhere and run `orc image load`";
         let message = format!("frontend `{syntax}` is not supported");
         problems.push(Diagnostic::error(*location, message).hint(hint));

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::diagnostic::{Diagnostic, Location};
-use crate::instruction::{Form, RunArguments, flag};
+use crate::instruction::{Flag, Form, RunArguments, flag};
 use crate::plan::is_proxy;
 use crate::step::{Command, Network, Operation, Run};
 
@@ -15,7 +15,9 @@ impl State<'_> {
         let command = match (&run.command, &run.heredocs[..]) {
             (Form::Exec(words), _) => Command::Arguments(words.clone()),
             // The heredoc is the whole command.
-            (Form::Shell(text), [heredoc]) if !text.contains(char::is_whitespace) => {
+            (Form::Shell(text), [heredoc])
+                if text.len() == heredoc.length || !text.contains(char::is_whitespace) =>
+            {
                 if heredoc.content.starts_with("#!") {
                     Command::Script(heredoc.content.clone())
                 } else {
@@ -44,6 +46,9 @@ impl State<'_> {
                 );
             }
         };
+        for flag in run.flags.iter().filter(|flag| flag.name == "device") {
+            self.warnings.push(without_device(flag)?);
+        }
         let mounts = run.flags.iter().filter(|flag| flag.name == "mount");
         let mounts = mounts
             .map(|flag| self.mount(flag))
@@ -77,4 +82,24 @@ impl State<'_> {
                 .is_some_and(|flag| flag.value.as_deref() == Some("insecure")),
         }))
     }
+}
+
+/// Returns the warning for `--device`, or an error if the step requires the device.
+fn without_device(flag: &Flag) -> Result<Diagnostic, Diagnostic> {
+    let options = flag.value.as_deref().unwrap_or_default().to_lowercase();
+    let is_required = options.split(',').any(|option| {
+        let value = option.trim_matches(['"', '\'']).strip_prefix("required");
+        matches!(value, Some("" | "=true" | "=t" | "=1"))
+    });
+    if is_required {
+        let message = "cannot provide the required device: steps have no devices";
+        let hint = "remove `required`, or build elsewhere and run `orc image load`";
+        return Err(Diagnostic::error(flag.location, message).hint(hint));
+    }
+    let message = "`--device` has no effect: steps have no devices";
+    Ok(Diagnostic::warning(
+        "UnavailableDevice",
+        flag.location,
+        message,
+    ))
 }

@@ -182,6 +182,15 @@ fn heredocs_are_commands_scripts_or_input() {
         command("FROM x\nRUN cat <<A >x <<B\n1\nA\n2\nB"),
         shell("cat <<A >x <<B\n1\nA\n2\nB")
     );
+    for (text, expect) in [
+        ("cat << A >x 3<<- 'B'\n1\nA\n2\nB", None),
+        ("<<  EOF\necho $a\nEOF", Some("echo $a\n")),
+        ("echo $(( 1 << 2 )) && (( a = 1 << b ))", None),
+        ("echo $((1)) && cat << A\n1\nA", None),
+    ] {
+        let found = command(&format!("FROM x\nRUN {text}"));
+        assert_eq!(found, shell(expect.unwrap_or(text)));
+    }
     assert_eq!(
         command("FROM x\nRUN [\"a\", \"$b\"]"),
         Command::Arguments(vec!["a".to_owned(), "$b".to_owned()])
@@ -375,4 +384,24 @@ fn a_bind_mount_without_a_target_is_at_the_working_directory() {
         .unwrap()
         .steps;
     assert!(matches!(&steps[1].operation, Operation::Run(run) if run.mounts[0].target == "/src"));
+}
+
+#[test]
+fn a_required_device_is_refused_and_another_causes_a_warning() {
+    for (value, is_required) in [
+        ("a.example/gpu=0", false),
+        ("name=a.example/gpu,required=false", false),
+        ("a.example/gpu=all,required", true),
+        ("Required=True,name=a.example/gpu", true),
+    ] {
+        let (file, _) = parse(&format!("FROM x\nRUN --device={value} true")).unwrap();
+        let options = options(&[]);
+        let result = file.plan(&options).unwrap().evaluate(0, base(), None);
+        assert_eq!(result.is_err(), is_required, "{value}");
+        let problems = result.map_or_else(|errors| errors, |stage| stage.warnings);
+        let places = problems
+            .iter()
+            .map(|it| (it.location.line, it.location.column));
+        assert_eq!(Vec::from_iter(places), [(2, 5)], "{value}");
+    }
 }

@@ -133,3 +133,17 @@ fn warnings_have_the_names_of_docker() {
     check_warnings("# check=skip=all\nFROM a\nMAINTAINER x\nCMD x", &[]);
     assert!(parse("# check=error=true\nFROM a\nCMD x").is_err());
 }
+
+#[test]
+fn the_frontend_of_docker_may_come_from_a_mirror() {
+    for (image, is_accepted) in [
+        ("mirror.example/docker/dockerfile:1", true),
+        ("localhost:5000/hub/docker/dockerfile-upstream", true),
+        ("docker/dockerfile:1@sha256:12", true),
+        ("mirror.example/mydocker/dockerfile:1", false),
+        ("docker/dockerfile/other:1", false),
+    ] {
+        let result = parse(&format!("# syntax={image}\nFROM a"));
+        assert_eq!(result.is_ok(), is_accepted, "{image}");
+    }
+}
