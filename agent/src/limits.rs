@@ -155,6 +155,8 @@ pub const RECEIVED_SILENCE: std::time::Duration = std::time::Duration::from_secs
 pub const SAMPLE_FRESH_MS: u64 = 900;
 /// The largest page with a service's own metric.
 pub const METRICS_PAGE_BYTES: u64 = 1 << 20;
+/// The redirects that may lead to it.
+pub const METRICS_REDIRECTS: usize = 5;
 /// How long the service may take to send it.
 pub const METRICS_PAGE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
 

@@ -18,7 +18,7 @@ use tonic::Streaming;
 
 use super::{Answers, NodeService};
 use crate::core::{AgentCore, Input};
-use crate::limits::{METRICS_PAGE_BYTES, METRICS_PAGE_TIME};
+use crate::limits::{METRICS_PAGE_BYTES, METRICS_PAGE_TIME, METRICS_REDIRECTS};
 use crate::run::Event;
 
 impl NodeService {
@@ -125,8 +125,23 @@ impl NodeService {
         })
     }
 
-    /// Returns the whole answer of a server. In HTTP/1.0, it has no chunks.
+    /// Returns the answer of a server after its redirects.
     async fn fetch(&self, address: SocketAddr, path: &str) -> std::io::Result<String> {
+        let mut path = path.to_owned();
+        for _ in 0..=METRICS_REDIRECTS {
+            let answer = self.get(address, &path).await?;
+            match redirect(&answer, address, &path).map_err(std::io::Error::other)? {
+                Some(next) => path = next,
+                None => return Ok(answer),
+            }
+        }
+        Err(std::io::Error::other(format!(
+            "it redirects more than {METRICS_REDIRECTS} times"
+        )))
+    }
+
+    /// Returns the whole answer of a server. In HTTP/1.0, it has no chunks.
+    async fn get(&self, address: SocketAddr, path: &str) -> std::io::Result<String> {
         let mut stream = self.net.connect(address).await?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: text/plain\r\nUser-Agent: orc\r\n\r\n").as_bytes()).await?;
         let mut answer = Vec::new();
@@ -158,26 +173,89 @@ fn accepted(tables: &str) -> usize {
     ports("01").filter(|port| listening.contains(port)).count()
 }
 
-/// Returns the sum of the series with a name in an answer for Prometheus, and whether they are counters.
-fn series(answer: &str, name: &str) -> Result<(f64, bool), String> {
+/// Splits an answer into its status, its head and its page.
+fn split(answer: &str) -> Result<(u16, &str, &str), String> {
     let (head, page) = answer
         .split_once("\r\n\r\n")
         .or_else(|| answer.split_once("\n\n"))
         .unwrap_or_default();
-    match head
+    let status = head
         .strip_prefix("HTTP/")
-        .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok())
-    {
-        Some(200) => {}
-        Some(status) => return Err(format!("the answer has status {status}")),
-        None => return Err("the answer is not HTTP".to_owned()),
+        .and_then(|rest| rest.split_whitespace().nth(1)?.parse().ok());
+    Ok((status.ok_or("the answer is not HTTP")?, head, page))
+}
+
+fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    Some(
+        headers
+            .find(|(key, _)| key.eq_ignore_ascii_case(name))?
+            .1
+            .trim(),
+    )
+}
+
+/// Returns the path that an answer redirects to. A container must not send the engine to another address or port.
+fn redirect(answer: &str, address: SocketAddr, path: &str) -> Result<Option<String>, String> {
+    let (301 | 302 | 303 | 307 | 308, head, _) = split(answer)? else {
+        return Ok(None);
+    };
+    let location = header(head, "location").and_then(|text| text.split('#').next());
+    let location = location
+        .filter(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()))
+        .ok_or("it redirects to an invalid URL")?;
+    let page = path.split('?').next().unwrap_or_default();
+    let next = match location.strip_prefix("http:").unwrap_or(location) {
+        url if url.starts_with("//") => {
+            let end = url[2..].find(['/', '?']).map_or(url.len(), |at| at + 2);
+            let (host, rest) = (&url[2..end], &url[end..]);
+            [host.to_owned(), format!("{host}:80")]
+                .contains(&address.to_string())
+                .then(|| format!("/{}", rest.strip_prefix('/').unwrap_or(rest)))
+        }
+        path if path.starts_with('/') => Some(path.to_owned()),
+        query if query.starts_with('?') => Some(format!("{page}{query}")),
+        url if url
+            .split(['/', '?'])
+            .take(1)
+            .any(|start| start.contains(':')) =>
+        {
+            None
+        }
+        name => Some(format!(
+            "{}/{name}",
+            page.rsplit_once('/').unwrap_or_default().0
+        )),
+    };
+    Ok(Some(next.ok_or(
+        "it redirects to another address, port or protocol",
+    )?))
+}
+
+/// Returns the rest of a series after its labels. Their values can contain braces, and an exemplar can follow.
+fn after_labels(text: &str) -> Option<&str> {
+    let Some(labels) = text.trim_start().strip_prefix('{') else {
+        return Some(text);
+    };
+    let (mut characters, mut is_quoted) = (labels.chars(), false);
+    loop {
+        match characters.next()? {
+            '\\' => _ = characters.next(),
+            '"' => is_quoted = !is_quoted,
+            '}' if !is_quoted => return Some(characters.as_str()),
+            _ => {}
+        }
     }
-    let declared = head
-        .lines()
-        .filter_map(|line| line.split_once(':'))
-        .find(|(key, _)| key.eq_ignore_ascii_case("content-length"));
-    if declared
-        .and_then(|(_, length)| length.trim().parse().ok())
+}
+
+/// Returns the sum of the series with a name in an answer for Prometheus, and whether they are counters.
+fn series(answer: &str, name: &str) -> Result<(f64, bool), String> {
+    let (status, head, page) = split(answer)?;
+    if status != 200 {
+        return Err(format!("the answer has status {status}"));
+    }
+    if header(head, "content-length")
+        .and_then(|length| length.parse().ok())
         .is_some_and(|length: usize| page.len() < length)
     {
         return Err("the answer is incomplete".to_owned());
@@ -201,11 +279,8 @@ fn series(answer: &str, name: &str) -> Result<(f64, bool), String> {
         else {
             continue;
         };
-        // The values of labels can contain anything, but the rest of a line has no brace.
-        let number = rest
-            .rsplit('}')
-            .next()
-            .and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
+        let number =
+            after_labels(rest).and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
         sum = Some(sum.unwrap_or(0.0) + number.filter(|number| *number >= 0.0).unwrap_or(f64::NAN));
     }
     match sum {
@@ -239,6 +314,12 @@ mod tests {
                 "# TYPE jobs_count gauge\njobs_count 4",
                 Ok((4.0, false)),
             ),
+            ("jobs", r#"jobs 500 # {id="a"} 1"#, Ok((500.0, false))),
+            (
+                "jobs",
+                r#"jobs {a="\"}\\"} 7 # {id="a"} 1"#,
+                Ok((7.0, false)),
+            ),
             ("jobs", "jobs_total 4", Err("has no `jobs`")),
             ("jobs", "jobs NaN", Err("not a number")),
             ("jobs", "jobs +Inf", Err("not a number")),
@@ -261,6 +342,29 @@ mod tests {
             ),
         ] {
             assert_eq!(series(answer, "jobs"), Err(expect.to_owned()));
+        }
+    }
+
+    #[test]
+    fn redirects_are_followed_only_on_the_same_address_and_port() {
+        for (location, expect) in [
+            ("/metrics/", Some("/metrics/")),
+            ("http://10.0.0.2:80/b?c#d", Some("/b?c")),
+            ("//10.0.0.2", Some("/")),
+            ("all", Some("/app/all")),
+            ("?b=http://c", Some("/app/metrics?b=http://c")),
+            ("http://10.0.0.2:81/", None),
+            ("http://10.0.0.2:80@10.0.0.3/", None),
+            ("https://10.0.0.2:80/", None),
+            ("/a b", None),
+        ] {
+            let answer = format!("HTTP/1.1 307 -\r\nLocation: {location}\r\n\r\n");
+            let next = redirect(&answer, ([10, 0, 0, 2], 80).into(), "/app/metrics?a=/");
+            assert_eq!(
+                next.ok(),
+                expect.map(|path| Some(path.to_owned())),
+                "{location}"
+            );
         }
     }
 
