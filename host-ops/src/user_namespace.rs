@@ -64,7 +64,11 @@ impl Ids {
         if !has_programs() {
             steps.push("install `newuidmap` (package `uidmap` or `shadow-utils`)".to_owned());
         }
-        if missing > 0 {
+        if missing > 0 && has_id_service(&name_services()) {
+            steps.push(format!(
+                "ask for {missing} more subordinate ids for {name} in the `subid` service of /etc/nsswitch.conf"
+            ));
+        } else if missing > 0 {
             let taken = ranges.into_iter().chain(subordinate_ranges("subgid", None));
             let first = taken
                 .map(|(first, count)| u64::from(first) + u64::from(count))
@@ -133,8 +137,44 @@ fn user_name(uid: u32) -> String {
         .unwrap_or_else(|| uid.to_string())
 }
 
-/// Returns the ranges of one user in a file of `/etc`, or those of all.
+fn name_services() -> String {
+    fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default()
+}
+
+/// Returns whether `nsswitch.conf` takes subordinate ids from a directory service, such as FreeIPA.
+fn has_id_service(settings: &str) -> bool {
+    let mut lists = settings
+        .lines()
+        .filter_map(|line| line.strip_prefix("subid:"));
+    lists.any(|list| {
+        list.split_whitespace()
+            .next()
+            .is_some_and(|first| first != "files")
+    })
+}
+
+/// Parses the output of getsubids(1), whose lines are `INDEX: USER FIRST COUNT`.
+fn parse_listed(text: &str) -> Vec<(u32, u32)> {
+    let range = |line: &str| {
+        let mut numbers = line.split_whitespace().rev().map(|word| word.parse().ok());
+        let count = numbers.next()?.filter(|count| *count > 0)?;
+        Some((numbers.next()??, count))
+    };
+    text.lines().filter_map(range).collect()
+}
+
+/// Returns the ranges of one user in a file of `/etc`, or those of all. A directory service comes before the file.
 fn subordinate_ranges(file: &str, uid: Option<u32>) -> Vec<(u32, u32)> {
+    // A static program cannot load the plug-in of the service.
+    if let Some(uid) = uid.filter(|_| has_id_service(&name_services()))
+        && let Ok(listed) = Command::new("getsubids")
+            .args((file == "subgid").then_some("-g"))
+            .arg(user_name(uid))
+            .output()
+        && listed.status.success()
+    {
+        return parse_listed(&String::from_utf8_lossy(&listed.stdout));
+    }
     let names = uid.map(|uid| [uid.to_string(), user_name(uid)]);
     let range = |line: &str| {
         let (owner, range) = line.split_once(':')?;
@@ -264,6 +304,19 @@ mod tests {
         ] {
             assert_eq!(parse_map(map), expect, "{map}");
         }
+    }
+
+    #[test]
+    fn a_directory_service_is_found_and_its_ranges_are_read() {
+        for (settings, expect) in [
+            ("passwd: files sss\nsubid:  sss\n", true),
+            ("subid: files\n", false),
+            ("#subid: sss\n", false),
+        ] {
+            assert_eq!(has_id_service(settings), expect, "{settings}");
+        }
+        let listed = "0: ann 2147483648 65536\n1: ann 7 0\n2: ann 100000 10\nno ranges\n";
+        assert_eq!(parse_listed(listed), [(1 << 31, 65536), (100_000, 10)]);
     }
 
     #[test]
