@@ -1,11 +1,14 @@
 //! Requests about the load of services, and about the receivers of notifications.
 
-use api::control::{FindingsReply, FindingsRequest};
+mod format;
+
+use api::control::{FindingsReply, FindingsRequest, TestReceiverRequest};
 use api::convert::from_json;
 use cluster::load::LoadView;
 use cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
 use tonic::transport::Uri;
 
+pub use self::format::ReceiverFormat;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FINDINGS_ANSWER, RECEIVER_URL_BYTES, RECEIVERS};
@@ -18,6 +21,21 @@ pub struct Receiver {
     pub file: StoredFile,
     /// The result of the last message from the current leader; may be empty.
     pub delivery: String,
+}
+
+impl Receiver {
+    fn has_url(&self, url: &str) -> bool {
+        let mut stored = ReceiverFormat::ALL.iter().map(|format| format.mark(url));
+        stored.any(|stored| crate::remote::sha256(stored.as_bytes()) == self.file.digest)
+    }
+}
+
+/// The options of a new receiver.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReceiverOptions {
+    /// `None` chooses the format by the URL.
+    pub format: Option<ReceiverFormat>,
 }
 
 impl Client {
@@ -58,6 +76,16 @@ impl Client {
 
     /// Adds a receiver unless one has this URL, and returns its name.
     pub async fn add_receiver(&mut self, url: &str) -> Outcome<String> {
+        self.add_receiver_with(url, ReceiverOptions::default())
+            .await
+    }
+
+    /// Does the same with options. A receiver with this URL and another format gets the new format.
+    pub async fn add_receiver_with(
+        &mut self,
+        url: &str,
+        options: ReceiverOptions,
+    ) -> Outcome<String> {
         let uri = url.parse::<Uri>().ok().filter(|uri| {
             url.len() <= RECEIVER_URL_BYTES && matches!(uri.scheme_str(), Some("http" | "https"))
         });
@@ -65,16 +93,21 @@ impl Client {
             Failure::new("cannot add the receiver: its URL is not valid")
                 .hint(format!("it must begin with `https://` or `http://`, and have at most {RECEIVER_URL_BYTES} characters"))
         })?;
-        let (known, digest) = (
-            self.receivers().await?,
-            crate::remote::sha256(url.as_bytes()),
-        );
-        if let Some(same) = known.iter().find(|receiver| receiver.file.digest == digest) {
-            return Ok(same.name.clone());
+        let format = options
+            .format
+            .unwrap_or_else(|| ReceiverFormat::of(host, url));
+        let (mut known, stored) = (self.receivers().await?, format.mark(url));
+        let same = known.extract_if(.., |known| known.has_url(url)).next();
+        if let Some(same) = &same {
+            if same.file.digest == crate::remote::sha256(stored.as_bytes()) {
+                return Ok(same.name.clone());
+            }
+            self.remove_receiver(&same.name).await?;
         }
         let mut names =
             std::iter::once(host.to_owned()).chain((2..).map(|number| format!("{host}-{number}")));
-        let name = names.find(|name| known.iter().all(|receiver| receiver.name != *name));
+        let is_free = |name: &String| known.iter().all(|receiver| receiver.name != *name);
+        let name = same.map(|same| same.name).or_else(|| names.find(is_free));
         let name = name.filter(|_| known.len() < RECEIVERS).ok_or_else(|| {
             Failure::new(format!(
                 "there are already {RECEIVERS} receivers, which is the limit"
@@ -82,8 +115,8 @@ impl Client {
             .hint("remove one with `orc notify rm`")
         })?;
         let file = StoredFile {
-            digest: self.put_blob(url.as_bytes()).await?,
-            size: url.len() as u64,
+            digest: self.put_blob(stored.as_bytes()).await?,
+            size: stored.len() as u64,
             created_at: Timestamp::default(),
         };
         self.set_resource(
@@ -97,14 +130,31 @@ impl Client {
         Ok(name)
     }
 
+    /// Lets the leader send a test message to a receiver. Fails unless the receiver accepts the message.
+    pub async fn test_receiver(&mut self, name: &str) -> Outcome {
+        let doing = format!("cannot send a test message to {name}");
+        let name = name.to_owned();
+        let reply = self.monitor.test_receiver(TestReceiverRequest { name });
+        let problem = match reply.await {
+            Ok(reply) => reply.into_inner().problem,
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                "the leader runs an earlier release".to_owned()
+            }
+            Err(status) => return Err(crate::refusal(&doing, &status)),
+        };
+        match problem.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::new(format!("{doing}: {problem}"))),
+        }
+    }
+
     /// Removes the receiver with this name or URL, and returns its name.
     pub async fn remove_receiver(&mut self, which: &str) -> Outcome<String> {
-        let digest = crate::remote::sha256(which.as_bytes());
         let found = self
             .receivers()
             .await?
             .into_iter()
-            .find(|receiver| receiver.name == which || receiver.file.digest == digest);
+            .find(|receiver| receiver.name == which || receiver.has_url(which));
         let name = found
             .ok_or_else(|| {
                 Failure::new("there is no such receiver").hint("`orc notify ls` lists their names")

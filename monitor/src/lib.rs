@@ -1,6 +1,7 @@
 //! Watches the cluster from inside the engine. The leader scales and balances services, and sends notifications. Each node can
 //! serve metrics for Prometheus.
 
+mod body;
 mod checks;
 mod delivery;
 mod limits;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use api::control::{
     AwaitCopiesReply, AwaitCopiesRequest, FindingsReply, FindingsRequest, OutlookReply,
-    OutlookRequest,
+    OutlookRequest, TestReceiverReply, TestReceiverRequest,
 };
 use client::Client;
 use cluster::load::LoadView;
@@ -68,6 +69,14 @@ impl api::control::monitor_server::Monitor for Monitor {
     async fn outlook(&self, _: Request<OutlookRequest>) -> Result<Response<OutlookReply>, Status> {
         let outlook_json = api::convert::to_json(&self.state.read(scheduler::outlook).await?);
         Ok(Response::new(OutlookReply { outlook_json }))
+    }
+
+    async fn test_receiver(
+        &self,
+        request: Request<TestReceiverRequest>,
+    ) -> Result<Response<TestReceiverReply>, Status> {
+        let problem = self.send_test(&request.into_inner().name).await?;
+        Ok(Response::new(TestReceiverReply { problem }))
     }
 
     async fn await_copies(

@@ -32,6 +32,7 @@ pub(crate) enum Event {
     CommitRejected,
     CommitRolledBack,
     CommitFailed,
+    Test,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -68,7 +69,7 @@ impl Message {
         }
     }
 
-    fn new(event: Event, subject: impl ToString, text: &str) -> Self {
+    pub(crate) fn new(event: Event, subject: impl ToString, text: &str) -> Self {
         // Chats would turn `@all` or `<!channel>` in a commit or in a container's output into an alarm for everyone.
         let text = text
             .replace(char::is_control, " ")

@@ -16,6 +16,16 @@ pub struct AwaitCopiesReply {
     #[prost(string, repeated, tag = "1")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestReceiverRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestReceiverReply {
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindingsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2018,6 +2028,31 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("orc.control.v1.Monitor", "AwaitCopies"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends a test message to a receiver of notifications, once.
+        pub async fn test_receiver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestReceiverReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Monitor/TestReceiver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Monitor", "TestReceiver"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2047,6 +2082,14 @@ pub mod monitor_server {
             request: tonic::Request<super::AwaitCopiesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AwaitCopiesReply>,
+            tonic::Status,
+        >;
+        /// Sends a test message to a receiver of notifications, once.
+        async fn test_receiver(
+            &self,
+            request: tonic::Request<super::TestReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestReceiverReply>,
             tonic::Status,
         >;
     }
@@ -2243,6 +2286,51 @@ pub mod monitor_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitCopiesSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Monitor/TestReceiver" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestReceiverSvc<T: Monitor>(pub Arc<T>);
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::TestReceiverRequest>
+                    for TestReceiverSvc<T> {
+                        type Response = super::TestReceiverReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TestReceiverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::test_receiver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestReceiverSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

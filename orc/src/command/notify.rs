@@ -4,6 +4,7 @@ use std::io::Read;
 
 use client::docker::rfc3339;
 use client::failure::{Context, Outcome};
+use client::monitor::{ReceiverFormat, ReceiverOptions};
 use serde_json::json;
 
 use crate::global::Global;
@@ -14,10 +15,16 @@ use crate::output::table::Table;
 /// The subcommands of `orc notify`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Post JSON to a URL when a node is lost, a service keeps failing, or a commit has a result
+    /// Post a message to a URL when a node is lost, a service keeps failing, or a commit has a result
     Add {
         /// URL, such as the incoming webhook of a chat; `-` reads standard input
         url: String,
+        /// Format of the messages [default: that of the service in the URL, or else json]
+        #[arg(long, value_name = "FORMAT", value_parser = formats())]
+        format: Option<String>,
+        /// Do not send a test message
+        #[arg(long)]
+        no_test: bool,
     },
     /// List receivers, with the result of their last message
     #[command(alias = "list")]
@@ -34,11 +41,22 @@ pub(crate) enum Command {
     },
 }
 
+fn formats() -> Vec<&'static str> {
+    ReceiverFormat::ALL
+        .iter()
+        .map(|format| format.name())
+        .collect()
+}
+
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
     match command {
-        Command::Add { url } => {
+        Command::Add {
+            url,
+            format,
+            no_test,
+        } => {
             client.restart_if_outdated(output).await?;
             let read = || {
                 std::io::read_to_string(
@@ -50,7 +68,21 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             } else {
                 url.clone()
             };
-            output.line(&client.add_receiver(url.trim()).await?);
+            let mut options = ReceiverOptions::default();
+            options.format = format.as_deref().and_then(ReceiverFormat::named);
+            let name = client.add_receiver_with(url.trim(), options).await?;
+            output.line(&name);
+            if *no_test {
+                return Ok(());
+            }
+            // The receiver may only be down for a moment, so it stays.
+            match client.test_receiver(&name).await {
+                Ok(()) => output.note("sent a test message"),
+                Err(failure) => output.warning(&format!(
+                    "{}; if the URL is wrong, run `orc notify rm {name}`",
+                    failure.in_one_line()
+                )),
+            }
         }
         Command::Rm { name } => output.line(&client.remove_receiver(name).await?),
         Command::Ls { format } => {

@@ -1,5 +1,7 @@
 //! Notifications about services and commits.
 
+use std::io::{Read, Write};
+
 use crate::support::{GitServer, Machine, Receiver, eventually};
 
 #[test]
@@ -9,12 +11,16 @@ fn a_failing_service_causes_one_message_and_its_recovery_another() {
     // This one accepts connections, and never answers.
     let _slow = machine.listen("127.0.0.1:7001");
     assert_eq!(
-        machine.run("notify add http://127.0.0.1:7001/").ok(),
+        machine
+            .run("notify add --no-test http://127.0.0.1:7001/")
+            .ok(),
         "127.0.0.1"
     );
     for _ in 0..2 {
         assert_eq!(
-            machine.run("notify add http://127.0.0.1:7000/CANARY").ok(),
+            machine
+                .run("notify add --no-test http://127.0.0.1:7000/CANARY")
+                .ok(),
             "127.0.0.1-2"
         );
     }
@@ -107,4 +113,45 @@ fn each_commit_causes_one_message() {
     machine.run("engine restart").ok();
     push("demo sleep 999", "Repair");
     receiver.gets(&["commit_applied infra"]);
+}
+
+#[test]
+fn a_new_receiver_gets_a_test_message_in_its_format() {
+    let machine = Machine::new("notify-test");
+    let url = "http://127.0.0.1:7000/CANARY";
+    let unreachable = machine.orc(&["notify", "add", url]);
+    unreachable
+        .exits(0)
+        .says("cannot send a test message to 127.0.0.1: Connection refused")
+        .never_says("CANARY");
+    let listener = machine.listen("127.0.0.1:7000");
+    for (format, status, body, result) in [
+        ("json", 404, r#""event":"test""#, "it answers 404"),
+        ("discord", 204, r#""content":"Test message"#, "sent a test"),
+        ("ntfy", 200, "\r\n\r\nTest message", "sent a test"),
+    ] {
+        let listener = listener.try_clone().expect("a socket");
+        let server = std::thread::spawn(move || {
+            let (mut stream, mut request) =
+                (listener.accept().expect("orc connects").0, String::new());
+            while !request.contains("arrive here") {
+                let mut part = [0; 4096];
+                let count = stream.read(&mut part).expect("a request");
+                assert!(count > 0, "{request}");
+                request += &String::from_utf8_lossy(&part[..count]);
+            }
+            write!(stream, "HTTP/1.1 {status} -\r\nContent-Length: 0\r\n\r\n").expect("an answer");
+            request
+        });
+        let added = machine.orc(&["notify", "add", "--format", format, url]);
+        assert_eq!(added.says(result).ok(), "127.0.0.1");
+        let request = server.join().expect("no panic");
+        assert!(
+            request.starts_with("POST /CANARY HTTP") && request.contains(body),
+            "{request}"
+        );
+    }
+    let list = machine.run("notify ls --format {{.LastMessage}}");
+    assert_eq!(list.ok(), "delivered");
+    machine.orc(&["notify", "rm", url]).ok();
 }

@@ -11,7 +11,7 @@ use super::eventually;
 pub(crate) struct Receiver(Arc<Mutex<Vec<Value>>>);
 
 impl Receiver {
-    /// Serves until the test process exits. The first `refusals` requests get status 503.
+    /// Serves until the test process exits. The first `refusals` requests get status 503. Test messages are dropped.
     pub(crate) fn new(listener: TcpListener, refusals: usize) -> Self {
         let messages = Arc::<Mutex<Vec<Value>>>::default();
         let own = messages.clone();
@@ -27,9 +27,10 @@ impl Receiver {
                     .filter_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
                     .last();
                 let body = serde_json::from_reader(stream.by_ref().take(length.unwrap_or(0)));
-                own.lock()
-                    .expect("no panic")
-                    .extend(body.ok().filter(|_| index >= refusals));
+                own.lock().expect("no panic").extend(
+                    body.ok()
+                        .filter(|body: &Value| index >= refusals && body["event"] != "test"),
+                );
                 let status = if index < refusals { 503 } else { 204 };
                 let _ = write!(
                     stream.get_mut(),
