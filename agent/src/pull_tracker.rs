@@ -53,7 +53,9 @@ impl Layers {
                     transfer.done = transfer.total;
                 }
             }
-            PullProgress::Resolving | PullProgress::Retrying { .. } => {}
+            PullProgress::Resolving
+            | PullProgress::Retrying { .. }
+            | PullProgress::Warning { .. } => {}
         }
     }
 

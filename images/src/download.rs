@@ -35,7 +35,8 @@ pub async fn download(url: &str, known: Option<&str>, to: &Path) -> Result<Optio
         address.host_str(),
         Some("localhost" | "127.0.0.1" | "[::1]")
     );
-    let http = Http::new(is_local, &[]).map_err(|error| failed(error.to_string()))?;
+    let http =
+        Http::new(is_local, Default::default()).map_err(|error| failed(error.to_string()))?;
     let mut attempts = Attempts::default();
     loop {
         let mut file = File::create(to).map_err(Error::file("cannot write", to))?;

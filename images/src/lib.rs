@@ -129,6 +129,8 @@ pub struct Credentials {
     pub podman_logins: Vec<PathBuf>,
     /// Docker's `certs.d`: one directory per registry with the certificates that are trusted for it.
     pub docker_certs: Option<PathBuf>,
+    /// Whether to leave out the client certificates in `docker_certs`.
+    pub hides_client_certificate: bool,
     /// Docker's `daemon.json`, whose `registry-mirrors` are tried before Docker Hub. If it is missing, there are no
     /// mirrors.
     pub docker_daemon: Option<PathBuf>,
@@ -159,4 +161,6 @@ pub enum PullProgress {
     Ready { layer: Digest },
     /// The registry reported a transient failure. The next attempt starts after `delay_ms`.
     Retrying { reason: String, delay_ms: u64 },
+    /// A mirror is skipped.
+    Warning { text: String },
 }

@@ -18,9 +18,9 @@ pub const BLOB_BYTES: u64 = 64 << 30;
 pub const LAYER_BYTES: u64 = 128 << 30;
 /// Number of entries in a layer's archive.
 pub const LAYER_ENTRIES: u64 = 4_000_000;
-/// Maximum ratio of a layer's size to its compressed size, to stop decompression bombs ...
+/// Maximum ratio of a layer's size without its holes to its compressed size, to stop decompression bombs ...
 pub const LAYER_RATIO: u64 = 250;
-/// ... which applies to layers larger than this, in bytes: small files of zeros are common.
+/// ... which applies to layers larger than this, in bytes.
 pub const LAYER_RATIO_FROM: u64 = 256 << 20;
 /// Size of the headers of an archive entry (long names, attributes, sparse maps), in bytes.
 pub const ENTRY_HEADER_BYTES: u64 = 1 << 20;
@@ -84,6 +84,8 @@ pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
 pub const HELPER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of consecutive attempts without progress, after which a pull fails.
 pub const PULL_ATTEMPTS: u32 = 5;
+/// Number of continued uploads without progress. If the next one fails too, the upload begins again.
+pub const UPLOAD_STALLS: u32 = 2;
 /// First delay between attempts. It doubles up to [`PULL_DELAY_MAX`].
 pub const PULL_DELAY: Duration = Duration::from_millis(200);
 pub const PULL_DELAY_MAX: Duration = Duration::from_secs(5);

@@ -4,23 +4,35 @@ use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::config::{self, Parsed};
-use super::registry::{Access, Registry, mirror};
+use super::registry::mirror::{Source, Sources};
+use super::registry::{Access, Registry};
 use super::store::{Blob, Layer, chain_ids, is_demo};
 use super::{
     Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Result,
     demo, limits,
 };
 
-type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
+pub(crate) type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
 
-/// Checks that a registry or one of its mirrors gives the image to these credentials. Downloads only its manifest.
+/// Checks that a registry or one of its mirrors gives the image to these credentials. Downloads at most its manifest.
+/// Presents no client certificate, because that would make a private image look public.
 ///
 /// # Errors
 /// [`Error::Registry`].
 pub async fn check_access(reference: Reference, credentials: &Credentials) -> Result<()> {
-    let sources = mirror::sources(reference, credentials)?;
-    let found = Registry::first_available(&sources, crate::ARCHITECTURE, credentials, &|_| {});
-    found.await.map(drop)
+    let credentials = &Credentials {
+        hides_client_certificate: true,
+        ..credentials.clone()
+    };
+    let sources = Sources::of(reference, credentials);
+    let check = |source| async move {
+        let registry = Registry::of_source(source, credentials, &|_| {}).await?;
+        match registry.announced_digest().await {
+            Some(_) => Ok(()),
+            None => registry.resolve(crate::ARCHITECTURE).await.map(drop),
+        }
+    };
+    sources.try_each(&|_| {}, check).await
 }
 
 impl ImageStore {
@@ -123,16 +135,33 @@ impl ImageStore {
     ) -> Result<()> {
         progress(PullProgress::Resolving);
         let (target, settings) = (reference.clone(), credentials.clone());
-        let sources = blocking(move || mirror::sources(target, &settings)).await?;
-        let (registry, resolved) =
-            Registry::first_available(&sources, architecture, credentials, progress).await?;
-        let id = resolved.manifest.config.digest.clone();
-        let names = [(name.clone(), Some(resolved.digest.clone()))];
-        if self.get(&id.to_string())?.is_some() {
-            // The tag has not moved, or this is another name for a stored image.
-            let (store, layers) = (self.clone(), self.record(&id.to_string())?.1.layers);
-            return blocking(move || store.add(&id, layers, &names)).await;
+        let sources = blocking(move || Ok(Sources::of(target, &settings))).await?;
+        let pull = |source| self.pull_from((source, architecture), name, credentials, progress);
+        sources.try_each(progress, pull).await
+    }
+
+    async fn pull_from(
+        &self,
+        (source, architecture): (&Source, &str),
+        name: &Reference,
+        credentials: &Credentials,
+        progress: Progress<'_>,
+    ) -> Result<()> {
+        let registry = Registry::of_source(source, credentials, progress).await?;
+        if let Some(known) = self.named(name)?.filter(|known| known.digest.is_some())
+            && let Some(digest) = registry.announced_digest().await
+            && known.digest == Some(digest.to_string())
+        {
+            return self.name_stored(&known.id, name, digest).await;
         }
+        let resolved = registry.resolve(architecture).await?;
+        let id = resolved.manifest.config.digest.clone();
+        if self.get(&id.to_string())?.is_some() {
+            return self
+                .name_stored(&id.to_string(), name, resolved.digest)
+                .await;
+        }
+        let names = [(name.clone(), Some(resolved.digest.clone()))];
         let _ingest = self.begin_ingest();
         self.download(&registry, &resolved.manifest.config).await?;
         let parsed = config::parse_new(&self.blobs().read(&id, limits::CONFIG_BYTES)?)?;
@@ -141,6 +170,13 @@ impl ImageStore {
             .await?;
         let store = self.clone();
         blocking(move || store.commit(&id, layers, &names)).await
+    }
+
+    /// Records that a registry has just resolved a name to an image that the store has.
+    async fn name_stored(&self, id: &str, name: &Reference, digest: Digest) -> Result<()> {
+        let (store, (id, record)) = (self.clone(), self.record(id)?);
+        let names = [(name.clone(), Some(digest))];
+        blocking(move || store.add(&id, record.layers, &names)).await
     }
 
     /// Downloads several layers at a time, and unpacks each one as soon as it and all layers below it have arrived.

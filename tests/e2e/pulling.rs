@@ -171,3 +171,19 @@ fn images_load_with_their_names_and_are_pulled_again_on_request() {
     machine.orc(&["create"]).exits(1).says("compose.yaml:1:57");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_mirror_that_cannot_be_used_is_skipped_with_a_warning() {
+    let machine = Machine::new("pull-mirrors");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    let mirrors = r#"{"registry-mirrors": ["http://mirror.invalid", "http://127.0.0.1:1", "http://127.0.0.1:5077/hub"]}"#;
+    machine.own_etc(&format!(
+        "mkdir -p etc/docker && echo '{mirrors}' > etc/docker/daemon.json"
+    ));
+    let pulled = machine.run("image pull hello:1");
+    pulled
+        .exits(0)
+        .says("warning: cannot use mirror `http://mirror.invalid` in `/etc/docker/daemon.json`");
+    pulled.says("warning: cannot use mirror `127.0.0.1:1`: Connection refused");
+    assert_eq!(registry.asked(), 1);
+}

@@ -125,7 +125,7 @@ pub(super) fn with_config(
 
 fn progress_message(progress: &PullProgress, transfer: Transfer) -> ImageProgress {
     let message = match progress {
-        PullProgress::Resolving => "asking the registry".to_owned(),
+        PullProgress::Resolving | PullProgress::Warning { .. } => "asking the registry".to_owned(),
         PullProgress::Retrying { reason, delay_ms } => {
             format!("retrying in {delay_ms} ms: {reason}")
         }
@@ -135,6 +135,10 @@ fn progress_message(progress: &PullProgress, transfer: Transfer) -> ImageProgres
     };
     ImageProgress {
         message,
+        warning: match progress {
+            PullProgress::Warning { text } => text.clone(),
+            _ => String::new(),
+        },
         done_bytes: transfer.done,
         total_bytes: transfer.total,
         ..ImageProgress::default()
@@ -167,7 +171,9 @@ pub(super) async fn list(
                 .with_config
                 .then(|| images.config_json(&summary.id))
                 .transpose()?;
+            let layers = request.with_config.then(|| images.layer_bytes(&summary.id));
             Ok(Image {
+                layer_bytes: layers.and_then(Result::ok).unwrap_or_default(),
                 labels: labels.clone(),
                 config_json: config.unwrap_or_default(),
                 ..message(summary)

@@ -350,6 +350,9 @@ pub struct ImageProgress {
     /// last, for a push
     #[prost(string, tag = "5")]
     pub digest: ::prost::alloc::string::String,
+    /// why a mirror is skipped
+    #[prost(string, tag = "6")]
+    pub warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageResolveRequest {
@@ -784,6 +787,9 @@ pub struct Image {
     /// the OCI configuration; only with `with_config`
     #[prost(bytes = "vec", tag = "8")]
     pub config_json: ::prost::alloc::vec::Vec<u8>,
+    /// from bottom to top; only with `with_config`
+    #[prost(uint64, repeated, tag = "9")]
+    pub layer_bytes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageListReply {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::{ImagePullRequest, ImagePushRequest};
 use futures_util::{StreamExt, stream};
+use tokio::sync::watch;
 
 use crate::failure::{Failure, Outcome};
 use crate::limits::TRANSFERS;
@@ -42,6 +43,7 @@ pub async fn pull_all(
     output: &dyn Report,
 ) -> BTreeMap<String, Failure> {
     let board = Board::new(output.progress(), images.keys().map(String::as_str));
+    let warnings = watch::Sender::new(BTreeSet::new());
     let mut jobs = Vec::new();
     for (image, &always) in &images {
         for (node, client) in nodes.clients() {
@@ -50,11 +52,15 @@ pub async fn pull_all(
                 node,
                 image,
                 Direction::Pull { always },
-                &board,
+                (&board, &warnings),
             ));
         }
     }
     let results = run(jobs, &board).await.into_iter();
+    warnings
+        .borrow()
+        .iter()
+        .for_each(|text| output.warning(text));
     results
         .filter_map(|(image, result)| Some((image, result.err()?)))
         .collect()
@@ -68,9 +74,16 @@ pub async fn push_all(
 ) -> BTreeMap<String, Outcome<String>> {
     let images = BTreeSet::from_iter(images);
     let board = Board::new(output.progress(), images.iter().map(String::as_str));
-    let jobs = images
-        .iter()
-        .map(|image| transfer(client.clone(), "", image, Direction::Push, &board));
+    let warnings = watch::Sender::default();
+    let jobs = images.iter().map(|image| {
+        transfer(
+            client.clone(),
+            "",
+            image,
+            Direction::Push,
+            (&board, &warnings),
+        )
+    });
     BTreeMap::from_iter(run(jobs.collect(), &board).await)
 }
 
@@ -85,7 +98,7 @@ async fn transfer(
     node: &str,
     image: &str,
     direction: Direction,
-    board: &Board,
+    (board, warnings): (&Board, &watch::Sender<BTreeSet<String>>),
 ) -> (String, Outcome<String>) {
     let (verb, key) = match direction {
         Direction::Pull { .. } => ("pull", format!("{image} {node}")),
@@ -121,6 +134,9 @@ async fn transfer(
         let doing = format!("cannot {verb} `{image}`");
         let failed = |status| refusal(&doing, &status);
         while let Some(progress) = stream.message().await.map_err(failed)? {
+            if !progress.warning.is_empty() {
+                warnings.send_modify(|all| _ = all.insert(progress.warning));
+            }
             let pulled = progress.image.filter(|_| direction != Direction::Push);
             let id = pulled.map_or(progress.digest, |image| image.id);
             if !id.is_empty() {

@@ -2,8 +2,12 @@
 
 use std::sync::Mutex;
 
+use reqwest::Url;
+
+use super::certificates::{self, Certificates};
 use super::http::{self, Auth, Http};
-use super::{Registry, certificates, credentials, failed};
+use super::mirror::Source;
+use super::{Registry, credentials, failed};
 use crate::{Credentials, PullProgress, Reference, Result, chain};
 
 /// The permissions that a token must give.
@@ -26,34 +30,48 @@ impl<'a> Registry<'a> {
         credentials: &Credentials,
         progress: &'a (dyn Fn(PullProgress) + Send + Sync),
     ) -> Result<Registry<'a>> {
+        Registry::connect_at((reference, None), access, credentials, progress).await
+    }
+
+    /// Connects to a registry or a mirror, to pull from it.
+    ///
+    /// # Errors
+    /// As [`Registry::connect`].
+    pub(crate) async fn of_source(
+        source: &'a Source,
+        credentials: &Credentials,
+        progress: &'a (dyn Fn(PullProgress) + Send + Sync),
+    ) -> Result<Registry<'a>> {
+        let place = (&source.reference, source.base.clone());
+        Registry::connect_at(place, Access::Pull, credentials, progress).await
+    }
+
+    async fn connect_at(
+        (reference, base): (&'a Reference, Option<Url>),
+        access: Access,
+        credentials: &Credentials,
+        progress: &'a (dyn Fn(PullProgress) + Send + Sync),
+    ) -> Result<Registry<'a>> {
         let certificates = certificates::find(reference, credentials)?;
         let (login, helper_problem) = credentials::find(reference.registry(), credentials).await?;
         let registry = Registry {
             helper_problem,
-            ..Registry::new(reference, access, login, certificates, progress)?
+            ..Registry::new((reference, base), access, login, certificates, progress)?
         };
         registry.with_retries(|| registry.log_in(None)).await?;
         Ok(registry)
     }
 
     fn new(
-        reference: &'a Reference,
+        (reference, base): (&'a Reference, Option<Url>),
         access: Access,
         credentials: Auth,
-        certificates: Option<Vec<Vec<u8>>>,
+        certificates: Option<Certificates>,
         progress: &'a (dyn Fn(PullProgress) + Send + Sync),
     ) -> Result<Registry<'a>> {
-        let plain = reference.is_loopback() && certificates.is_none();
-        let certificates = certificates.unwrap_or_default();
-        let http = Http::new(plain, &certificates).map_err(|e| failed(reference, &chain(&e)))?;
-        let base = format!(
-            "{}://{}/v2/",
-            if plain { "http" } else { "https" },
-            host(reference)
-        );
-        let base = base
-            .parse()
-            .map_err(|_| failed(reference, "the registry's name is not valid in a URL"))?;
+        let base = base.map_or_else(|| base_of(reference, certificates.is_some()), Ok)?;
+        let http = Http::new(base.scheme() == "http", certificates.unwrap_or_default())
+            .map_err(|error| failed(reference, &chain(&error)))?;
         let auth = Mutex::new(Auth::Anonymous);
         Ok(Registry {
             http,
@@ -79,7 +97,13 @@ impl<'a> Registry<'a> {
     ) -> Result<()> {
         let certificates = certificates::find(reference, settings)?;
         let login = Auth::Password { user, password };
-        let registry = Registry::new(reference, Access::Login, login, certificates, &|_| {})?;
+        let registry = Registry::new(
+            (reference, None),
+            Access::Login,
+            login,
+            certificates,
+            &|_| {},
+        )?;
         let check = || async {
             registry.log_in(None).await?;
             let (url, auth) = (registry.base.clone(), registry.auth());
@@ -90,11 +114,32 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Returns the host to connect to. Docker Hub's differs from the name in references.
-fn host(reference: &Reference) -> &str {
-    if reference.registry() == "docker.io" {
-        "index.docker.io"
-    } else {
-        reference.registry()
+/// Returns the URL of a registry's API. The host of Docker Hub differs from its name in references.
+fn base_of(reference: &Reference, has_certificates: bool) -> Result<Url> {
+    let is_plain = reference.is_loopback() && !has_certificates;
+    let scheme = if is_plain { "http" } else { "https" };
+    let host = match reference.is_docker_hub() {
+        true => "registry-1.docker.io",
+        false => reference.registry(),
+    };
+    Url::parse(&format!("{scheme}://{host}/v2/"))
+        .map_err(|_| failed(reference, "the registry's name is not valid in a URL"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn registries_have_the_urls_that_docker_uses() {
+        for (name, has_certificates, expect) in [
+            ("nginx", false, "https://registry-1.docker.io/v2/"),
+            ("a.test:5000/b", false, "https://a.test:5000/v2/"),
+            ("localhost/b", false, "http://localhost/v2/"),
+            ("localhost/b", true, "https://localhost/v2/"),
+        ] {
+            let base = base_of(&name.parse().unwrap(), has_certificates);
+            assert_eq!(base.unwrap().as_str(), expect);
+        }
     }
 }

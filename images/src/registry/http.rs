@@ -13,6 +13,7 @@ use reqwest::header::{self, HeaderName};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Method, RequestBuilder, Response, Url};
 
+use super::certificates::Certificates;
 use super::retry::{Failure, Pace, wait_of};
 use super::token::Challenges;
 use crate::limits;
@@ -83,13 +84,14 @@ pub(crate) struct Http {
 
 impl Http {
     /// `plain` is for registries on this machine: no proxy is used for them, as in Docker.
-    pub(crate) fn new(plain: bool, certificates: &[Vec<u8>]) -> reqwest::Result<Http> {
-        let certificates: reqwest::Result<Vec<Certificate>> = certificates
+    pub(crate) fn new(plain: bool, certificates: Certificates) -> reqwest::Result<Http> {
+        let trusted: reqwest::Result<Vec<Certificate>> = certificates
+            .trusted
             .iter()
             .map(|pem| Certificate::from_pem(pem))
             .collect();
         let builder = client_builder()
-            .tls_certs_merge(certificates?)
+            .tls_certs_merge(trusted?)
             .redirect(Policy::none())
             .connect_timeout(limits::CONNECT_TIMEOUT)
             .tcp_user_timeout(limits::UPLOAD_TIMEOUT)
@@ -102,6 +104,10 @@ impl Http {
                 ],
             )
             .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")));
+        let builder = match certificates.client {
+            Some(pem) => builder.identity(reqwest::Identity::from_pem(&pem)?),
+            None => builder,
+        };
         let builder = if plain { builder.no_proxy() } else { builder };
         Ok(Http {
             client: builder.build()?,
@@ -115,11 +121,22 @@ impl Http {
         auth: &Auth,
         headers: &[(HeaderName, &str)],
     ) -> Result<Response, Failure> {
+        self.follow(Method::GET, url, auth, headers).await
+    }
+
+    /// Does the same as [`Http::get`] for any method without a body.
+    pub(crate) async fn follow(
+        &self,
+        method: Method,
+        url: Url,
+        auth: &Auth,
+        headers: &[(HeaderName, &str)],
+    ) -> Result<Response, Failure> {
         let origin = url.origin();
         let mut url = url;
         for _ in 0..=limits::REDIRECTS {
             let is_origin = url.origin() == origin;
-            let mut request = self.client.get(url);
+            let mut request = self.client.request(method.clone(), url);
             for (name, value) in headers {
                 request = request.header(name, *value);
             }

@@ -1,135 +1,194 @@
-//! Reads the mirrors of Docker Hub from `registry-mirrors` in Docker's `daemon.json`.
+//! Reads the mirrors of Docker Hub from `registry-mirrors` in Docker's `daemon.json`, and tries them in turn.
+//!
+//! The file belongs to Docker, so nothing in it fails a pull.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
 
+use reqwest::Url;
 use serde::Deserialize;
 
-use crate::{Credentials, Error, Reference, Result, limits};
+use crate::pull::Progress;
+use crate::{Credentials, Error, PullProgress, Reference, Result, chain, limits};
 
 /// The only setting in `daemon.json` that orc uses.
 #[derive(Deserialize)]
 struct Daemon {
-    #[serde(default, rename = "registry-mirrors")]
-    mirrors: Vec<String>,
+    #[serde(rename = "registry-mirrors")]
+    mirrors: Option<Vec<String>>,
 }
 
-/// Returns the references to try for an image, in order: first those in the mirrors, if the image is on Docker Hub,
-/// then the original one. Blocking.
-///
-/// # Errors
-/// `daemon.json` exists and cannot be read, or contains an invalid mirror.
-pub(crate) fn sources(reference: Reference, credentials: &Credentials) -> Result<Vec<Reference>> {
-    let mut sources = Vec::new();
-    if reference.is_docker_hub()
-        && let Some(path) = &credentials.docker_daemon
-    {
-        let mut text = Vec::new();
-        let read = File::open(path).and_then(|file| {
-            file.take(limits::DOCKER_CONFIG_BYTES)
-                .read_to_end(&mut text)
-        });
-        match read {
-            Ok(_) => {
-                sources = parse(&reference, &text)
-                    .map_err(|reason| Error::malformed(format!("`{}`", path.display()), reason))?;
+/// A place to pull an image from.
+pub(crate) struct Source {
+    pub(crate) reference: Reference,
+    /// The URL of a mirror's API, which ends with `/v2/`. `None` for the registry in the image's name.
+    pub(crate) base: Option<Url>,
+}
+
+/// The places that may have an image.
+pub(crate) struct Sources {
+    mirrors: Vec<Source>,
+    original: Source,
+    /// The reasons why other mirrors are left out.
+    skipped: Vec<String>,
+}
+
+impl Sources {
+    /// Finds the sources of an image. Only Docker Hub has mirrors. Blocking.
+    pub(crate) fn of(reference: Reference, credentials: &Credentials) -> Sources {
+        let (mut mirrors, mut skipped) = (Vec::new(), Vec::new());
+        if reference.is_docker_hub()
+            && let Some(path) = &credentials.docker_daemon
+        {
+            let file = path.display();
+            let urls = read(path).unwrap_or_else(|error| {
+                skipped.push(format!("cannot use the mirrors in `{file}`: {error}"));
+                Vec::new()
+            });
+            for url in urls {
+                match mirror(&reference, &url, mirrors.len()) {
+                    Ok(mirror) => mirrors.push(mirror),
+                    Err(reason) => {
+                        // A password must not reach a log.
+                        let url = url.rsplit('@').next().unwrap_or_default();
+                        skipped.push(format!("cannot use mirror `{url}` in `{file}`: {reason}"));
+                    }
+                }
             }
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(Error::file("cannot read", path)(error)),
+        }
+        let base = None;
+        Sources {
+            mirrors,
+            original: Source { reference, base },
+            skipped,
         }
     }
-    sources.push(reference);
-    Ok(sources)
+
+    /// Returns the result of the first source with which `attempt` succeeds. The mirrors come first.
+    ///
+    /// # Errors
+    /// The error of the original registry, with those of the mirrors added. Errors of this machine are returned
+    /// immediately.
+    pub(crate) async fn try_each<'a, T, F: Future<Output = Result<T>>>(
+        &'a self,
+        progress: Progress<'_>,
+        attempt: impl Fn(&'a Source) -> F,
+    ) -> Result<T> {
+        let warn = |text: String| {
+            tracing::warn!("{text}");
+            progress(PullProgress::Warning { text });
+        };
+        self.skipped.iter().cloned().for_each(warn);
+        let mut mirror_errors = String::new();
+        for mirror in &self.mirrors {
+            let (reason, is_missing) = match attempt(mirror).await {
+                Err(Error::Registry {
+                    reason, is_missing, ..
+                }) => (reason, is_missing),
+                Err(error @ Error::Credentials { .. }) => (chain(&error), false),
+                other => return other,
+            };
+            let name = mirror.reference.registry();
+            if !is_missing {
+                warn(format!("cannot use mirror `{name}`: {reason}"));
+            }
+            mirror_errors.push_str(&format!("; mirror {name}: {reason}"));
+        }
+        attempt(&self.original).await.map_err(|mut error| {
+            if let Error::Registry { reason, .. } = &mut error {
+                reason.push_str(&mirror_errors);
+            }
+            error
+        })
+    }
 }
 
-fn parse(reference: &Reference, text: &[u8]) -> Result<Vec<Reference>, String> {
-    // Docker treats an empty file like `{}`.
-    if text.trim_ascii().is_empty() {
+fn read(path: &Path) -> io::Result<Vec<String>> {
+    let mut text = String::new();
+    match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => 0,
+        file => (file?.take(limits::DOCKER_CONFIG_BYTES)).read_to_string(&mut text)?,
+    };
+    // Docker accepts a byte order mark, and an empty file.
+    let text = text.trim_start_matches('\u{feff}').trim();
+    if text.is_empty() {
         return Ok(Vec::new());
     }
-    let daemon: Daemon = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    let mirrors = daemon.mirrors.iter().take(limits::MIRRORS);
-    mirrors
-        .map(|url| mirror(reference, url).map_err(|reason| format!("mirror `{url}`: {reason}")))
-        .collect()
+    let daemon: Daemon = serde_json::from_str(text)?;
+    Ok(daemon.mirrors.unwrap_or_default())
 }
 
-fn mirror(reference: &Reference, url: &str) -> Result<Reference, &'static str> {
-    let (scheme, host) = url
-        .split_once("://")
-        .ok_or("it must start with `https://`")?;
-    let mirror = reference
-        .with_registry(host.trim_end_matches('/'))
-        .ok_or("`://` must be followed by a host and an optional port, without a path")?;
-    match scheme {
-        "https" => Ok(mirror),
-        "http" if mirror.is_loopback() => Ok(mirror),
-        "http" => Err("mirrors on other machines need TLS, because others could change the images"),
-        _ => Err("it must start with `https://`"),
+/// Parses the URL of a mirror. `earlier` is the number of mirrors before it.
+fn mirror(reference: &Reference, url: &str, earlier: usize) -> Result<Source, String> {
+    let url = Url::parse(url)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https") && !url.authority().contains('@'));
+    let source = url.and_then(|mut base| {
+        let reference = reference.with_registry(base.authority())?;
+        base.set_path(&format!("{}/v2/", base.path().trim_end_matches('/')));
+        Some((reference, base))
+    });
+    let (reference, base) = source.ok_or("it must have the form `https://HOST[:PORT][/PATH]`")?;
+    if base.scheme() == "http" && !reference.is_loopback() {
+        return Err(
+            "a mirror on another machine needs `https`, because others could change the images"
+                .to_owned(),
+        );
     }
+    if earlier == limits::MIRRORS {
+        return Err(format!("only the first {earlier} mirrors are tried"));
+    }
+    let base = Some(base);
+    Ok(Source { reference, base })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn mirrors_are_tried_first_and_only_for_docker_hub() {
+    /// Returns the URLs of the mirrors, and the warnings.
+    fn sources(reference: &str, text: Option<&str>) -> (Vec<String>, String) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("daemon.json");
-        let sources_for = |reference: &str, text: &str| {
-            std::fs::write(&path, text).unwrap();
-            let credentials = Credentials {
-                docker_daemon: Some(path.clone()),
-                ..Credentials::default()
-            };
-            let sources = sources(reference.parse().unwrap(), &credentials);
-            sources
-                .map(|sources| sources.iter().map(ToString::to_string).collect::<Vec<_>>())
-                .map_err(|error| crate::error::chain(&error))
-        };
-        let expected = |names: &[&str]| Ok(names.iter().map(|name| (*name).to_owned()).collect());
-        let two = r#"{"data-root": "/d", "registry-mirrors": ["https://mirror.test/", "http://127.0.0.1:5000"]}"#;
-        let all = [
-            "mirror.test/library/nginx:1",
-            "127.0.0.1:5000/library/nginx:1",
-            "docker.io/library/nginx:1",
-        ];
-        assert_eq!(sources_for("nginx:1", two), expected(&all));
-        assert_eq!(
-            sources_for("other.test/nginx:1", two),
-            expected(&["other.test/nginx:1"])
-        );
-        assert_eq!(sources_for("nginx:1", "{}"), expected(&all[2..]));
-        assert_eq!(sources_for("nginx:1", " \n"), expected(&all[2..]));
-        for (text, expect) in [
-            (
-                r#"{"registry-mirrors": ["http://mirror.test"]}"#,
-                "others could change",
-            ),
-            (
-                r#"{"registry-mirrors": ["mirror.test"]}"#,
-                "must start with `https://`",
-            ),
-            (
-                r#"{"registry-mirrors": ["https://mirror.test/path"]}"#,
-                "must be followed by a host",
-            ),
-            ("[", "daemon.json"),
-        ] {
-            let error = sources_for("nginx:1", text).unwrap_err();
-            assert!(error.contains(expect), "{text}: {error}");
-        }
-        std::fs::remove_file(&path).unwrap();
+        text.inspect(|text| std::fs::write(&path, text).unwrap());
         let credentials = Credentials {
             docker_daemon: Some(path),
             ..Credentials::default()
         };
-        assert_eq!(
-            sources("nginx".parse().unwrap(), &credentials)
-                .unwrap()
-                .len(),
-            1
-        );
+        let found = Sources::of(reference.parse().unwrap(), &credentials);
+        let urls = found.mirrors.into_iter().filter_map(|mirror| mirror.base);
+        (urls.map(String::from).collect(), found.skipped.concat())
+    }
+
+    #[test]
+    fn each_mirror_is_used_or_skipped_with_a_reason() {
+        for (url, expect) in [
+            ("https://mirror.test", Ok("https://mirror.test/v2/")),
+            ("HTTPS://a.test:8443/x/", Ok("https://a.test:8443/x/v2/")),
+            ("http://[::1]:5000/", Ok("http://[::1]:5000/v2/")),
+            ("https://localhost", Ok("https://localhost/v2/")),
+            ("http://mirror.test", Err("needs `https`")),
+            ("mirror.test:5000", Err("must have the form")),
+            ("https://me:word@a.test", Err("mirror `a.test` in")),
+        ] {
+            let text =
+                format!(r#"{{"debug": true, "registry-mirrors": ["{url}", "https://z.test"]}}"#);
+            let (mut urls, skipped) = sources("nginx", Some(&text));
+            assert_eq!(urls.pop().unwrap(), "https://z.test/v2/");
+            assert_eq!(urls, Vec::from_iter(expect), "{url}");
+            assert_eq!(skipped.is_empty(), expect.is_ok(), "{url}");
+            assert!(skipped.contains(expect.err().unwrap_or("")), "{skipped}");
+            assert_eq!(sources("other.test/a", Some(&text)), Default::default());
+        }
+    }
+
+    #[test]
+    fn a_file_without_mirrors_causes_a_warning_only_if_it_is_invalid() {
+        for text in [" \n", "\u{feff}{}", r#"{"registry-mirrors": null}"#] {
+            assert_eq!(sources("nginx", Some(text)), Default::default(), "{text}");
+        }
+        assert_eq!(sources("nginx", None), Default::default());
+        assert!(sources("nginx", Some("[")).1.contains("daemon.json"));
     }
 }

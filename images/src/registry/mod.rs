@@ -19,10 +19,10 @@ mod upload;
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 
-use reqwest::{Response, StatusCode, Url, header};
+use reqwest::{Method, Response, StatusCode, Url, header};
 
 use super::store::{Blob, PartialBlob};
-use super::{Credentials, Digest, Error, PullProgress, Reference, Result, limits};
+use super::{Digest, Error, PullProgress, Reference, Result, limits};
 pub(super) use connect::Access;
 pub(super) use http::{Auth, Body, Http, check};
 use manifest::{ImageManifest, Manifest};
@@ -51,55 +51,7 @@ pub(super) struct Registry<'a> {
     progress: &'a (dyn Fn(PullProgress) + Send + Sync),
 }
 
-impl<'a> Registry<'a> {
-    /// Returns the first source that has the image, and the resolved reference. The last source is the original
-    /// registry, the others are mirrors.
-    ///
-    /// # Errors
-    /// The error of the original registry, with those of the mirrors added. Errors of this machine are returned
-    /// immediately.
-    pub(super) async fn first_available(
-        sources: &'a [Reference],
-        architecture: &str,
-        credentials: &Credentials,
-        progress: &'a (dyn Fn(PullProgress) + Send + Sync),
-    ) -> Result<(Registry<'a>, Resolved)> {
-        let (last, mirrors) = sources
-            .split_last()
-            .ok_or_else(|| Error::malformed("image", "it has no sources"))?;
-        let mut mirror_errors = String::new();
-        for mirror in mirrors {
-            match Registry::connect_and_resolve(mirror, architecture, credentials, progress).await {
-                Ok(found) => return Ok(found),
-                Err(Error::Registry {
-                    registry, reason, ..
-                }) => {
-                    mirror_errors.push_str(&format!("; mirror {registry}: {reason}"));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Registry::connect_and_resolve(last, architecture, credentials, progress)
-            .await
-            .map_err(|mut error| {
-                if let Error::Registry { reason, .. } = &mut error {
-                    reason.push_str(&mirror_errors);
-                }
-                error
-            })
-    }
-
-    async fn connect_and_resolve(
-        reference: &'a Reference,
-        architecture: &str,
-        credentials: &Credentials,
-        progress: &'a (dyn Fn(PullProgress) + Send + Sync),
-    ) -> Result<(Registry<'a>, Resolved)> {
-        let registry = Registry::connect(reference, Access::Pull, credentials, progress).await?;
-        let resolved = registry.resolve(architecture).await?;
-        Ok((registry, resolved))
-    }
-
+impl Registry<'_> {
     /// Returns the manifest of the image for a processor.
     pub(super) async fn resolve(&self, architecture: &str) -> Result<Resolved> {
         let mut requested = self.reference.digest().cloned();
@@ -126,9 +78,23 @@ impl<'a> Registry<'a> {
 
     /// Returns the digest of the document that the reference names, which may be an image or an index.
     pub(super) async fn digest(&self) -> Result<Digest> {
+        if let Some(digest) = self.announced_digest().await {
+            return Ok(digest);
+        }
         self.with_retries(|| self.manifest(self.reference.digest()))
             .await
             .map(|(_, digest)| digest)
+    }
+
+    /// Asks for that digest with HEAD, which Docker Hub does not count as a pull. After a failure, the caller must use GET,
+    /// because only its answer has a reason.
+    pub(super) async fn announced_digest(&self) -> Option<Digest> {
+        let expected = self.reference.digest();
+        let request = || self.request_manifest(Method::HEAD, expected);
+        let response = self.with_login(&request).await.ok()?;
+        let header = response.headers().get("docker-content-digest")?;
+        let digest = header.to_str().ok()?.parse().ok();
+        digest.filter(|digest| expected.is_none_or(|expected| expected == digest))
     }
 
     /// Downloads the missing part of a blob. If this fails, the received part is kept for the next attempt.
@@ -254,23 +220,24 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Returns the manifest with the given digest, or else the one that the reference's tag points to, and its
-    /// digest.
-    async fn manifest(&self, expected: Option<&Digest>) -> Result<(Vec<u8>, Digest), Failure> {
-        let name = expected.map(ToString::to_string);
+    /// Requests the manifest with the given digest, or else the one that the reference's tag points to.
+    async fn request_manifest(
+        &self,
+        method: Method,
+        digest: Option<&Digest>,
+    ) -> Result<Response, Failure> {
+        let name = digest.map(ToString::to_string);
         let name = name.as_deref().or(self.reference.tag()).unwrap_or("latest");
         let accept = manifest::ACCEPT.join(", ");
         let headers = [(header::ACCEPT, accept.as_str())];
-        let response = self
-            .http
-            .get(self.url("manifests", name)?, &self.auth(), &headers)
-            .await?;
-        let json = http::read(
-            http::check(response).await?,
-            "manifest",
-            limits::MANIFEST_BYTES,
-        )
-        .await?;
+        let (url, auth) = (self.url("manifests", name)?, self.auth());
+        http::check(self.http.follow(method, url, &auth, &headers).await?).await
+    }
+
+    /// Downloads that manifest, and returns it with its digest.
+    async fn manifest(&self, expected: Option<&Digest>) -> Result<(Vec<u8>, Digest), Failure> {
+        let response = self.request_manifest(Method::GET, expected).await?;
+        let json = http::read(response, "manifest", limits::MANIFEST_BYTES).await?;
         let digest = Digest::of(&json);
         match expected {
             Some(expected) if *expected != digest => Err(Failure::permanent(format!(
@@ -286,21 +253,25 @@ impl<'a> Registry<'a> {
         request: impl Fn() -> F,
     ) -> Result<T> {
         let mut attempts = Attempts::default();
-        let with_login = || async {
-            match request().await {
-                Err(failure) if failure.is_unauthorized => self.log_in(Some(&failure)).await?,
-                other => return other,
-            }
-            request().await
-        };
         loop {
-            let failure = match with_login().await {
+            let failure = match self.with_login(&request).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
             let next = attempts.wait(failure, self.progress).await;
             next.map_err(|failure| self.error(failure))?;
         }
+    }
+
+    async fn with_login<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        request: &impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        match request().await {
+            Err(failure) if failure.is_unauthorized => self.log_in(Some(&failure)).await?,
+            other => return other,
+        }
+        request().await
     }
 
     fn error(&self, mut failure: Failure) -> Error {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -28,7 +29,9 @@ impl Signed<'_> {
         credentials: &Credentials,
     ) -> Result<String, String> {
         let pinned = self.in_registry(credentials).await?;
-        let home = tempfile::tempdir()
+        let home = tempfile::Builder::new()
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir()
             .map_err(|error| format!("cannot create a directory for `cosign`: {error}"))?;
         let logins = credentials::export_logins(self.name, credentials).await;
         let trusted = certificates::find(&pinned, credentials).map_err(|error| chain(&error))?;
@@ -38,7 +41,14 @@ impl Signed<'_> {
         };
         write("config.json", logins.as_deref().unwrap_or("{}").as_bytes())?;
         let mut flags = Vec::new();
-        match trusted.map(|all| all.join(&b'\n')) {
+        if let Some(pem) = trusted.as_ref().and_then(|all| all.client.as_ref()) {
+            write("client.pem", pem)?;
+            flags.extend([
+                "--registry-client-cert=client.pem",
+                "--registry-client-key=client.pem",
+            ]);
+        }
+        match trusted.map(|all| all.trusted.join(&b'\n')) {
             Some(pem) if pem.is_empty() => {}
             Some(pem) => write("ca.pem", &pem).map(|()| flags.push("--registry-cacert=ca.pem"))?,
             None => flags.extend(pinned.is_loopback().then_some("--allow-http-registry")),

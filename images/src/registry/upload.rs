@@ -1,7 +1,7 @@
 //! Uploads the parts of an image to a registry.
 //!
 //! A blob is sent in one request, as Docker does it, because not every registry accepts several. After a broken connection,
-//! the registry says how much has arrived, and only the rest is sent.
+//! the registry says how much has arrived, and only the rest is sent. If the registry refuses that, the upload begins again.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -56,18 +56,26 @@ impl Registry<'_> {
     /// Uploads a blob from a file.
     pub(crate) async fn upload(&self, blob: &Blob, file: &Path) -> Result<()> {
         let (mut attempts, mut session) = (Attempts::default(), None);
+        let (mut can_resume, mut stalls) = (true, 0);
         loop {
             let before = session.as_ref().map_or(0, |known: &Session| known.received);
-            let Err(failure) = self.continue_upload(blob, file, &mut session).await else {
+            let Err(mut failure) = self.continue_upload(blob, file, &mut session).await else {
                 return Ok(());
             };
+            // Some registries refuse the rest with a status, and others close the connection.
+            let is_refused = !failure.is_transient || stalls == limits::UPLOAD_STALLS;
+            if before > 0 && is_refused && !failure.is_unauthorized {
+                (can_resume, failure.is_transient) = (false, true);
+                attempts.progressed();
+            }
+            session = session.filter(|_| can_resume);
             if let Some(known) = &mut session {
                 match self.ask(known.url.clone()).await {
                     Ok(current) if current.received > before => {
                         attempts.progressed();
-                        *known = current;
+                        (*known, stalls) = (current, 0);
                     }
-                    Ok(current) => *known = current,
+                    Ok(current) => (*known, stalls) = (current, stalls + 1),
                     Err(_) => session = None,
                 }
             }

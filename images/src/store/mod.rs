@@ -154,6 +154,15 @@ impl ImageStore {
         self.inner.blobs.read(&id.parse()?, limits::CONFIG_BYTES)
     }
 
+    /// Returns the size of each layer of an image in bytes, from bottom to top.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`].
+    pub fn layer_bytes(&self, id: &str) -> Result<Vec<u64>> {
+        let layers = self.record(id)?.1.layers;
+        Ok(layers.iter().map(|layer| layer.bytes).collect())
+    }
+
     /// Does the same as [`ImageStore::list`] for the images with some ids.
     ///
     /// # Errors

@@ -276,3 +276,34 @@ fn a_rate_limit_is_waited_for_unless_it_is_too_long() {
     assert_eq!(pull("1"), Ok(1));
     assert!(pull("3600").unwrap_err().contains("try again in 3600 s"));
 }
+
+#[test]
+fn a_client_certificate_in_certs_d_is_presented() {
+    let server = Server::for_known_clients(three_layers().0);
+    let test = TestStore::new();
+    let certs = test.dir.path().join("certs.d");
+    let own = certs.join(server.reference(""));
+    std::fs::create_dir_all(&own).unwrap();
+    let credentials = Credentials {
+        docker_certs: Some(certs),
+        ..Credentials::default()
+    };
+    let pull_after = |name: &str, content: &[u8]| {
+        std::fs::write(own.join(name), content).unwrap();
+        test.pull_with(
+            &server.reference("app:1"),
+            PullPolicy::Missing,
+            &credentials,
+        )
+        .map_err(|error| error.to_string())
+    };
+    pull_after("ca.crt", CA).unwrap_err();
+    let error = pull_after("me.cert", include_bytes!("tls/client.cert")).unwrap_err();
+    assert!(error.contains("me.key"), "{error}");
+    let error = pull_after("me.key", b"not a key").unwrap_err();
+    assert!(error.contains("me.cert"), "{error}");
+    assert!(server.requests("").is_empty());
+    pull_after("me.key", include_bytes!("tls/client.key")).unwrap();
+    let public = crate::check_access(server.reference("app:1").parse().unwrap(), &credentials);
+    runtime().block_on(public).unwrap_err();
+}

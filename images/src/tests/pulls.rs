@@ -399,3 +399,63 @@ fn manifests_with_a_wrong_digest_are_rejected() {
     );
     assert!(error.contains(&format!("instead of {digest}")), "{error}");
 }
+
+#[test]
+fn an_unchanged_image_costs_one_head_request() {
+    let server = Server::without_faults(three_layers().0);
+    let (test, reference) = (TestStore::new(), server.reference("app:1"));
+    let pull = || {
+        let image = test.pull_with(&reference, PullPolicy::Always, &Credentials::default());
+        let count = |method| {
+            server
+                .requests(&format!("{method} /v2/app/manifests/"))
+                .len()
+        };
+        (image.unwrap().id, count("HEAD"), count("GET"))
+    };
+    let (id, ..) = pull();
+    assert_eq!(pull(), (id.clone(), 1, 1));
+    let other = layer(&[("new", b"content")]);
+    (server.content.lock().unwrap()).image("1", &[(&other, &other)]);
+    let (moved, heads, gets) = pull();
+    assert_eq!((moved == id, heads, gets), (false, 2, 2));
+}
+
+#[test]
+fn a_registry_that_refuses_head_requests_gets_a_get_request() {
+    let server = Server::start(three_layers().0, |request, response| {
+        match request.method.as_str() {
+            "HEAD" => Response::status(405),
+            _ => response,
+        }
+    });
+    let (test, reference) = (TestStore::new(), server.reference("app:1"));
+    for _ in 0..2 {
+        test.pull_with(&reference, PullPolicy::Always, &Credentials::default())
+            .unwrap();
+    }
+    assert_eq!(server.requests("GET /v2/app/manifests/").len(), 2);
+}
+
+#[test]
+fn a_mirror_with_a_path_is_used_after_a_mirror_without_the_layers() {
+    let broken = Server::start(three_layers().0, |request, response| {
+        match request.path.contains("/blobs/") {
+            true => Response::status(403),
+            false => response,
+        }
+    });
+    let (server, test) = (Server::without_faults(three_layers().0), TestStore::new());
+    let daemon = test.dir.path().join("daemon.json");
+    let mirrors = [broken.reference(""), server.reference("Cache/hub/")];
+    let mirrors = json!({"registry-mirrors": mirrors.map(|name| format!("http://{name}"))});
+    std::fs::write(&daemon, mirrors.to_string()).unwrap();
+    let credentials = Credentials {
+        docker_daemon: Some(daemon),
+        ..Credentials::default()
+    };
+    test.pull_with("app:1", PullPolicy::Missing, &credentials)
+        .unwrap();
+    let blobs = server.requests("GET /Cache/hub/v2/library/app/blobs/");
+    assert_eq!(blobs.len(), 4);
+}

@@ -153,3 +153,20 @@ fn an_upload_may_take_longer_than_a_download_may_be_silent() {
     push(&test, &name, &Credentials::default()).unwrap();
     assert_eq!(test.retries(), 0);
 }
+
+#[test]
+fn a_push_begins_again_if_the_registry_refuses_the_rest() {
+    let server = Server::start(Content::default(), |request, response| {
+        let is_rest = request.headers.contains_key("content-range");
+        match request.method.as_str() {
+            "PATCH" if is_rest => Response::status(416),
+            _ => response,
+        }
+    });
+    server.content.lock().unwrap().breaks_at = Some(100_000);
+    let test = TestStore::new();
+    let name = build(&test, &server, &noise(500_000));
+    push(&test, &name, &Credentials::default()).unwrap();
+    assert_eq!(server.requests("POST").len(), 3);
+    TestStore::new().pull(&name).unwrap();
+}

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use serde_json::{Value, json};
 
 use super::*;
@@ -161,6 +163,24 @@ impl Server {
         content: Content,
         fault: impl Fn(&Request, Response) -> Response + Send + Sync + 'static,
     ) -> Server {
+        Server::secure(content, fault, WebPkiClientVerifier::no_client_auth())
+    }
+
+    /// Starts a server with TLS that accepts only clients with `tls/client.cert`.
+    pub(super) fn for_known_clients(content: Content) -> Server {
+        let mut roots = rustls::RootCertStore::empty();
+        let ca = CertificateDer::from_pem_slice(include_bytes!("tls/clients.crt"));
+        roots.add(ca.unwrap()).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+        Server::secure(content, |_, response| response, clients.build().unwrap())
+    }
+
+    fn secure(
+        content: Content,
+        fault: impl Fn(&Request, Response) -> Response + Send + Sync + 'static,
+        clients: Arc<dyn ClientCertVerifier>,
+    ) -> Server {
         let chain: Vec<_> = CertificateDer::pem_slice_iter(include_bytes!("tls/server.crt"))
             .map(|certificate| certificate.unwrap())
             .collect();
@@ -169,7 +189,7 @@ impl Server {
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_no_client_auth()
+            .with_client_cert_verifier(clients)
             .with_single_cert(chain, key)
             .unwrap();
         Server::listen(content, fault, Some(Arc::new(config)))
@@ -306,7 +326,9 @@ fn default_response(request: &Request, content: &Content) -> Response {
     }) {
         Some(start) if start < body.len() => Response::status(206).body(&body[start..]),
         Some(_) => Response::status(416),
-        None => Response::status(200).body(body.as_slice()),
+        None => Response::status(200)
+            .header("docker-content-digest", Digest::of(body).to_string())
+            .body(body.as_slice()),
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::io::{self, BufRead, Read};
 
+use super::holes::HOLE;
 use crate::{Error, limits};
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
@@ -34,6 +35,10 @@ pub(crate) fn decoder<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Re
 pub(super) struct Meter<R> {
     inner: R,
     seen: u64,
+    /// The bytes that may take space on the disk.
+    stored: u64,
+    /// The number of zeros since the last other byte, or less.
+    zeros: usize,
     ratio_limit: u64,
     exceeded: Option<Error>,
 }
@@ -46,6 +51,8 @@ impl<R: Read> Meter<R> {
         Meter {
             inner,
             seen: 0,
+            stored: 0,
+            zeros: 0,
             ratio_limit,
             exceeded: None,
         }
@@ -61,15 +68,27 @@ impl<R: Read> Read for Meter<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
         self.seen += count as u64;
+        for part in buffer[..count].chunks(HOLE) {
+            let is_zeros = *part == [0; HOLE][..part.len()];
+            self.zeros = if is_zeros {
+                self.zeros.saturating_add(part.len())
+            } else {
+                0
+            };
+            // A run of zeros becomes a hole, except for a block at each end.
+            if self.zeros <= 3 * HOLE {
+                self.stored += part.len() as u64;
+            }
+        }
         if self.seen > limits::LAYER_BYTES {
             self.exceeded = Some(Error::Limit {
                 what: "unpacked size of the layer".into(),
                 limit: limits::LAYER_BYTES,
             });
-        } else if self.seen > self.ratio_limit {
+        } else if self.stored > self.ratio_limit {
             let what = format!(
                 "compression ratio of the layer ({} bytes and counting)",
-                self.seen
+                self.stored
             );
             self.exceeded = Some(Error::Limit {
                 what,

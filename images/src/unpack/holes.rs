@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
 /// Blocks of zeros of this size become holes. This is the usual block size of file systems.
-const HOLE: usize = 4096;
+pub(super) const HOLE: usize = 4096;
 
 /// Copies `length` bytes to `offset`. Blocks of zeros become holes.
 pub(crate) fn copy_with_holes(

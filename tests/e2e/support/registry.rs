@@ -20,6 +20,7 @@ pub(crate) struct Registry {
 /// The manifest, and the blobs by digest.
 struct Content {
     manifest: String,
+    digest: String,
     blobs: Vec<(String, Vec<u8>)>,
 }
 
@@ -101,8 +102,10 @@ fn content(machine: &Machine, print_hello: &str) -> Content {
         "config": {"mediaType": "application/vnd.oci.image.config.v1+json", "digest": config_digest, "size": config.len()},
         "layers": [{"mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": layer_digest, "size": layer.len()}],
     });
+    machine.file("manifest.json", &manifest.to_string());
     Content {
         manifest: manifest.to_string(),
+        digest: digest("manifest.json"),
         blobs: vec![(config_digest, config), (layer_digest, layer)],
     }
 }
@@ -158,9 +161,10 @@ fn answer(
         None => ("application/json", b"{}"),
     };
     let length = body.len();
+    let digest = blob.map_or(&content.digest, |(digest, _)| digest);
     write!(
         stream,
-        "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
+        "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nDocker-Content-Digest: {digest}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
     )?;
     if request.starts_with("HEAD ") {
         Ok(())

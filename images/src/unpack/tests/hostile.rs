@@ -220,17 +220,36 @@ fn rejected_entries_are_listed_up_to_a_limit() {
     );
 }
 
-#[test]
-fn decompression_bombs_are_rejected() {
-    let zeros = vec![0; 1 << 20];
+/// Returns a compressed layer with a file that is too large for its ratio. The file repeats 4 KiB that begin with `first`.
+fn large_layer(first: u8) -> Vec<u8> {
+    let mut megabyte = vec![0; 1 << 20];
+    megabyte
+        .iter_mut()
+        .step_by(4096)
+        .for_each(|byte| *byte = first);
     let size = (limits::LAYER_RATIO_FROM as usize >> 20) + 2;
     let start = Archive::default()
-        .header(EntryType::Regular, "bomb", "", 0o644, (size as u64) << 20)
+        .header(EntryType::Regular, "large", "", 0o644, (size as u64) << 20)
         .0;
     let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
     encoder.write_all(&start).unwrap();
-    (0..size).for_each(|_| encoder.write_all(&zeros).unwrap());
-    assert_malformed(&encoder.finish().unwrap(), "compression ratio");
+    (0..size).for_each(|_| encoder.write_all(&megabyte).unwrap());
+    encoder.write_all(&Archive::default().end()).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn zeros_are_accepted_because_they_take_no_space() {
+    let test = TestDir::new();
+    test.unpack_bytes(&large_layer(0), &[]).unwrap();
+    let file = fs::metadata(test.at("large")).unwrap();
+    assert!(file.len() > limits::LAYER_RATIO_FROM);
+    assert!(std::os::unix::fs::MetadataExt::blocks(&file) < 100);
+}
+
+#[test]
+fn decompression_bombs_are_rejected() {
+    assert_malformed(&large_layer(1), "compression ratio");
     // Large sizes in headers do not allocate memory.
     assert_malformed(
         &Archive::default()
