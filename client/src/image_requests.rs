@@ -1,9 +1,9 @@
 //! Requests about builds, registries and the space that images use.
 
 use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, ImageBytes, ImageFromDockerRequest,
-    ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePushRequest, LoginReply, LoginRequest,
-    NewerFilesRequest,
+    BuildCacheReply, BuildCacheRequest, BuildLogRequest, Image, ImageBytes, ImageFromDockerRequest,
+    ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePushRequest,
+    ImageTagRequest, LoginReply, LoginRequest, NewerFilesRequest,
 };
 use tonic::Streaming;
 
@@ -28,6 +28,28 @@ impl Client {
         let doing = format!("cannot push `{}`", request.reference);
         let reply = self.node.image_push(self.request(request)).await;
         reply.or_refused(&doing)
+    }
+
+    /// Returns the image with a name or an id, with its configuration.
+    pub async fn image_details(&mut self, reference: &str) -> Outcome<Option<Image>> {
+        let request = ImageListRequest {
+            reference: Some(reference.to_owned()),
+            with_config: true,
+        };
+        let reply = self.node.image_list(self.request(request)).await;
+        Ok(reply.or_refused("cannot read the image")?.images.pop())
+    }
+
+    /// Gives an image a further name. Another image with that name loses it.
+    pub async fn tag_image(&mut self, reference: &str, name: &str) -> Outcome {
+        let request = ImageTagRequest {
+            reference: reference.to_owned(),
+            name: name.to_owned(),
+        };
+        let reply = self.node.image_tag(self.request(request)).await;
+        reply
+            .or_refused(&format!("cannot tag `{reference}`"))
+            .map(drop)
     }
 
     /// Checks and stores credentials for a registry, or removes them.

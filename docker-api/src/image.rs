@@ -1,78 +1,23 @@
 //! The images of this node.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::node::{Image, ImageListRequest, ImageRemoveRequest, ImageTagRequest};
-use cluster::{Access, Task, Timestamp};
+use client::docker::image::digests;
+pub(crate) use client::docker::image::{config, join, split, tags};
+use cluster::{Access, Task};
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::call::{Call, ok, status};
 use crate::error::{Answer, Error, Result};
 use crate::filters::Filters;
-use crate::json::{Object, object, texts, time};
+use crate::json::{Object, texts};
 use crate::limits::IMAGE_CONFIGS;
 use crate::model::config::hide_values;
 use crate::model::journal::Event;
 use crate::state::locked;
-
-/// Returns the whole OCI configuration of an image.
-fn document(image: &Image) -> Value {
-    serde_json::from_slice(&image.config_json).unwrap_or_default()
-}
-
-/// Returns the defaults of an image for its containers.
-pub(crate) fn config(image: &Image) -> Object {
-    object(
-        document(image)
-            .get_mut("config")
-            .map(Value::take)
-            .unwrap_or_default(),
-    )
-}
-
-/// Splits a name into its repository, and its tag or digest.
-pub(crate) fn split(name: &str) -> (&str, Option<&str>) {
-    let tagged = || name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-    name.split_once('@')
-        .or_else(tagged)
-        .map_or((name, None), |(repository, tag)| (repository, Some(tag)))
-}
-
-/// Joins a repository and a tag or digest. Without one, a tag in `repository` stays.
-pub(crate) fn join(repository: &str, tag: Option<&str>) -> String {
-    match (split(repository), tag) {
-        ((name, _), Some(digest)) if digest.contains(':') => format!("{name}@{digest}"),
-        ((name, _), Some(tag)) => format!("{name}:{tag}"),
-        ((_, Some(_)), None) => repository.to_owned(),
-        ((name, None), None) => format!("{name}:latest"),
-    }
-}
-
-pub(crate) fn tags(image: &Image) -> Vec<String> {
-    image
-        .references
-        .iter()
-        .filter(|name| !name.contains('@'))
-        .map(|name| join(name, None))
-        .collect()
-}
-
-fn digests(image: &Image) -> BTreeSet<String> {
-    let first = image.references.first().into_iter();
-    let pulled = first
-        .zip(&image.digests)
-        .map(|(name, digest)| join(name, Some(digest)));
-    image
-        .references
-        .iter()
-        .filter(|name| name.contains('@'))
-        .cloned()
-        .chain(pulled)
-        .collect()
-}
 
 impl Call {
     pub(crate) async fn images(&self, reference: Option<&str>) -> Result<Vec<Image>> {
@@ -229,53 +174,21 @@ pub(crate) async fn list(call: Call) -> Answer {
 }
 
 pub(crate) async fn inspect(call: Call) -> Answer {
-    let image = call.image(&call.name).await?;
-    let document = document(&image);
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let mut defaults = object(
-        json!({"Hostname": "", "User": "", "WorkingDir": "", "Env": null, "Cmd": null, "Entrypoint": null, "Volumes": null, "Labels": null, "OnBuild": null}),
-    );
-    defaults.extend(config(&image));
-    if call.access == Access::Read {
+    let mut details = client::docker::image::inspect(&call.image(&call.name).await?);
+    if let Some(defaults) = details["Config"].as_object_mut()
+        && call.access == Access::Read
+    {
         // The triggers of an image can set variables, too.
         defaults.insert("OnBuild".to_owned(), Value::Null);
-        hide_values(&mut defaults);
+        hide_values(defaults);
     }
-    let last_step = document["history"]
-        .as_array()
-        .and_then(|steps| steps.last())
-        .unwrap_or(&Value::Null);
-    ok(json!({
-        "Id": image.id, "RepoTags": tags(&image), "RepoDigests": digests(&image), "Parent": "", "DockerVersion": "",
-        "Comment": text(&last_step["comment"]), "Created": time(Timestamp(image.created_at_ms)), "Author": text(&document["author"]),
-        "Config": defaults, "Architecture": text(&document["architecture"]), "Os": text(&document["os"]),
-        "Size": image.size_bytes, "VirtualSize": image.size_bytes, "GraphDriver": {"Name": "overlay2", "Data": {}},
-        "RootFS": {"Type": "layers", "Layers": document["rootfs"]["diff_ids"]}, "Metadata": {"LastTagTime": time(Timestamp(image.named_at_ms))},
-    }))
+    ok(details)
 }
 
 pub(crate) async fn history(call: Call) -> Answer {
-    let image = call.image(&call.name).await?;
-    let step = |step: &Value| {
-        let text = |name: &str| step[name].as_str().unwrap_or_default();
-        let created = text("created")
-            .parse::<jiff::Timestamp>()
-            .unwrap_or_default()
-            .as_second();
-        json!({"Id": "<missing>", "Created": created, "CreatedBy": text("created_by"), "Comment": text("comment"), "Tags": null, "Size": 0})
-    };
-    let mut steps = Vec::from_iter(
-        document(&image)["history"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .rev()
-            .map(step),
-    );
-    if let Some(last) = steps.first_mut() {
-        (last["Id"], last["Tags"]) = (json!(image.id), json!(tags(&image)));
-    }
-    ok(steps)
+    ok(client::docker::image::history(
+        &call.image(&call.name).await?,
+    ))
 }
 
 pub(crate) async fn tag(call: Call) -> Answer {

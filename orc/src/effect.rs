@@ -150,9 +150,9 @@ describe! {
     }
     image::Command {
         [Build] => Plans;
-        [Load, Prune, Pull, Push, Rm] => Changes;
+        [Load, Prune, Pull, Push, Rm, Tag] => Changes;
         [Save] => Local;
-        [Ls] => Reads;
+        [History, Inspect, Ls] => Reads;
     }
     import::Command {
         [Docker] => Local;

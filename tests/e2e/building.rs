@@ -3,6 +3,7 @@
 mod cache;
 mod docker;
 mod faults;
+pub(crate) mod images;
 mod large;
 mod mistakes;
 mod steps;

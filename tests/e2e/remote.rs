@@ -434,3 +434,21 @@ while left > 0:
     }
     assert!(outcomes[0] > 3 && outcomes[1] > 0, "{outcomes:?}");
 }
+
+#[test]
+fn the_commands_for_images_work_over_ssh_and_on_other_nodes() {
+    let site = Site::new("image-ssh", 2);
+    site.cluster.create_with_managers(1, 1);
+    crate::building::images::check_commands(&site.laptop, "-H ssh://git@n1 ");
+    site.laptop_has_no_engine();
+    let worker = site
+        .cluster
+        .on(2)
+        .file("Dockerfile", "FROM scratch\nENV A=b");
+    worker.run("image build -t own:1 .").ok();
+    let run = |line: &str| site.cluster.on(1).run(&format!("image {line}"));
+    run("inspect own:1").exits(1).says("--node all");
+    run("tag --node all own:1 own:2").ok();
+    assert_eq!(run("inspect --node all -f {{.Node}} own:2").ok(), "n2");
+    run("history --node n2 own:2").says("ENV A=b");
+}

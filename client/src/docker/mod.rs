@@ -4,6 +4,9 @@ pub mod access;
 pub mod container;
 pub mod daemon;
 pub mod event;
+// Hidden, so that `Image` can still gain fields.
+#[doc(hidden)]
+pub mod image;
 pub mod network;
 mod times;
 

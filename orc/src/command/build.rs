@@ -3,6 +3,7 @@
 mod flags;
 mod log;
 mod options;
+mod print;
 mod prune;
 
 use std::fs::File;
@@ -53,6 +54,9 @@ pub(crate) struct Args {
     /// Only look for mistakes
     #[arg(long)]
     check: bool,
+    /// Print the builds as a file for `docker buildx bake`, without building
+    #[arg(long, conflicts_with_all = ["check", "shell"])]
+    print: bool,
     /// If a command fails, open a shell with the files and variables that it had
     #[arg(long, conflicts_with = "check")]
     shell: bool,
@@ -183,6 +187,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         build.check = args.check;
         build.dry_run = global.dry_run;
         builds.push(build);
+    }
+    if args.print {
+        let file = print::bake_file(&builds, project, &loaded.project_directory, args.push);
+        output.line(&format!("{file:#}"));
+        return Ok(());
     }
     if builds.is_empty() {
         output.note("no service has a `build` section");

@@ -1,6 +1,7 @@
 //! `orc image`: manages all images on this machine.
 
 mod archive;
+mod details;
 
 use std::path::PathBuf;
 
@@ -36,6 +37,12 @@ pub(crate) enum Command {
         /// Only show images with this name
         reference: Option<String>,
     },
+    /// Show the details of images
+    Inspect(details::InspectArgs),
+    /// List the steps that created an image
+    History(details::HistoryArgs),
+    /// Give an image a further name
+    Tag(details::TagArgs),
     /// Build an image from a Dockerfile
     Build(Box<super::build::ImageArgs>),
     /// Pull images, even if they are present
@@ -50,12 +57,12 @@ pub(crate) enum Command {
         #[arg(required = true)]
         references: Vec<String>,
     },
-    /// Load images from an archive of `docker save`, an OCI archive, a SIF or a squashfs
+    /// Load images from an archive of `docker save`, an OCI archive or directory, a SIF or a squashfs
     Load {
-        /// File to read [default: standard input]
+        /// File or directory to read [default: standard input]
         #[arg(short, long, value_name = "FILE")]
         input: Option<PathBuf>,
-        /// Name for the image of a SIF or a squashfs [default: that of the file, with the tag `sif` or `squashfs`]
+        /// Name for the image of a directory, a SIF or a squashfs [default for a file: its name, with the tag `sif` or `squashfs`]
         #[arg(short, long, value_name = "NAME")]
         tag: Option<String>,
     },
@@ -108,6 +115,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             list(&images, *quiet, *format, output);
             output.missing(&nodes.failures("cannot list all images"))
         }
+        Command::Inspect(args) => details::inspect(args, &mut client, output).await,
+        Command::History(args) => details::history(args, &mut client, output).await,
+        Command::Tag(args) => details::tag(args, &mut client, output).await,
         Command::Build(args) => super::build::run_image(args, &mut client, global, output).await,
         Command::Pull {
             node, references, ..

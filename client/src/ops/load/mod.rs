@@ -23,7 +23,7 @@ use crate::report::Report;
 /// The reader of a squashfs calls itself for each level of directories.
 const STACK_BYTES: usize = 256 << 20;
 
-/// Loads the images of a file, or else of standard input. `name` is for a SIF or a squashfs, which has none.
+/// Loads the images of a file or a directory, or else of standard input. `name` is for a SIF, a squashfs or a directory.
 pub async fn load(
     client: &mut Client,
     path: Option<&Path>,
@@ -34,6 +34,9 @@ pub async fn load(
         format!("`{}`", path.display())
     });
     let doing = || format!("cannot load {shown}");
+    if let Some(directory) = path.filter(|path| path.is_dir()) {
+        return load_layout(client, directory, name, &doing()).await;
+    }
     let stdin = || {
         std::os::fd::AsFd::as_fd(&io::stdin())
             .try_clone_to_owned()
@@ -76,6 +79,47 @@ pub async fn load(
         source.write_archive(&file, name, to)
     })
     .await
+}
+
+/// Loads a directory in the OCI layout. Its other files stay on this machine.
+async fn load_layout(
+    client: &mut Client,
+    directory: &Path,
+    name: Option<&str>,
+    doing: &str,
+) -> Outcome<Vec<Image>> {
+    let [index, blobs] = ["index.json", "blobs"].map(|name| directory.join(name));
+    if !index.is_file() {
+        return Err(
+            Failure::new(format!("{doing}: the directory has no `index.json`")).hint(
+                "a directory must have the OCI layout; `orc image build` builds from a Dockerfile",
+            ),
+        );
+    }
+    let write = move |to: &mut dyn Write| {
+        let mut archive = tar::Builder::new(to);
+        archive.sparse(false);
+        archive.append_path_with_name(index, "index.json")?;
+        archive.append_dir_all("blobs", blobs)?;
+        archive.finish()
+    };
+    let mut images = send(client, doing, write).await?;
+    match (name, &mut images[..]) {
+        (None, _) => {}
+        (Some(name), [image]) => {
+            client.tag_image(&image.id, name).await?;
+            image.references.push(name.to_owned());
+        }
+        (Some(name), all) => {
+            let message = format!(
+                "cannot name an image `{name}`: the directory has {} images",
+                all.len()
+            );
+            return Err(Failure::new(message)
+                .hint("they are loaded; run `orc image ls`, and then `orc image tag`"));
+        }
+    }
+    Ok(images)
 }
 
 fn spool(pipe: impl Read) -> io::Result<File> {
