@@ -143,7 +143,7 @@ pub use check::lint::is_engine_socket;
 pub use check::preflight::cpu_numbers;
 #[expect(deprecated)]
 pub use deprecated::defined;
-pub use diagnostic::render::render;
+pub use diagnostic::render::{render, render_unwrapped};
 pub use diagnostic::source::{FileId, Sources, Span};
 pub use diagnostic::suggest::{nearest, unknown_name_hint};
 pub use diagnostic::{Code, Diagnostic, Severity};

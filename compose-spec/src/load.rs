@@ -55,6 +55,9 @@ pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
     loaded.fixed_paths = loader.origins.fixed.take();
     loaded.sources = loader.sources;
     hide_files_outside(&mut loaded, request, files);
+    for finding in &mut loaded.diagnostics {
+        crate::diagnostic::spaces::explain(finding, &loaded.sources);
+    }
     loaded
 }
 

@@ -167,7 +167,7 @@ fn unknown_driver_options_are_refused_with_their_location() {
     up("networks:\n  x: {driver_opts: {com.docker.network.bridge.gateway_mode_ipv4: isolated}}")
         .exits(1)
         .says("gateway_mode_ipv4: isolated` is not `nat`, `nat-unprotected` or `routed`");
-    up("networks:\n  x: {driver_opts: {com.docker.network.bridge.name: br7}}")
+    up("networks:\n  x: {driver_opts: {com.docker.network.bridge.color: red}}")
         .exits(1)
         .says("`enable_icc`");
     up("volumes:\n  data: {driver: rexray}")

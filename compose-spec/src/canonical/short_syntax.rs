@@ -202,6 +202,8 @@ fn set_option<'a>(mount: &mut ShortMount<'a>, option: &'a str) {
         "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
             mount.propagation = Some(option);
         }
+        // These only apply to macOS.
+        "cached" | "delegated" | "consistent" => {}
         _ => mount.unknown.push(option),
     }
 }

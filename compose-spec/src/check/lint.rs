@@ -56,6 +56,7 @@ pub(crate) fn check(tree: &Node, report: &mut Report) {
         check_clock_numbers(&entry.node, &place, report);
         check_quotes(&entry.node, &place, report);
         check_host_access(&entry.node, report);
+        check_changed_values(&entry.node, report);
     }
 }
 
@@ -129,6 +130,34 @@ fn check_clock_numbers(service: &Node, place: &AttributePath<'_>, report: &mut R
                 )
                 .hint(format!("put it in quotes: \"{text}\"")),
             );
+        }
+    }
+}
+
+/// Attributes of services whose values reach a program as text.
+const TEXTS: [&[&str]; 6] = [
+    &["environment"],
+    &["labels"],
+    &["annotations"],
+    &["build", "args"],
+    &["build", "labels"],
+    &["deploy", "labels"],
+];
+
+/// Warns about unquoted values that YAML changes, such as `1.10` to `1.1`.
+fn check_changed_values(service: &Node, report: &mut Report) {
+    let find = |path: &&[&str]| path.iter().try_fold(service, |node, key| node.get(key));
+    for pairs in TEXTS.iter().filter_map(find) {
+        // A merge turns a mapping into a list, whose entries keep the locations of the values.
+        let values = pairs.entries().map(|(_, entry)| &entry.node);
+        for value in values.chain(pairs.as_seq().unwrap_or_default()) {
+            if let Some((written, read)) = report.changed.remove(&value.span) {
+                let message = format!("YAML reads the unquoted `{written}` as `{read}`");
+                report.add(
+                    Diagnostic::warning(Code::Suspicious, value.span, message)
+                        .hint(format!("put it in quotes: \"{written}\"")),
+                );
+            }
         }
     }
 }

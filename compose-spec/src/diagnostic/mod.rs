@@ -3,6 +3,7 @@
 pub(crate) mod render;
 pub(crate) mod report;
 pub(crate) mod source;
+pub(crate) mod spaces;
 pub(crate) mod suggest;
 
 use crate::diagnostic::source::Span;

@@ -29,8 +29,19 @@ const CUT: &str = "...";
 /// files are removed.
 #[must_use]
 pub fn render(diagnostics: &[Diagnostic], sources: &Sources, color: bool) -> String {
+    let width = WIDTH;
+    render_with(diagnostics, sources, Style { color, width })
+}
+
+/// Like [`render`], but leaves each message and hint on one line, so that programs can search for it.
+#[must_use]
+pub fn render_unwrapped(diagnostics: &[Diagnostic], sources: &Sources, color: bool) -> String {
+    let width = usize::MAX;
+    render_with(diagnostics, sources, Style { color, width })
+}
+
+fn render_with(diagnostics: &[Diagnostic], sources: &Sources, style: Style) -> String {
     let mut out = String::new();
-    let style = Style { color };
     for (index, diagnostic) in diagnostics.iter().enumerate() {
         if index > 0 {
             out.push('\n');
@@ -43,6 +54,8 @@ pub fn render(diagnostics: &[Diagnostic], sources: &Sources, color: bool) -> Str
 #[derive(Clone, Copy)]
 struct Style {
     color: bool,
+    /// The width of messages and hints.
+    width: usize,
 }
 
 impl Style {
@@ -91,7 +104,7 @@ fn write_diagnostic(out: &mut String, diagnostic: &Diagnostic, sources: &Sources
     }
 }
 
-/// Prints a text after its title, wrapped at 80 columns and indented.
+/// Prints a text after its title, wrapped and indented.
 fn paragraph(out: &mut String, title: &str, escape: &str, text: &str, style: Style) {
     out.push_str(&style.paint(escape, title));
     out.push(':');
@@ -111,7 +124,7 @@ fn paragraph(out: &mut String, title: &str, escape: &str, text: &str, style: Sty
         });
     for (index, word) in words.iter().enumerate() {
         let width = width_of(word);
-        if index > 0 && column + 1 + width > WIDTH && !word.is_empty() {
+        if index > 0 && column + 1 + width > style.width && !word.is_empty() {
             out.push('\n');
             out.push_str(&" ".repeat(indent));
             column = indent;
@@ -282,7 +295,10 @@ mod tests {
         let mut out = String::new();
         let excerpts = Excerpts {
             sources: &sources,
-            style: Style { color: false },
+            style: Style {
+                color: false,
+                width: WIDTH,
+            },
             digits: 1,
         };
         excerpts.show(&mut out, span, label, "");
@@ -335,7 +351,10 @@ mod tests {
             "hint",
             "",
             "word ".repeat(30).trim_end(),
-            Style { color: false },
+            Style {
+                color: false,
+                width: WIDTH,
+            },
         );
         let lines: Vec<&str> = out.lines().collect();
         assert!(

@@ -1,5 +1,7 @@
 //! Collects the diagnostics of all phases.
 
+use std::collections::BTreeMap;
+
 use crate::diagnostic::source::Span;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::limits;
@@ -10,6 +12,8 @@ pub(crate) struct Report {
     findings: Vec<Diagnostic>,
     errors: usize,
     dropped: usize,
+    /// The unquoted numbers and dates that YAML changes: the text as written, and as read. Only some attributes warn.
+    pub(crate) changed: BTreeMap<Span, (String, String)>,
 }
 
 impl Report {

@@ -5,7 +5,7 @@ pub(crate) mod dedup;
 use crate::diagnostic::report::Report;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
-use crate::format::{Merge, Rule};
+use crate::format::{Merge, Rule, Shape};
 use crate::yaml::node::{Entry, Map, Node, Tag, Value};
 
 /// Merges `over` into `base`. The tags in `over` are applied first.
@@ -84,10 +84,18 @@ fn merge_node(
         Merge::Logging if drivers_differ(&base, &over) => over,
         Merge::Ulimit if base.as_map().is_none() || over.as_map().is_none() => over,
         Merge::Pools => merge_pools(base, over, rule, place, report),
+        Merge::Default if is_set(rule) && base.as_seq().and(over.as_seq()).is_some() => {
+            append_new(base, over)
+        }
         Merge::Default | Merge::Logging | Merge::Ulimit => {
             merge_default(base, over, rule, place, report)
         }
     }
+}
+
+/// Returns whether a list must not repeat an entry, and no later phase removes repetitions.
+fn is_set(rule: Option<&Rule>) -> bool {
+    rule.is_some_and(|rule| matches!(rule.shape, Shape::Set(_)) && rule.unique.is_none())
 }
 
 /// Returns whether a value has a type that the attribute accepts. Other values are ignored, as in docker compose.

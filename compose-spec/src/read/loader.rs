@@ -68,6 +68,14 @@ impl<'a> Loader<'a> {
     /// Reads a file that is referenced at `at`. Reports errors.
     pub(crate) fn read(&mut self, path: &Path, what: &str, at: Option<Span>) -> Option<FileId> {
         match self.try_read(path) {
+            Ok(text) if what == "environment file" && is_encrypted(&text) => {
+                let shown = self.display_path(path);
+                let message = format!("cannot read the {what} {shown}: it is encrypted with SOPS");
+                let hint = "decrypt it with `sops`; for a followed stack, use `orc -p NAME` without its files";
+                self.report
+                    .add(Diagnostic::error(Code::File, at, message).hint(hint));
+                None
+            }
             Ok(text) => {
                 let shown = self.display_path(path);
                 Some(self.sources.add(path, shown, text))
@@ -275,6 +283,15 @@ impl<'a> Loader<'a> {
                 .hint("add `services:` with at least one service"),
         );
     }
+}
+
+/// Returns whether a text has the checksum that SOPS adds, in any of its formats.
+fn is_encrypted(text: &str) -> bool {
+    text.lines().any(|line| {
+        let key = line.split_once("ENC[AES256_GCM,").map(|(key, _)| key);
+        let key = key.map(|key| key.trim_matches([' ', '\t', '"', ':', '=']));
+        matches!(key, Some("sops_mac" | "mac"))
+    })
 }
 
 /// Decodes a text from UTF-8, or from UTF-16 if it has a byte order mark.

@@ -96,6 +96,9 @@ fn values() -> String {
             *support,
         );
     }
+    for (path, key, support) in super::walk::IGNORED_KEYS {
+        row(&format!("{path}.*"), &format!("`{key}`"), *support);
+    }
     for (path, _, support) in KEYS {
         row(&format!("{path}.*"), "other names", *support);
     }

@@ -222,7 +222,7 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.volumes.*.bind.recursive", Supported),
     (
         "services.*.volumes.*.consistency",
-        Refused("it only applies to macOS"),
+        NoEffect("it only applies to macOS"),
     ),
     ("services.*.volumes.*.image", Supported),
     ("services.*.volumes.*.volume.labels", Supported),

@@ -11,6 +11,13 @@ use crate::yaml::node::{Node, Value};
 /// The prefix of a `pull_policy` with a maximum age.
 const EVERY: &str = "every_";
 
+/// Keys that are accepted without effect, each after the attribute that contains it.
+pub(super) const IGNORED_KEYS: &[(&str, &str, Support)] = &[(
+    "networks.*.driver_opts",
+    "com.docker.network.bridge.name",
+    Support::NoEffect("orc names its bridges itself"),
+)];
+
 /// Returns these attributes, sorted by location. The tree must not contain disabled services.
 pub(crate) fn requirements(tree: &Node, target: Target) -> Vec<Requirement> {
     let mut walk = Walk {
@@ -121,6 +128,10 @@ impl Walk {
 
 /// Returns the status of a key that the parent does not know.
 fn key_support(key: &str, pattern: &str) -> Option<Support> {
+    let mut ignored = IGNORED_KEYS.iter();
+    if let Some((.., support)) = ignored.find(|(path, name, _)| (*path, *name) == (pattern, key)) {
+        return Some(*support);
+    }
     let (_, known, otherwise) = KEYS.iter().find(|(path, ..)| *path == pattern)?;
     (!known.contains(&key)).then_some(*otherwise)
 }

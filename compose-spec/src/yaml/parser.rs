@@ -27,7 +27,7 @@ pub(crate) fn parse(text: &str, file: FileId, report: &mut Report) -> Option<Vec
     loop {
         let mut builder = Builder::new(file, &indents, OpenEnd::of(&padded));
         let result = builder.documents(&mut Parser::new_from_str(&padded));
-        let (findings, failed_at) = (builder.findings, builder.failed_at);
+        let (findings, changed, failed_at) = (builder.findings, builder.changed, builder.failed_at);
         match result {
             Err(_) if failed_at.is_some_and(|place| indents.deepen(text, place)) => {
                 padded = Cow::Owned(indents.apply(text));
@@ -37,6 +37,7 @@ pub(crate) fn parse(text: &str, file: FileId, report: &mut Report) -> Option<Vec
                 return None;
             }
             Ok(documents) => {
+                report.changed.extend(changed);
                 findings.into_iter().for_each(|finding| report.add(finding));
                 return Some(documents);
             }
@@ -51,6 +52,8 @@ struct Builder<'a> {
     indents: &'a Indents,
     /// Errors and warnings other than syntax errors.
     findings: Vec<Diagnostic>,
+    /// See [`Report::changed`].
+    changed: Vec<(Span, (String, String))>,
     /// The location of an indentation error.
     failed_at: Option<BadIndent>,
     anchors: Anchors,
@@ -67,6 +70,7 @@ impl<'a> Builder<'a> {
             file,
             indents,
             findings: Vec::new(),
+            changed: Vec::new(),
             failed_at: None,
             anchors: Anchors::default(),
             nodes: 0,
@@ -170,7 +174,7 @@ impl<'a> Builder<'a> {
     }
 
     fn scalar(
-        &self,
+        &mut self,
         text: Cow<'_, str>,
         style: ScalarStyle,
         tag: Option<&Cow<'_, YamlTag>>,
@@ -187,6 +191,12 @@ impl<'a> Builder<'a> {
         } else {
             None
         };
+        if let Some(value) = resolved.clone().filter(|v| !matches!(v, Value::Bool(_)))
+            && let Some(read) = Node::new(value, span).to_text()
+            && read != text
+        {
+            self.changed.push((span, (text.to_string(), read)));
+        }
         Ok(resolved.unwrap_or_else(|| Value::String(text.into_owned())))
     }
 

@@ -18,6 +18,7 @@ mod inherit;
 mod interpolation;
 mod loading;
 mod merging;
+mod pitfalls;
 mod preflight;
 mod proofs;
 mod support;

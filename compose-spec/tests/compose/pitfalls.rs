@@ -1,0 +1,96 @@
+//! Files that look right, and are read in another way than their authors expect.
+
+use compose_spec::{Support, check_support, render_unwrapped};
+use serde_json::json;
+
+use crate::support::{check, load_fixture, refused};
+
+/// Returns the diagnostics of a fixture, with each message on one line.
+fn messages(fixture: &str) -> String {
+    let loaded = load_fixture(fixture, |_| {});
+    render_unwrapped(&loaded.diagnostics, &loaded.sources, false)
+}
+
+#[test]
+fn an_unquoted_value_gets_a_warning_if_yaml_changes_it() {
+    let over = "--- compose.override.yaml\nservices: {web: {environment: [B=1.10]}}";
+    for (attributes, expect) in [
+        ("environment: {A: 1.10}", "`1.10` as `1.1`"),
+        ("labels: {a: 01234}", "`01234` as `668`"),
+        ("build: {args: {A: 2024-06-20}}", "as `2024-06-20 00:00:00"),
+        (
+            "environment: {A: '1.10', B: 1.5, C: 10, D: True, E: !!str 01}",
+            "",
+        ),
+        ("cpus: 0.50", ""),
+    ] {
+        for more in ["", over] {
+            let found = messages(&format!(
+                "services: {{web: {{image: a, {attributes}}}}}\n{more}"
+            ));
+            let count = usize::from(!expect.is_empty());
+            assert_eq!(found.matches("warning:").count(), count, "{found}");
+            assert!(found.contains(expect), "{found}");
+        }
+    }
+}
+
+#[test]
+fn an_error_names_the_no_break_space_that_causes_it() {
+    for (service, expect) in [
+        (
+            "    image:\u{a0}a\n    init: true",
+            "line 3 has a no-break space (U+00A0) in column 11",
+        ),
+        (
+            "    image: a\n    \u{a0}init: true",
+            "line 4 has a no-break space (U+00A0) in column 5",
+        ),
+        (
+            "    image: a\n    comand: a\u{a0}b",
+            "did you mean `command`?",
+        ),
+    ] {
+        let found = messages(&format!("services:\n  web:\n{service}\n"));
+        assert!(found.contains(expect), "{found}");
+    }
+}
+
+#[test]
+fn a_merge_may_repeat_an_entry_that_one_file_must_not_repeat() {
+    for attribute in ["group_add", "security_opt"] {
+        let file = |list| format!("services: {{web: {{image: a, {attribute}: {list}}}}}\n");
+        let merged = file("[x, y]") + "--- compose.override.yaml\n" + &file("[z, x]");
+        check(
+            &merged,
+            &format!("/services/web/{attribute}"),
+            json!(["x", "y", "z"]),
+        );
+        refused(&file("[x, x]"), "twice");
+    }
+}
+
+#[test]
+fn options_of_other_platforms_are_accepted_without_effect() {
+    let fixture = "services: {web: {image: a, volumes: ['./a:/a:cached', './b:/b:ro,delegated', {type: bind, source: ., target: /c, consistency: cached}]}}
+networks: {default: {driver_opts: {com.docker.network.bridge.name: br-shop}}}";
+    let loaded = load_fixture(fixture, |_| {});
+    assert!(loaded.diagnostics.is_empty() && check_support(&loaded).is_empty());
+    let all = loaded.requirements.iter();
+    let ignored = all.filter(|found| matches!(found.support, Support::NoEffect(_)));
+    assert_eq!(ignored.count(), 2);
+}
+
+#[test]
+fn an_encrypted_environment_file_is_refused_in_each_format() {
+    let value = "ENC[AES256_GCM,data:YQ==,type:str]";
+    let file =
+        |text| format!("services: {{web: {{image: a, env_file: db.env}}}}\n--- db.env\n{text}");
+    for text in [
+        format!("A={value}\nsops_mac={value}"),
+        format!("{{\n\t\"sops\": {{\n\t\t\"mac\": \"{value}\"\n\t}}\n}}"),
+    ] {
+        refused(&file(text), "db.env: it is encrypted with SOPS");
+    }
+    assert_eq!(messages(&file(format!("A={value}"))), "");
+}
