@@ -307,3 +307,39 @@ fn files_reach_the_replicas_on_all_nodes() {
     (1..=2).for_each(|node| arrives(cluster.on(node), "cat app/src/*", "first\nsecond", 1));
     watch.interrupt();
 }
+
+#[test]
+fn a_rebuilt_container_starts_once_and_the_links_of_its_image_stay() {
+    let machine = Machine::new("watch-rebuilt");
+    let file = "services:
+  app:
+    build: .
+    command: demo sleep
+    stop_grace_period: 0s
+    develop: {watch: [{action: sync+restart, path: src, target: /app}, {action: rebuild, path: version}]}";
+    machine
+        .compose(file)
+        .file(
+            "Dockerfile",
+            "FROM orc/demo\nCOPY version base /\nCOPY src /app\n",
+        )
+        .file("version", "1\n")
+        .file("src/old", "");
+    machine
+        .shell("mkdir -p base/app base/real; ln -s ../real base/app/themes")
+        .ok();
+    let watch = Watch::start(&machine, "watch");
+    machine.shell("rm src/old").ok();
+    watch.says("restarted", 1);
+    assert_eq!((watch.count("removed"), watch.count("synced")), (1, 0));
+    machine.file("version", "2\n");
+    watch.says("rebuilt", 1);
+    machine.compose(&file.replace("/app", "/other"));
+    watch.says("the rules in `develop.watch` have changed", 1);
+    machine.file("src/themes/dark", "black\n");
+    watch.says("src/themes", 2);
+    arrives(&machine, "cat real/dark", "black", 1);
+    assert_eq!(watch.count("src/old"), 2, "{}", watch.log());
+    watch.interrupt();
+    machine.leaves_nothing();
+}

@@ -100,6 +100,7 @@ pub(super) async fn follow(
     let show = |event: &Event<'_>| {
         let (word, color) = match event.step {
             Step::Synced => ("synced", AnsiColor::Green),
+            Step::Removed => ("removed", AnsiColor::Green),
             Step::Restarted => ("restarted", AnsiColor::Green),
             Step::Ran => ("ran", AnsiColor::Green),
             Step::Building => ("building", AnsiColor::Cyan),

@@ -26,8 +26,15 @@ pub(super) struct Change {
     pub(super) path: PathBuf,
     /// Its place in the container.
     pub(super) target: PathBuf,
-    /// Whether a rule names it. The container may then have a link to a directory there.
-    pub(super) is_named: bool,
+    /// Whether it has been a file or a link on the host. Other links in the container belong to the image, and stay.
+    pub(super) was_file: bool,
+}
+
+/// Returns whether a path no longer exists as itself.
+pub(super) fn is_gone(path: &Path) -> bool {
+    let is_missing =
+        |error: io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    fs::symlink_metadata(path).is_err_and(is_missing) || is_behind_link(path)
 }
 
 /// Copies or removes files. Returns those that failed, with the first reason. One that fails does not hold up the others.
@@ -36,15 +43,10 @@ pub(super) async fn send(
     task: TaskId,
     mut files: Vec<Change>,
 ) -> (Vec<Change>, Option<Failure>) {
-    let is_missing =
-        |error: io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
-    let is_gone = |change: &Change| {
-        fs::symlink_metadata(&change.path).is_err_and(is_missing) || is_behind_link(&change.path)
-    };
     // A directory is removed after its content, and before a file takes its place.
     let mut steps = Vec::from_iter(
         files
-            .extract_if(.., |change| is_gone(change))
+            .extract_if(.., |change| is_gone(&change.path))
             .map(|change| (change, true)),
     );
     steps.reverse();
@@ -69,7 +71,7 @@ pub(super) async fn send(
 async fn request(client: &mut Client, task: TaskId, steps: &[(Change, bool)]) -> Outcome {
     // A new directory must not be filled through a link that had its name.
     let is_new_directory = |change: &Change| {
-        !change.is_named && fs::symlink_metadata(&change.path).is_ok_and(|found| found.is_dir())
+        change.was_file && fs::symlink_metadata(&change.path).is_ok_and(|found| found.is_dir())
     };
     let gone = steps
         .iter()

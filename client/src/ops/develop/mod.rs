@@ -4,6 +4,7 @@
 
 mod actions;
 mod copy;
+mod edits;
 mod rules;
 mod scan;
 mod service;
@@ -45,6 +46,7 @@ pub enum Step {
     Rebuilt,
     Unchanged,
     Failed,
+    Removed,
 }
 
 #[derive(Debug)]
@@ -119,6 +121,7 @@ pub struct Watched {
     stack: String,
     directory: PathBuf,
     existing: BTreeSet<PathBuf>,
+    edits: edits::Edits,
     inboxes: Arc<BTreeMap<String, Inbox>>,
     failure: oneshot::Receiver<Failure>,
 }
@@ -149,6 +152,7 @@ impl Watched {
             stack,
             directory,
             existing,
+            edits: edits::Edits::new(loaded),
             inboxes,
             failure,
         })
@@ -192,6 +196,7 @@ impl Watched {
         });
         tokio::select! {
             ended = try_join_all(workers) => ended.map(drop),
+            () = self.edits.report(to_load, output) => Ok(()),
             failure = self.failure => Err(failure.unwrap_or(Failure::Exit(1))),
         }
     }

@@ -38,11 +38,23 @@ pub(super) struct Worker<'a> {
     copied: Paths,
     /// Those of them that have changed during the watch. A new container may start without them, so their actions are due for it.
     changed: Paths,
+    /// The paths that have been a file or a link.
+    files: Paths,
     containers: BTreeMap<TaskId, Backlog>,
     /// The changes whose actions have not run, and since when.
     due: Option<(Paths, Instant)>,
     /// The time of the last change, and how many have come in a row.
     burst: (Instant, usize),
+}
+
+/// Returns whether a rule copies a path into each new container.
+fn is_initial(rules: &[&Rule], path: &Path) -> bool {
+    let mut initial = rules.iter().filter(|rule| rule.initial_sync);
+    initial.any(|rule| rule.target_of(path).is_some())
+}
+
+fn is_file(path: &&PathBuf) -> bool {
+    path.symlink_metadata().is_ok_and(|found| !found.is_dir())
 }
 
 impl<'a> Worker<'a> {
@@ -54,14 +66,20 @@ impl<'a> Worker<'a> {
         existing: &Paths,
         inbox: &Inbox,
     ) -> Outcome {
-        let is_initial = |path: &&PathBuf| {
-            rules
-                .iter()
-                .any(|rule| rule.initial_sync && rule.target_of(path).is_some())
-        };
+        let is_copied = |path: &&PathBuf| rules.iter().any(|rule| rule.target_of(path).is_some());
         let mut worker = Self {
             watch: context.open_watch().await?,
-            copied: existing.iter().filter(is_initial).cloned().collect(),
+            copied: existing
+                .iter()
+                .filter(|path| is_initial(&rules, path))
+                .cloned()
+                .collect(),
+            files: existing
+                .iter()
+                .filter(is_copied)
+                .filter(is_file)
+                .cloned()
+                .collect(),
             changed: Paths::new(),
             containers: BTreeMap::new(),
             due: None,
@@ -151,6 +169,7 @@ impl<'a> Worker<'a> {
                 .insert(path.clone());
         }
         paths.retain(|path| self.rules.iter().any(|rule| rule.target_of(path).is_some()));
+        self.files.extend(paths.iter().filter(is_file).cloned());
         let backlogs = self
             .containers
             .values_mut()
@@ -173,7 +192,7 @@ impl<'a> Worker<'a> {
             .iter_mut()
             .map(|(task, backlog)| (*task, std::mem::take(&mut backlog.waiting)));
         let waiting = BTreeMap::from_iter(waiting.filter(|(_, paths)| !paths.is_empty()));
-        let (rules, client) = (&self.rules, &self.context.client);
+        let (rules, files, client) = (&self.rules, &self.files, &self.context.client);
         let copies = self.tasks().filter_map(|view| {
             let paths = waiting.get(&view.task.id)?.iter();
             let changes = Vec::from_iter(paths.flat_map(|path| {
@@ -181,7 +200,7 @@ impl<'a> Worker<'a> {
                     Some(copy::Change {
                         target: rule.target_of(path)?,
                         path: path.clone(),
-                        is_named: *path == rule.root,
+                        was_file: *path != rule.root && files.contains(path),
                     })
                 })
             }));
@@ -205,8 +224,12 @@ impl<'a> Worker<'a> {
             // A container that is being replaced may be gone.
             reason = reason.or(failure.filter(|_| is_current));
         }
-        if !synced.is_empty() {
-            self.show(Step::Synced, Some(start), self.context.describe(&synced));
+        let (removed, synced): (Paths, Paths) =
+            synced.into_iter().partition(|path| copy::is_gone(path));
+        for (step, paths) in [(Step::Removed, removed), (Step::Synced, synced)] {
+            if !paths.is_empty() {
+                self.show(step, Some(start), self.context.describe(&paths));
+            }
         }
         if let Some(failure) = reason {
             self.fail(failure);
@@ -324,6 +347,11 @@ impl<'a> Worker<'a> {
         let is_replaced = self
             .tasks()
             .any(|view| !self.containers.contains_key(&view.task.id));
+        if is_replaced {
+            // The image has the changes so far. Those since the start of the build are still in the inbox.
+            self.changed.clear();
+            self.copied.retain(|path| is_initial(&self.rules, path));
+        }
         match applied {
             Ok(()) if is_replaced => self.show(Step::Rebuilt, Some(start), reason),
             Ok(()) => self.show(
