@@ -3,8 +3,10 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::Duration;
 
 use compose_spec::LoadRequest;
 pub use host_ops::file::read_at_most;
@@ -13,10 +15,13 @@ use host_ops::file::read_regular;
 /// Files on this host; `-` is standard input.
 ///
 /// Only regular files are read: a pipe or device that a Compose file names could block forever. The caller may name
-/// pipes on the command line, as in `-f <(...)` or `-f /dev/stdin`.
+/// pipes on the command line, as in `-f <(...)` or `-f /dev/stdin`. For a user's request, environment files may be
+/// named pipes too, as password managers serve them. The engine uses the default, which never waits.
 #[derive(Default)]
 pub struct DiskFiles {
     named: Vec<PathBuf>,
+    /// How long to wait for an environment file that is a named pipe.
+    pipe_wait: Option<Duration>,
 }
 
 impl DiskFiles {
@@ -36,6 +41,7 @@ impl DiskFiles {
             .chain(listed);
         Self {
             named: named.map(|path| request.working_dir.join(path)).collect(),
+            pipe_wait: Some(crate::limits::PIPE_WAIT),
         }
     }
 }
@@ -61,6 +67,25 @@ fn read_once(path: &Path, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Res
     })
 }
 
+/// Returns whether a path is a named pipe with a name such as `.env`, `.env.local` or `db.env`.
+fn is_pipe_of_variables(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').skip(1).any(|part| part == "env")
+        && path
+            .metadata()
+            .is_ok_and(|found| found.file_type().is_fifo())
+}
+
+/// Reads a named pipe, unless its writer takes too long.
+fn read_pipe(path: &Path, limit: usize, wait: Duration) -> io::Result<Vec<u8>> {
+    let ((sender, content), path) = (mpsc::channel(), path.to_owned());
+    let read = move || File::open(path).and_then(|file| read_at_most(file, limit));
+    std::thread::Builder::new().spawn(move || sender.send(read()))?;
+    let late = "it is a named pipe, and no program has filled it in time";
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, late);
+    content.recv_timeout(wait).map_err(late)?
+}
+
 impl compose_spec::Files for DiskFiles {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         if path == Path::new("-") {
@@ -74,7 +99,10 @@ impl compose_spec::Files for DiskFiles {
                 false => read(),
             };
         }
-        read_regular(path, limit)
+        match self.pipe_wait.filter(|_| is_pipe_of_variables(path)) {
+            Some(wait) => read_once(path, || read_pipe(path, limit, wait)),
+            None => read_regular(path, limit),
+        }
     }
 
     fn is_file(&self, path: &Path) -> bool {
@@ -107,6 +135,32 @@ mod tests {
             io::ErrorKind::FileTooLarge
         );
     }
+
+    #[test]
+    fn only_a_request_waits_for_an_environment_file_that_is_a_pipe() {
+        use compose_spec::Files;
+        let directory = tempfile::tempdir().unwrap();
+        let [served, silent, other] = [".env", "db.env", "environment"].map(|name| {
+            let path = directory.path().join(name);
+            rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+            path
+        });
+        let error = |files: &DiskFiles, path: &Path| files.read(path, 9).unwrap_err().kind();
+        let mut files = DiskFiles::new(&LoadRequest::default());
+        assert_eq!(
+            error(&DiskFiles::default(), &served),
+            io::ErrorKind::InvalidInput
+        );
+        assert_eq!(error(&files, &other), io::ErrorKind::InvalidInput);
+        let path = served.clone();
+        std::thread::spawn(|| std::fs::write(path, "A=1"));
+        for _ in 0..2 {
+            assert_eq!(files.read(&served, 9).unwrap(), b"A=1");
+        }
+        files.pipe_wait = Some(Duration::ZERO);
+        assert_eq!(error(&files, &silent), io::ErrorKind::TimedOut);
+    }
+
     #[test]
     fn only_regular_files_and_named_pipes_are_read() {
         use compose_spec::Files;

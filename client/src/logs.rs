@@ -83,6 +83,26 @@ impl Lines {
         }
     }
 
+    /// Continues on a new connection, after the lines that were printed. The caller adds the tasks again.
+    pub fn resume(&mut self, client: Client) {
+        let last = |task| {
+            self.printed
+                .get(task)
+                .map_or(self.opened_ms, |(_, at_ms)| *at_ms)
+        };
+        let since_ms = self.sources.keys().map(last).min().max(self.query.since_ms);
+        let query = Query {
+            tail: None,
+            since_ms,
+            ..self.query
+        };
+        *self = Self {
+            printed: std::mem::take(&mut self.printed),
+            opened_ms: self.opened_ms,
+            ..Self::new(client, query)
+        };
+    }
+
     /// Adds the tasks of some services. The engine merges the old lines of tasks that are added together by time.
     pub fn add(&mut self, view: &StackView, wanted: impl Fn(&str) -> bool) {
         self.add_tasks(view, |service, _| wanted(service));

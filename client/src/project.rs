@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster::VolumeName;
-use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Project};
+use cluster::view::StackView;
+use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Project};
 
+use crate::Site;
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::provider::Providers;
 pub use crate::released::{for_engine, load_runnable};
-use crate::report::Report;
+use crate::report::{Messages, Report};
 
 /// Adds the working directory and the environment of this process to a request.
 pub fn request(options: LoadRequest) -> Outcome<LoadRequest> {
@@ -130,6 +132,92 @@ pub fn stack(options: LoadRequest, output: &dyn Report) -> Outcome<Stack> {
     }
 }
 
+/// Like [`stack`], for commands about existing containers. If the files have errors, it warns and returns the stack that
+/// the engine has for them.
+pub async fn existing_stack(
+    site: &Site,
+    options: LoadRequest,
+    output: &dyn Report,
+) -> Outcome<Stack> {
+    let messages = Messages::default();
+    let found = stack(options.clone(), &messages);
+    if matches!(found, Err(Failure::Exit(_)))
+        && let Some(stored) = stored_stack(site, options, output).await
+    {
+        return Ok(stored);
+    }
+    messages.replay(output, true);
+    found
+}
+
+/// Returns the only stack that belongs to files with errors, and warns about the first error.
+async fn stored_stack(site: &Site, options: LoadRequest, output: &dyn Report) -> Option<Stack> {
+    let request = request(options).ok()?;
+    let loaded = compose_spec::load(&request, &DiskFiles::new(&request));
+    let mut errors = loaded.diagnostics.iter().filter(|found| found.is_error());
+    let error = errors.next().filter(|_| !loaded.files.is_empty())?;
+    let mut stacks = site.connect().await.ok()?.list(None).await.ok()?;
+    stacks.retain(|view| match &request.project_name {
+        Some(name) => view.name.0 == *name,
+        None => belongs_to(view, &loaded),
+    });
+    let [view] = stacks.as_slice() else {
+        return None;
+    };
+    let place = error.span.map_or_else(String::new, |span| {
+        format!("{}:{}: ", loaded.sources.display_path(span.file), span.line)
+    });
+    output.warning(&format!(
+        "{place}{}; using stack `{}` as the engine has stored it",
+        error.message, view.name
+    ));
+    Some(Stack {
+        name: view.name.0.clone(),
+        ..Stack::default()
+    })
+}
+
+/// Returns whether a stack is the one that files with errors mean. A wrong answer would let `down` remove another stack.
+fn belongs_to(view: &StackView, loaded: &Loaded) -> bool {
+    let name = &view.name.0;
+    let loaded_name = loaded.environment.get("COMPOSE_PROJECT_NAME");
+    // An unreadable `.env` could set another name. No other file lacks the place that refers to it.
+    let lacks_variables = loaded.diagnostics.iter().any(|found| match found.code {
+        Code::Dotenv => found.related.is_empty(),
+        code => code == Code::File && found.span.is_none(),
+    });
+    let is_followed = view.config_files.iter().any(|file| !file.starts_with('/'));
+    if loaded_name.is_some() && (!lacks_variables || is_followed) {
+        return loaded_name == Some(name);
+    }
+    // The same files can also run under a name from `-p`, which this command has not asked for.
+    let texts = loaded
+        .sources
+        .paths()
+        .filter_map(|path| loaded.sources.find(path));
+    let settings = texts
+        .flat_map(|file| loaded.sources.text(file).lines())
+        .filter_map(|line| {
+            line.strip_prefix("name:")
+                .or(line.strip_prefix("COMPOSE_PROJECT_NAME="))
+        });
+    let mut names = Vec::from_iter(settings.filter_map(|value| value.split(" #").next()));
+    if names.is_empty() {
+        names.extend(
+            loaded
+                .project_directory
+                .file_name()
+                .and_then(|name| name.to_str()),
+        );
+    }
+    let letters = |text: &str| {
+        text.to_lowercase()
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "")
+    };
+    view.config_files.first().map(PathBuf::from).as_ref() == loaded.files.first()
+        && names.iter().any(|text| letters(text) == letters(name))
+}
+
 /// Like [`load`], but prints at most one line for warnings.
 pub fn load_briefly(request: &LoadRequest, output: &dyn Report) -> Outcome<Loaded> {
     let loaded = compose_spec::load(request, &DiskFiles::new(request));
@@ -219,7 +307,10 @@ pub fn mention_attributes_without_effect(loaded: &Loaded, output: &dyn Report) {
         .iter()
         .filter(|found| matches!(found.support, compose_spec::Support::NoEffect(_)));
     let names: BTreeSet<&str> = all
-        .filter_map(|found| found.attribute.rsplit('.').next())
+        .filter_map(|found| match found.attribute.split_once(".driver_opts.") {
+            Some((_, option)) => Some(option),
+            None => found.attribute.rsplit('.').next(),
+        })
         .collect();
     if !names.is_empty() {
         output.note(&format!(

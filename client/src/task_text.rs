@@ -131,7 +131,8 @@ fn detail_of(view: &TaskView) -> String {
             },
         ) => {
             format!(
-                "{failing_streak} health checks failed; last output: {}",
+                "{failing_streak} health check{} failed; last output: {}",
+                if *failing_streak == 1 { "" } else { "s" },
                 output.trim()
             )
         }

@@ -82,7 +82,14 @@ Run `orc help <COMMAND>` for more about a command.
 ";
 
 /// Commands that other tools have, and what orc calls them.
-const OTHER_NAMES: [(&str, &str); 6] = [
+const OTHER_NAMES: [(&str, &str); 13] = [
+    ("rmi", "image rm"),
+    ("builder", "image prune --cache"),
+    ("prune", "image prune"),
+    ("load", "image load"),
+    ("save", "image save"),
+    ("system", "df"),
+    ("info", "engine status"),
     ("destroy", "down"),
     ("remove", "down"),
     ("delete", "down"),
@@ -210,6 +217,8 @@ mod tests {
             assert!(hint.contains(expect), "{name}: {hint}");
         };
         check("destroy", "`orc down`");
+        check("rmi", "`orc image rm`");
+        check("builder", "`orc image prune --cache`");
         check("strat", "`orc start`");
         check("frobnicate", "`orc help`");
     }

@@ -11,3 +11,7 @@ pub(crate) const WHY_LINES: u64 = 10;
 
 /// How long the engine may take to answer a client on another host, which then tries the next one.
 pub(crate) const ENGINE_GREETING: std::time::Duration = std::time::Duration::from_secs(20);
+/// How long `logs --follow` waits for an engine that may be restarting.
+pub(crate) const ENGINE_RETURN: std::time::Duration = std::time::Duration::from_secs(10);
+/// How often it looks for that engine.
+pub(crate) const ENGINE_LOOK: std::time::Duration = std::time::Duration::from_millis(100);

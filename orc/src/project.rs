@@ -20,6 +20,11 @@ pub(crate) fn stack(global: &Global, output: &Output) -> Outcome<Stack> {
     client::project::stack(load_options(global, &[]), output)
 }
 
+/// Like [`stack`], for commands about existing containers, which also work if the file has errors.
+pub(crate) async fn existing_stack(global: &Global, output: &Output) -> Outcome<Stack> {
+    client::project::existing_stack(global.site()?, load_options(global, &[]), output).await
+}
+
 fn load_options(global: &Global, services: &[String]) -> LoadRequest {
     LoadRequest {
         files: global.files.clone(),

@@ -31,6 +31,12 @@ fn a_file_and_its_stack_have_the_same_findings_and_show_no_password() {
         .run("audit")
         .exits(2)
         .says("compose.yaml:6: app.environment.DB_PASSWORD")
+        .says("medium default-capabilities  app\n")
+        .says("1 of high risk")
+        .never_says("cap_drop")
+        .never_says("swordfish");
+    let all = machine.run("audit --all");
+    all.exits(2)
         .says("fix: cap_drop: [ALL]")
         .never_says("swordfish");
     machine.run("audit --running").exits(1).says("not running");

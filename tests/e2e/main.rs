@@ -15,6 +15,7 @@ mod checking;
 mod cluster;
 mod commands;
 mod confinement;
+mod daily;
 mod data;
 mod dependencies;
 mod devices;

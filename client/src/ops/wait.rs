@@ -293,17 +293,35 @@ pub async fn until_converged(
     output: &dyn Report,
     doing: &str,
 ) -> Outcome {
-    let mut renderer = output.progress();
-    if condition.goal != Goal::Stopped {
-        watch.follow_pulls().await?;
+    until_each_converged(watch, std::slice::from_ref(condition), output, doing).await
+}
+
+/// Like [`until_converged`], for one condition after another. Their progress shows each network and volume once.
+pub async fn until_each_converged(
+    watch: &mut StackWatch,
+    conditions: &[WaitCondition],
+    output: &dyn Report,
+    doing: &str,
+) -> Outcome {
+    let (mut renderer, mut last) = (output.progress(), None);
+    for condition in conditions {
+        if condition.goal != Goal::Stopped {
+            watch.follow_pulls().await?;
+        }
+        let verdict = until_verdict(watch, condition, renderer.as_mut());
+        let limit = condition.timeout.unwrap_or(Duration::MAX);
+        let reached = tokio::time::timeout(limit, verdict).await.ok().transpose();
+        watch.ignore_pulls();
+        if matches!(reached, Ok(Some(false))) {
+            condition.give_up(watch.view(), renderer.as_mut());
+        }
+        if !matches!(last.insert((condition, reached)).1, Ok(Some(true))) {
+            break;
+        }
     }
-    let verdict = until_verdict(watch, condition, renderer.as_mut());
-    let limit = condition.timeout.unwrap_or(Duration::MAX);
-    let reached = tokio::time::timeout(limit, verdict).await.ok().transpose();
-    watch.ignore_pulls();
-    if matches!(reached, Ok(Some(false))) {
-        condition.give_up(watch.view(), renderer.as_mut());
-    }
+    let Some((condition, reached)) = last else {
+        return Ok(());
+    };
     renderer.finish();
     let brief = renderer.shows_full_texts();
     let missing = condition.missing(watch.view(), brief);

@@ -185,10 +185,10 @@ impl Explainer<'_> {
         let task = &view.task;
         let age = span(self.now, task.created_at);
         let node = match view.node.as_str() {
-            "" => task.node.to_string(),
-            name => name.to_owned(),
+            "" => "this machine".to_owned(),
+            name => format!("node {name}"),
         };
-        let mut placed = format!("on node {node}, {age} ago");
+        let mut placed = format!("on {node}, {age} ago");
         if task.spec.brought_by().is_some() {
             placed += "; it came with that worker, and stays there until a manager runs `orc up` with its file";
         }
@@ -325,8 +325,10 @@ fn health(container: &ContainerStatus) -> Option<Stage> {
             output,
         } => {
             let output = output.trim();
-            let text =
-                format!("{failing_streak} health checks failed in a row; last output: {output}");
+            let text = match failing_streak {
+                1 => format!("1 health check failed; last output: {output}"),
+                count => format!("{count} health checks failed in a row; last output: {output}"),
+            };
             Some(stage("health", Failed, text))
         }
     }

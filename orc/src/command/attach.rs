@@ -34,7 +34,7 @@ pub(crate) struct Args {
 /// Shows the process until it exits, and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let keys = exec_session::detach_keys(&args.detach_keys)?;
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;

@@ -22,6 +22,9 @@ pub(crate) struct Args {
     /// Exit with code 2 for findings of this risk or a higher one
     #[arg(long, value_name = "RISK", value_parser = ["low", "medium", "high"], default_value = "low")]
     fail_on: String,
+    /// Show the places and fixes of all findings, not only of the high risks
+    #[arg(short, long)]
+    all: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -52,7 +55,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         Format::Json => {
             output.line(&json!({"Findings": findings, "NotChecked": NOT_CHECKED}).to_string())
         }
-        Format::Table => print(&findings, output),
+        Format::Table => print(&findings, args.all, output),
     }
     let least = match args.fail_on.as_str() {
         "high" => Risk::High,
@@ -76,8 +79,24 @@ fn look(risk: Risk) -> (&'static str, AnsiColor) {
     }
 }
 
+/// Lists the rules in one line each, with the services that break them.
+fn print_briefly(findings: &[&Finding], output: &Output) {
+    for same in findings.chunk_by(|one, other| one.rule == other.rule) {
+        let (risk, color) = look(same[0].risk);
+        let mut services = Vec::from_iter(same.iter().map(|finding| finding.service.as_str()));
+        services.dedup();
+        output.painted_line(
+            &paint(&format!("{risk:<6}"), color, output.color()),
+            &format!(" {:<21} {}", same[0].rule, services.join(", ")),
+        );
+    }
+    if !findings.is_empty() {
+        output.line("");
+    }
+}
+
 /// Lists the places of each rule together. It quotes no line, because that could hold a password.
-fn print(findings: &[Finding], output: &Output) {
+fn print(findings: &[Finding], all: bool, output: &Output) {
     let place = |finding: &Finding| {
         let line = finding
             .file
@@ -95,7 +114,9 @@ fn print(findings: &[Finding], output: &Output) {
         .iter()
         .partition(|finding| finding.accepted.is_none());
     open.sort_by_key(|finding| (std::cmp::Reverse(finding.risk), finding.rule));
-    for same in open.chunk_by(|one, other| one.rule == other.rule) {
+    let high = open.partition_point(|finding| finding.risk == Risk::High);
+    let (detailed, others) = open.split_at(if all { open.len() } else { high });
+    for same in detailed.chunk_by(|one, other| one.rule == other.rule) {
         let (first, (risk, color)) = (same[0], look(same[0].risk));
         output.painted_line(
             &paint(risk, color, output.color()),
@@ -106,6 +127,7 @@ fn print(findings: &[Finding], output: &Output) {
         output.line(&format!("  fix: {}", first.fix));
         output.line("");
     }
+    print_briefly(others, output);
     for finding in &accepted {
         output.line(&format!(
             "accepted {}: {}: {}",
@@ -114,13 +136,17 @@ fn print(findings: &[Finding], output: &Output) {
             finding.accepted.as_deref().unwrap_or_default()
         ));
     }
-    output.line("not checked:");
-    NOT_CHECKED
-        .iter()
-        .for_each(|text| output.line(&format!("  {text}")));
-    output.line("");
+    if all {
+        output.line("not checked:");
+        NOT_CHECKED
+            .iter()
+            .for_each(|text| output.line(&format!("  {text}")));
+        output.line("");
+    } else {
+        output.line("not checked: images and the host; `--all` shows all details and fixes");
+    }
     output.line(&match open.len() {
         0 => "no findings".to_owned(),
-        count => format!("{count} finding{}; to accept one, give its service `deploy: {{labels: {{{ACCEPT}RULE: REASON}}}}`", if count == 1 { "" } else { "s" }),
+        count => format!("{count} finding{}, {high} of high risk; to accept one, give its service `deploy: {{labels: {{{ACCEPT}RULE: REASON}}}}`", if count == 1 { "" } else { "s" }),
     });
 }

@@ -44,7 +44,7 @@ const QUEUE: usize = 16;
 
 /// Copies files between the host and containers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     match (

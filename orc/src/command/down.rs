@@ -36,7 +36,11 @@ enum Rmi {
 
 /// Removes the stack, or the containers of some of its services. Then calls the providers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let scope = super::lifecycle::scope(global, output)?;
+    // Only a valid file says which volumes to delete.
+    let scope = match args.volumes {
+        true => super::lifecycle::scope(global, output)?,
+        false => super::lifecycle::existing_scope(global, output).await?,
+    };
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,

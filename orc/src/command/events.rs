@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .as_deref()
         .map(|text| time(text, "--until"))
         .transpose()?;
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let mut watch = StackWatch::open(&mut client, &stack.name).await?;
     let wanted = |event: &ContainerEvent| {

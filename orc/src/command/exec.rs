@@ -49,7 +49,7 @@ pub(crate) struct Args {
 
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;

@@ -70,6 +70,12 @@ pub(super) fn scope(global: &Global, output: &Output) -> Outcome<Scope> {
     Ok(Scope::new(stack, &project::request(global, &[])?))
 }
 
+/// Like [`scope`], for commands that end containers, which also work if the file has errors.
+pub(super) async fn existing_scope(global: &Global, output: &Output) -> Outcome<Scope> {
+    let stack = project::existing_stack(global, output).await?;
+    Ok(Scope::new(stack, &project::request(global, &[])?))
+}
+
 /// Returns the services that a command names.
 pub(super) async fn find(
     names: &[String],
@@ -91,7 +97,15 @@ pub(crate) async fn start(args: &StartArgs, global: &Global, output: &Output) ->
 
 /// Stops services.
 pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> Outcome {
-    let mut target = find(&args.services, OneOffs::Included, global, output).await?;
+    let (site, scope) = (global.site()?, existing_scope(global, output).await?);
+    let mut target = Target::find_at(
+        site,
+        scope,
+        &args.services,
+        OneOffs::Included,
+        global.dry_run,
+    )
+    .await?;
     target.stop(grace(args.timeout), output).await
 }
 

@@ -5,13 +5,13 @@ use client::cluster::view::StackView;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
-use crate::project;
-use client::activity;
+use crate::{limits, project};
 use client::failure::Outcome;
 use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection};
 use client::watch::StackWatch;
+use client::{Client, Site, activity};
 
 /// Flags of `orc logs`.
 #[derive(Debug, clap::Args)]
@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         since_ms: since.map(|text| time(text, "--since")).transpose()?,
         until_ms: until.map(|text| time(text, "--until")).transpose()?,
     };
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     // A worker shows the logs of the containers that it has now.
     let watch = match args.follow && !client.is_worker().await {
@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         color: output.color() && !args.no_color,
     };
     let mut printer = LogPrinter::new(style, lines.names());
-    let Some(watch) = watch else {
+    let Some(mut watch) = watch else {
         while lines.is_open() {
             if let Some(line) = lines.next().await? {
                 lines.print(&line, &mut printer);
@@ -111,7 +111,39 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         return output.missing(&lines.take_missing());
     };
-    follow(watch, &mut lines, &mut printer, wanted, output).await
+    let site = global.site()?;
+    loop {
+        let engine = engine_of(site);
+        let ended = follow(watch, &mut lines, &mut printer, &wanted, output).await;
+        if !matches!(ended, Err(client::failure::Failure::Problem(_))) {
+            return ended;
+        }
+        let Some(mut client) = next_engine(site, engine).await else {
+            return ended;
+        };
+        watch = StackWatch::open(&mut client, &stack.name).await?;
+        lines.resume(client);
+        if let Some(view) = watch.view() {
+            lines.add_tasks(view, |service, task| wanted(service, task.slot));
+        }
+    }
+}
+
+/// Returns the process of the engine, if it runs on this host.
+fn engine_of(site: &Site) -> Option<rustix::process::Pid> {
+    client::engine::start::pid(site.dirs()?).ok()?
+}
+
+/// Waits for the engine that replaces a process. Starts none, because the user may have stopped it on purpose.
+async fn next_engine(site: &Site, former: Option<rustix::process::Pid>) -> Option<Client> {
+    let (former, began) = (former?, std::time::Instant::now());
+    while began.elapsed() < limits::ENGINE_RETURN {
+        if engine_of(site).is_some_and(|engine| engine != former) {
+            return site.running().await.ok()?;
+        }
+        tokio::time::sleep(limits::ENGINE_LOOK).await;
+    }
+    None
 }
 
 /// Prints new lines until all containers have stopped.

@@ -90,7 +90,7 @@ type Pending<'a> = (&'a String, u32, &'a Wait);
 
 /// Prints the tasks of a stack.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     client.warn_if_stale(output);
@@ -190,8 +190,26 @@ fn select<'a>(
             );
         }
     }
-    rows.sort_by_key(|row| (row.service, row.name, row.task.task.slot, !row.task.current));
+    rows.sort_by_cached_key(|row| {
+        let task = (row.task.task.slot, !row.task.current);
+        (by_numbers(row.service), row.service, row.name, task)
+    });
+    pending.sort_by_cached_key(|(service, ..)| by_numbers(service));
     Ok((rows, pending))
+}
+
+/// Returns a key that sorts the numbers in a name by their value: `s2` before `s10`.
+fn by_numbers(name: &str) -> String {
+    let parts = name
+        .as_bytes()
+        .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    let padded = parts.map(String::from_utf8_lossy).map(|part| {
+        match part.starts_with(|c: char| c.is_ascii_digit()) {
+            true => format!("{part:0>20}"),
+            false => part.into_owned(),
+        }
+    });
+    padded.collect()
 }
 
 /// Returns the table of docker compose.
@@ -266,4 +284,13 @@ pub(crate) fn name_filter(filters: &[String]) -> Outcome<Vec<&str>> {
         .iter()
         .filter_map(|filter| Some(filter.split_once('=')?.1))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn numbers_in_names_are_sorted_by_their_value() {
+        let names = ["a", "s", "s2", "s2a9", "s2a10", "s10", "sa"];
+        assert!(names.map(super::by_numbers).is_sorted());
+    }
 }

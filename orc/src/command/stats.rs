@@ -40,7 +40,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a line for each container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let names: Vec<String> = args.service.iter().cloned().collect();
     let live = !args.no_stream && matches!(args.format, Form::Table) && output.redraws();

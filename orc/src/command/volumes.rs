@@ -25,7 +25,7 @@ pub(crate) struct Args {
 
 /// Prints a line for each volume.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.stack(&stack.name).await?;
     let mut resources = client.resources().await?;

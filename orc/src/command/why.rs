@@ -31,7 +31,7 @@ pub(crate) struct Args {
 
 /// Explains each replica of the services, and the services that they wait for.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output)?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let Some(view) = client.stack(&stack.name).await? else {
         pick::services(&stack, None, &args.services)?;

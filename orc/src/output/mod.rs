@@ -177,7 +177,12 @@ impl Output {
 
     /// Prints the stages of a replica, with the last lines of its log.
     pub(crate) fn explanation(&self, replica: &Explanation, lines: &[Vec<u8>]) {
+        // A service that the user has stopped has not failed.
+        let is_unwanted = replica
+            .blocker()
+            .is_some_and(|stage| stage.stage == "requested");
         let sign = |state: StageState| match state {
+            StageState::Failed if is_unwanted => "○".to_owned(),
             StageState::Ok => paint("✔", AnsiColor::Green, self.color_out),
             StageState::Waiting => paint("…", AnsiColor::Yellow, self.color_out),
             StageState::Failed => paint("✘", AnsiColor::Red, self.color_out),
@@ -229,11 +234,11 @@ impl Report for Output {
     }
 
     fn diagnostics(&self, diagnostics: &[Diagnostic], loaded: &Loaded) {
-        raw::stderr(&compose_spec::render(
-            diagnostics,
-            &loaded.sources,
-            self.color_err,
-        ));
+        let render = match std::io::stderr().is_terminal() {
+            true => compose_spec::render,
+            false => compose_spec::render_unwrapped,
+        };
+        raw::stderr(&render(diagnostics, &loaded.sources, self.color_err));
     }
 }
 

@@ -59,12 +59,10 @@ pub(super) async fn stack(
         dependency.map_or(Some(Goal::Started), required_goal)
     };
     let doing = format!("cannot start the dependencies of `{}`", args.service);
-    for each in [Goal::Started, Goal::Healthy, Goal::Completed] {
+    let mut conditions = Vec::from([Goal::Started, Goal::Healthy, Goal::Completed].map(|each| {
         let names = dependencies.iter().filter(|name| goal(name) == Some(each));
-        let condition = WaitCondition::new(names.cloned(), each);
-        if !condition.names.is_empty() {
-            wait::until_converged(&mut up.watch, &condition, output, &doing).await?;
-        }
-    }
-    Ok(())
+        WaitCondition::new(names.cloned(), each)
+    }));
+    conditions.retain(|condition| !condition.names.is_empty());
+    wait::until_each_converged(&mut up.watch, &conditions, output, &doing).await
 }

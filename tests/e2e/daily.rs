@@ -1,0 +1,101 @@
+//! Daily use: commands survive a broken file and a restart of the engine, and their messages read well.
+
+use std::fs::{self, File};
+
+use crate::support::{Machine, eventually};
+
+const FILE: &str = "name: shop
+services:
+  app: {image: orc/demo, command: demo sleep, stop_grace_period: 0s, env_file: db.env, volumes: ['data:/data']}
+volumes: {data: }
+";
+
+#[test]
+fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
+    let machine = Machine::new("daily-broken");
+    machine.compose(FILE).file("db.env", "A=plain\n");
+    machine.run("up -d").ok();
+    machine.run("-p other up -d").ok();
+    let check = |cause: &str| {
+        for line in ["ps", "logs", "exec app demo env A", "stop --dry-run"] {
+            let outcome = machine.run(line);
+            outcome.exits(0).says(cause).says("using stack `shop`");
+        }
+        for line in ["down -v", "run app demo env A"] {
+            machine.run(line).exits(1).says(cause);
+        }
+    };
+    machine.file("db.env", "sops_mac=ENC[AES256_GCM,data:YQ==,type:str]\n");
+    check("encrypted with SOPS");
+    machine.file("db.env", "A=plain\n");
+    machine.compose(&FILE.replace("command", "comand"));
+    check("is not a known attribute");
+    machine.compose(&format!("{FILE}]"));
+    check("not valid YAML");
+    machine.run("stop").ok();
+    let why = machine.run("why app");
+    why.says("○ app is not requested").never_says("✘");
+    machine.run("down").ok();
+    // The other stack has the same file, but no command has named it.
+    machine.run("down").says("not valid YAML");
+    machine
+        .run("-p other why app")
+        .says("is running")
+        .says("on this machine");
+    machine.run("-p other down -v").ok();
+    machine.compose(FILE).run("down -v").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn following_logs_continues_after_a_restart_of_the_engine() {
+    let machine = Machine::new("daily-logs");
+    machine.compose(
+        "services:
+  idle: {image: orc/demo, command: demo sleep, stop_grace_period: 0s}
+  job: {image: orc/demo, command: demo env WORD, environment: {WORD: pear}}",
+    );
+    machine.run("up -d").ok();
+    let path = machine.work().join("log");
+    let mut command = machine.orc_command(&["logs", "-f"]);
+    let mut logs = command
+        .stdout(File::create(&path).unwrap())
+        .spawn()
+        .unwrap();
+    let count = || fs::read_to_string(&path).unwrap().matches("pear").count();
+    eventually("the first line arrives", || count() == 1);
+    machine.run("engine restart").ok();
+    machine.run("start job").ok();
+    eventually("the second line arrives", || count() == 2);
+    machine.run("stop").ok();
+    assert!(logs.wait().unwrap().success());
+    assert_eq!(count(), 2);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn run_shows_a_network_once_although_it_waits_for_two_conditions() {
+    let machine = Machine::new("daily-run");
+    machine.compose(
+        "services:
+  idle: {image: orc/demo, command: demo sleep, stop_grace_period: 0s}
+  job: {image: orc/demo, command: demo exit 0}
+  app: {image: orc/demo, depends_on: {idle: {condition: service_started}, job: {condition: service_completed_successfully}}}",
+    );
+    let outcome = machine.run("run --rm app demo exit 0");
+    assert_eq!(outcome.exits(0).stderr.matches("_default").count(), 1);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_check_refuses_two_platforms_and_does_not_wrap_its_error_in_a_pipe() {
+    let machine = Machine::new("daily-platforms");
+    let file =
+        "services: {a-service-with-a-long-name: {build: {platforms: [linux/amd64, linux/arm64]}}}";
+    machine.compose(file).file("Dockerfile", "FROM orc/demo\n");
+    let outcome = machine.run("config --check");
+    let line = "error: cannot build service `a-service-with-a-long-name`: an image can have only one platform\n";
+    assert!(outcome.exits(1).stderr.contains(line), "{}", outcome.stderr);
+    machine.compose(&file.replace("{build", "{platform: linux/amd64, build"));
+    machine.run("config --check").ok();
+}
