@@ -134,6 +134,15 @@ pub fn restore(
 
 /// Returns the last line that a failed container of the stack has printed, if there is one.
 pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
+    last_words_without(client, view, &[]).await
+}
+
+/// Like [`last_words`], and also masks the lines of these secrets.
+pub async fn last_words_without(
+    client: &Client,
+    view: &StackView,
+    secrets: &[String],
+) -> Option<String> {
     let tasks = view
         .services
         .values()
@@ -146,10 +155,6 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
         view.current && !view.task.is_ready() && exit.is_some_and(|exit| exit.code != 0)
     });
     let failed = &failed.next()?.task;
-    // The line goes into notifications, and only the container's node knows what its secrets contain.
-    if !failed.spec.compose.secrets.is_empty() {
-        return None;
-    }
     let query = Query {
         tail: Some(1),
         ..Query::default()
@@ -158,7 +163,7 @@ pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
     lines.add_tasks(view, |_, task| task.id == failed.id);
     let line = lines.next().await.ok()??.line;
     let mut text = String::from_utf8_lossy(&line).into_owned();
-    failed.spec.mask(&mut text, &[]);
+    failed.spec.mask(&mut text, secrets);
     let text: String = text.trim().chars().take(REASON_CHARS).collect();
     Some(text).filter(|text| !text.is_empty())
 }

@@ -216,7 +216,15 @@ impl Follower {
         let output = async {
             let mut client = self.client().await.ok()?;
             let view = client.stack(&stack.0).await.ok()??;
-            client::history::last_words(&client, &view).await
+            // The line goes into the history and into notifications.
+            let mut secrets = Vec::new();
+            for spec in view.services.values().map(|service| &service.spec) {
+                for file in (spec.files.iter()).filter(|file| spec.is_secret(&file.digest)) {
+                    let content = self.0.sources.blob(&file.digest).await.ok()?;
+                    secrets.extend(String::from_utf8(content));
+                }
+            }
+            client::history::last_words_without(&client, &view, &secrets).await
         };
         let (stack, step) = (
             stack.clone(),
