@@ -70,7 +70,7 @@ impl Net {
             bridge_table: true,
             fib: true,
         };
-        let assume = move |host: &mut Host| Ok(host.tables.lacks = lacks);
+        let assume = move |host: &mut Host| Ok(std::mem::replace(&mut host.tables.lacks, lacks));
         self.worker.run(assume).await.unwrap();
     }
 

@@ -38,10 +38,12 @@ fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
     machine.run("down").ok();
     // The other stack has the same file, but no command has named it.
     machine.run("down").says("not valid YAML");
-    machine
-        .run("-p other why app")
-        .says("is running")
-        .says("on this machine");
+    machine.run("-p other why app").says("is running").says(
+        match std::env::var_os("ORC_TESTS_ON_FOLLOWER") {
+            Some(_) => "on node n",
+            None => "on this machine",
+        },
+    );
     machine.run("-p other down -v").ok();
     machine.compose(FILE).run("down -v").ok();
     machine.leaves_nothing();

@@ -178,10 +178,11 @@ services:
         );
     }
     let media = "run --rm -T media demo env CARD";
-    machine
-        .run(media)
-        .says("describes device `nvidia.com/gpu=1`");
+    machine.run(media).exits(1).says("nvidia");
     describe("nvidia");
-    assert_eq!(machine.run(media).ok(), "nvidia1");
+    // A cluster asks its nodes again after a while.
+    crate::support::eventually("the new card is found", || {
+        machine.run(media).stdout.trim() == "nvidia1"
+    });
     machine.leaves_nothing();
 }

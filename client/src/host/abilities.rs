@@ -149,17 +149,17 @@ mod tests {
     #[test]
     fn a_volume_that_gets_two_owners_for_one_user_is_named() {
         for (user, mount, expect) in [
-            ("app", "v:/v", true),
-            ("1000:1000", "v:/v", true),
-            ("999", "v:/v", false),
-            ("app", "v:/v, /a:/a", false),
-            ("app", "w:/v", false),
+            ("app", "data:/v", true),
+            ("1000:1000", "data:/v", true),
+            ("999", "data:/v", false),
+            ("app", "data:/v, /a:/a", false),
+            ("app", "other:/v", false),
         ] {
             let directory = tempfile::tempdir().unwrap();
             let text = format!(
-                "volumes: {{v: , w: }}
+                "volumes: {{data: , other: }}
 services:
-  web: {{image: a, user: '{user}', volumes: ['.:/src', 'v:/v']}}
+  web: {{image: a, user: '{user}', volumes: ['.:/src', 'data:/v']}}
   job: {{image: a, user: '{user}', volumes: [{mount}]}}"
             );
             std::fs::write(directory.path().join("compose.yaml"), text).unwrap();

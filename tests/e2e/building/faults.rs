@@ -73,8 +73,7 @@ fn a_killed_step_reports_its_signal() {
    |
  3 | RUN ["demo", "sleep"]
    | ^^^^^^^^^^^^^^^^^^^^^
-hint: `orc build --shell web` opens a shell in the state before this step; `orc
-      logs --build web` prints all output
+hint: `orc build --shell web` opens a shell in the state before this step; `orc logs --build web` prints all output
 "#
     );
 }
