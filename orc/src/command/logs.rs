@@ -141,6 +141,7 @@ async fn next_engine(site: &Site, former: Option<rustix::process::Pid>) -> Optio
         if engine_of(site).is_some_and(|engine| engine != former) {
             return site.running().await.ok()?;
         }
+        // No connection is open that could announce the new engine.
         tokio::time::sleep(limits::ENGINE_LOOK).await;
     }
     None

@@ -18,7 +18,7 @@ pub struct Gpus {
     pub ids: Vec<String>,
     /// The number of GPUs, unless there are `ids`. `None` means all.
     pub count: Option<u32>,
-    /// The capabilities in the request. CDI files provide all of them.
+    /// The capabilities in the request. A CDI file provides every capability.
     pub capabilities: Vec<String>,
     /// Containers of one group get different GPUs, while there are enough.
     pub group: String,

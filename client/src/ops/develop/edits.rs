@@ -1,4 +1,4 @@
-//! Notices that the rules in the Compose files are no longer those of the running watch.
+//! Notices that the rules in the Compose files differ from those of the running watch.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,6 +29,7 @@ impl Edits {
     /// Warns after each change of the rules. Never returns.
     pub(super) async fn report(mut self, to_load: &LoadRequest, output: &dyn Report) {
         loop {
+            // The watcher reports only the paths in the rules, and Compose files are usually outside of them.
             tokio::time::sleep(WATCH_RULES).await;
             let files = stamps(self.files.keys().cloned());
             if std::mem::replace(&mut self.files, files) == self.files {
