@@ -24,7 +24,7 @@ use crate::logins::{Logins, header};
 use crate::model::config::{config, inherit};
 use crate::state::locked;
 
-pub(crate) const NO_BUILDKIT: &str = "orc does not serve BuildKit; set DOCKER_BUILDKIT=0, as `orc docker env` does, or use `orc build`";
+const NO_BUILDKIT: &str = "orc serves BuildKit only to buildx and Compose; use `docker buildx build`, or set DOCKER_BUILDKIT=0";
 /// The parameters that would limit or change a build's commands.
 const UNSUPPORTED: [&str; 9] = [
     "memswap",

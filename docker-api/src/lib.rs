@@ -6,6 +6,7 @@
 mod archive;
 mod attach;
 mod build;
+mod buildx;
 mod call;
 mod compose_file;
 mod connection;
@@ -60,6 +61,7 @@ impl Server {
             wanted: Notify::new(),
             image_configs: Mutex::default(),
             execs: Mutex::default(),
+            buildkit: Default::default(),
             router: Default::default(),
             connections: Arc::default(),
         };

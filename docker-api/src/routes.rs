@@ -10,8 +10,8 @@ use crate::call::Call;
 use crate::container::{describe, life, list};
 use crate::error::{Answer, Error};
 use crate::{
-    archive, attach, build, create, events, exec, image, image_archive, logs, network, registry,
-    stats, swarm, system, volume,
+    archive, attach, build, buildx, create, events, exec, image, image_archive, logs, network,
+    registry, stats, swarm, system, volume,
 };
 
 type Handler = fn(Call) -> BoxFuture<'static, Answer>;
@@ -95,6 +95,8 @@ const FULL: &[Route] = routes![
     POST "/commit" => build::commit,
     POST "/build" => build::build,
     POST "/build/prune" => build::prune,
+    POST "/grpc" => buildx::control,
+    POST "/session" => buildx::session,
     POST "/networks/create" => network::create,
     POST "/networks/prune" => network::prune,
     DELETE "/networks/{name}" => network::remove,
@@ -107,7 +109,6 @@ const FULL: &[Route] = routes![
 
 /// Parts of the API that orc does not have, by a word of their path, with what to use instead.
 const MISSING: &[(&[&str], &str)] = &[
-    (&["grpc", "session"], build::NO_BUILDKIT),
     (
         &["services", "tasks"],
         "orc shows its services, but Swarm's calls cannot change them; use `orc up`, `orc scale` and `orc down`",

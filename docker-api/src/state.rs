@@ -38,6 +38,8 @@ pub(crate) struct Api {
     /// The `config` of images, by their ids.
     pub(crate) image_configs: Mutex<BTreeMap<String, Arc<Object>>>,
     pub(crate) execs: Mutex<Execs>,
+    /// Serves buildx, from its first connection on.
+    pub(crate) buildkit: std::sync::OnceLock<Arc<buildkit::Server>>,
     pub(crate) router: std::sync::OnceLock<axum::Router>,
     /// Each connection holds a clone.
     pub(crate) connections: Arc<()>,

@@ -49,7 +49,7 @@ async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
         if marker.exists() {
             std::fs::remove_file(&marker).doing(failed)?;
         }
-        output.line("unset DOCKER_HOST DOCKER_BUILDKIT COMPOSE_BAKE");
+        output.line("unset DOCKER_HOST");
         return Ok(());
     }
     global.connect().await?.restart_if_outdated(output).await?;
@@ -61,9 +61,7 @@ async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
         .display()
         .to_string()
         .replace('\'', r"'\''");
-    output.line(&format!(
-        "export DOCKER_HOST='unix://{socket}'\nexport DOCKER_BUILDKIT=0\nexport COMPOSE_BAKE=false"
-    ));
+    output.line(&format!("export DOCKER_HOST='unix://{socket}'"));
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod backends;
+mod buildkit;
 mod clients;
 mod import;
 mod traefik;

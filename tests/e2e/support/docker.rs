@@ -36,9 +36,13 @@ impl Machine {
         ))
     }
 
-    /// Does the same with clients that talk to orc.
+    /// Does the same with clients that talk to orc. `docker` then has the plug-ins `buildx` and `compose`.
     pub(crate) fn docker(&self, script: &str) -> Outcome {
-        self.with_tools(&format!("eval \"$(orc docker env)\"\n{script}"))
+        self.with_tools(&format!(
+            "mkdir -p ~/.docker; [ -e ~/.docker/cli-plugins ] || ln -sfn {} ~/.docker/cli-plugins
+            eval \"$(orc docker env)\"\n{script}",
+            tools().display()
+        ))
     }
 }
 
