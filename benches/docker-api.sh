@@ -5,23 +5,8 @@
 set -euo pipefail
 # shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
-export TOOLS=${TOOLS:-$(tests/docker/install target/tools)}
-own_machine "$@"
-PATH=$TOOLS:$PATH
-runs=${RUNS:-21}
-
-declare -A hosts=([docker]=unix:///run/docker.sock [orc]=$(eval "$("$orc" docker env)" && echo "$DOCKER_HOST"))
-on() { docker --host "${hosts[$1]}" "${@:2}"; }
-
-clean_up() {
-    for name in orc docker; do on "$name" ps -aq | xargs -r docker --host "${hosts[$name]}" rm -f >/dev/null; done
-    "$orc" engine stop >/dev/null 2>&1
-    kill "$daemon" && wait "$daemon"
-    # The daemon leaves its directory mounted on itself.
-    umount "$work/docker/data" 2>/dev/null || true
-    rmdir /sys/fs/cgroup/{,*/}orc-bench-docker 2>/dev/null || true
-    rm -rf "$work"
-}
+# shellcheck source=benches/two-daemons.sh
+. benches/two-daemons.sh
 
 # compare NAME ARGUMENT... : runs a command of `docker` with both daemons
 compare() {
@@ -34,18 +19,6 @@ compare() {
     row "$what: orc" ms "${ours[@]}"
     row "$what: Docker" ms "${theirs[@]}"
 }
-
-tests/docker/dockerd "$work/docker" --cgroup-parent /orc-bench-docker 2>"$work/dockerd.log" &
-daemon=$!
-trap clean_up EXIT
-until on docker version >/dev/null 2>&1; do kill -0 "$daemon" && sleep 0.1; done
-on docker version --format 'client {{.Client.Version}}, daemon {{.Server.Version}}'
-
-mkdir -p "$work/root/bin"
-cp "${BUSYBOX:-$(command -v busybox)}" "$work/root/bin/busybox"
-ln -s busybox "$work/root/bin/true"
-ln -s busybox "$work/root/bin/sleep"
-for name in orc docker; do tar -C "$work/root" -c . | on "$name" import - busybox >/dev/null; done
 
 compare "run --rm busybox true" run --rm busybox true
 for name in orc docker; do
