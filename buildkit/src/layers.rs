@@ -66,6 +66,25 @@ pub(crate) fn merge(mut saved: &fs::File, content: &fs::File) -> io::Result<Vec<
     Ok(tree.into_files())
 }
 
+/// Describes an entry with its extended attributes.
+fn describe(entry: &mut tar::Entry<'_, impl Read>, path: &Path) -> io::Result<File> {
+    let mut file = File::of_header(entry.header())?;
+    for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
+        let key = record.key().unwrap_or_default();
+        if key.starts_with("GNU.sparse.") {
+            return Err(io::Error::other(format!(
+                "`{}` is a sparse file",
+                path.display()
+            )));
+        }
+        if let Some(name) = key.strip_prefix(ATTRIBUTE) {
+            file.attributes
+                .insert(name.to_owned(), record.value_bytes().to_vec());
+        }
+    }
+    Ok(file)
+}
+
 impl Tree {
     fn add_layer(
         &mut self,
@@ -94,20 +113,7 @@ impl Tree {
                 );
                 continue;
             }
-            let (mut file, mut offset) = (File::of_header(entry.header())?, self.bytes);
-            for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
-                let key = record.key().unwrap_or_default();
-                if key.starts_with("GNU.sparse.") {
-                    return Err(io::Error::other(format!(
-                        "`{}` is a sparse file",
-                        path.display()
-                    )));
-                }
-                file.attributes.extend(
-                    key.strip_prefix(ATTRIBUTE)
-                        .map(|name| (name.to_owned(), record.value_bytes().to_vec())),
-                );
-            }
+            let (mut file, mut offset) = (describe(&mut entry, &path)?, self.bytes);
             let link = entry.link_name_bytes().unwrap_or_default().into_owned();
             if kind.is_hard_link() {
                 let target = self

@@ -4,7 +4,7 @@
 //! client offers its files, secrets, SSH agents and logins (`session`). The clients send a Dockerfile's name and options, and never
 //! its translation into LLB, so `build` can pass all of it to the engine's `ImageBuild`.
 //!
-//! Invariant: a client's files reach the disk only through the engine's `SendContext`, which keeps them inside their directory.
+//! Invariant: a client's directory reaches the disk only through the engine's `SendContext`, which keeps each file inside its copy.
 //! Invariant: a build belongs to the future of its call. Dropping that future stops the build, and releases all it holds.
 
 mod bases;
