@@ -4,6 +4,7 @@ use overlay_net::Net;
 
 use crate::Error;
 use crate::backend::Backend;
+use crate::core::translate::{SHORTENED, network_id};
 use crate::core::{Input, Inventory, Update};
 use crate::store::Store;
 
@@ -16,14 +17,17 @@ pub(crate) async fn find(
     let containers = runtime.list().await?;
     let network = net.inventory().await?;
     let stored = store.load()?;
+    let name = |id: String| match id.starts_with(SHORTENED) {
+        true => (stored.assignments.iter())
+            .flat_map(|known| known.networks.keys())
+            .find(|name| network_id(name) == id)
+            .cloned(),
+        false => Some(cluster::NetworkName(id)),
+    };
     let inventory = Inventory {
         containers,
         netns: network.netns,
-        networks: network
-            .networks
-            .into_iter()
-            .map(cluster::NetworkName)
-            .collect(),
+        networks: network.networks.into_iter().filter_map(name).collect(),
         records: stored.records,
     };
     let assignments = stored

@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use crate::backend::{Backend, Containers, ExecEvent};
 use crate::blobs::fetch;
 use crate::chain;
+use crate::core::translate::network_id;
 use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, Outcome};
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
 use crate::obtain;
@@ -114,7 +115,7 @@ impl Executor {
 
     /// Changes names of a network at once.
     pub(crate) fn change_zone(&self, network: &NetworkName, changes: ZoneChanges) {
-        self.tools.net.change_zone(&network.0, changes);
+        self.tools.net.change_zone(&network_id(network), changes);
     }
 
     /// Replaces what a task can resolve at once.
@@ -137,7 +138,7 @@ impl Tools {
             Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
-            Action::RemoveNetwork(name) => of_net(net.remove_network(&name.0).await),
+            Action::RemoveNetwork(name) => of_net(net.remove_network(&network_id(&name)).await),
             Action::EnsureVolume(name, labels) => self.ensure_volume(name, labels).await,
             Action::FindVolume(name) => self.find_volume(name).await,
             Action::CheckOut(request) => self.check_out(*request).await,

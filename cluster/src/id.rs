@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// A stack's name: Compose's project name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -44,6 +45,16 @@ pub struct VolumeName(pub String);
 )]
 #[serde(transparent)]
 pub struct Version(pub u64);
+
+impl TaskId {
+    /// Returns the 64 digits by which Docker's tools know the container. They begin with this id, so prefixes work with `orc`, too.
+    #[must_use]
+    pub fn container_id(self) -> String {
+        let own = self.to_string();
+        let rest = Sha256::digest(&own).into_iter().skip(own.len() / 2);
+        rest.fold(own, |id, byte| id + &format!("{byte:02x}"))
+    }
+}
 
 impl StackName {
     /// The owner of networks and volumes that users create by hand (`orc network create`). A project cannot have this

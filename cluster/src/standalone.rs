@@ -40,6 +40,8 @@ pub enum ContainerAction {
     Disconnect(NetworkName),
     /// Sets the restart policy, as `restart` in a Compose file.
     SetRestart(String),
+    /// Takes the limits for memory, processors and processes from a service, and replaces fields of [`Standalone::host_config`].
+    SetLimits(Box<compose_spec::Service>, Map<String, Value>),
 }
 
 impl ServiceSpec {

@@ -44,6 +44,8 @@ impl ClusterVersion {
     pub const ONE_WRITER: Self = Self(0, 3);
     /// Confines what workers bring and what restricted sources use. Adds the labels of tokens.
     pub const BOUNDARIES: Self = Self(0, 3);
+    /// Adds [`crate::ContainerAction::SetLimits`].
+    pub const NEW_LIMITS: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -163,6 +165,10 @@ impl ChangeKind {
             }
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
+            Self::SetResource(ResourceAction::Container(
+                _,
+                crate::ContainerAction::SetLimits(..),
+            )) => ClusterVersion::NEW_LIMITS,
             Self::SetResource(
                 ResourceAction::Container(..) | ResourceAction::GrantDockerApi(..),
             ) => ClusterVersion::DOCKER_API,

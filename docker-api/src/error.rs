@@ -104,7 +104,7 @@ pub(crate) fn no_such_container(name: &str) -> Error {
 pub(crate) fn cannot_execute(code: i32, reason: &str) -> String {
     match code {
         127 => format!("{reason}: executable file not found in $PATH"),
-        126 => format!("{reason}: permission denied"),
+        126 if !reason.contains("No such file") => format!("{reason}: permission denied"),
         _ => reason.to_owned(),
     }
 }

@@ -208,7 +208,21 @@ pub(crate) async fn tag(call: Call) -> Answer {
 }
 
 pub(crate) async fn remove(call: Call) -> Answer {
-    ok(call.remove_image(&call.name, call.flag("force")).await?)
+    let (image, force) = (call.image(&call.name).await?, call.flag("force"));
+    // The store also counts hidden names, such as those of the build cache, so it would only remove the name.
+    let user = call
+        .view()
+        .containers(Some(call.api.config.node))
+        .find(|found| found.status.image == image.id)
+        .map(|found| found.id());
+    if let Some(user) = user.filter(|_| !force && tags(&image).len() <= 1) {
+        return Err(Error::conflict(format!(
+            "conflict: unable to remove repository reference \"{}\" (must force) - container {} is using its referenced image",
+            call.name,
+            &user[..12]
+        )));
+    }
+    ok(call.remove_image(&call.name, force).await?)
 }
 
 pub(crate) async fn prune(call: Call) -> Answer {

@@ -34,6 +34,7 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
     details["Containers"] = members
         .filter_map(|(task, member)| Some((ids::container(task.parse().ok()?), member)))
         .collect();
+    details["IPAM"]["Options"] = Value::Null;
     // Proxies for Swarm ignore the networks of other scopes.
     let has_services = view
         .services
@@ -221,8 +222,14 @@ async fn remove_network(call: &Call, name: &str) -> Result {
         call.change_container(user, ContainerAction::Disconnect(key.clone()), "`networks`")
             .await?;
     }
-    call.change(&ResourceAction::RemoveNetwork(key.clone()))
-        .await?;
+    match call
+        .change(&ResourceAction::RemoveNetwork(key.clone()))
+        .await
+    {
+        // The network of a removed stack goes with its last container.
+        Err(error) if error.is_not_found() && !users.is_empty() => {}
+        removed => removed?,
+    }
     call.soon(|view| {
         view.networks
             .get(&key)

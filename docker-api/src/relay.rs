@@ -67,11 +67,12 @@ pub(crate) fn relay(
                     Err::<(), _>(ErrorKind::WouldBlock.into())
                 });
             }
-            None
+            None::<()>
         };
         tokio::select! {
             ended = write => ended,
-            ended = read => ended,
+            // A command keeps a copy of the socket for as long as it runs.
+            _ = read => std::os::unix::net::UnixStream::from(connection.socket.try_clone().ok()?).shutdown(std::net::Shutdown::Both).ok(),
         }
     });
     Ok((

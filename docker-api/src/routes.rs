@@ -103,6 +103,7 @@ const FULL: &[Route] = routes![
     POST "/networks/{name}/connect" => network::connect,
     POST "/networks/{name}/disconnect" => network::disconnect,
     POST "/volumes/create" => volume::create,
+    POST "/swarm/leave" => system::leave_swarm,
     POST "/volumes/prune" => volume::prune,
     DELETE "/volumes/{name}" => volume::remove,
 ];
@@ -153,6 +154,14 @@ pub(crate) fn router() -> Router {
 
 async fn missing(call: Call) -> Answer {
     let path = call.head.uri.path();
+    // `docker inspect` tries each kind of object in turn, and goes on after a 404.
+    if let Some((kind, name)) = path.trim_start_matches('/').split_once("s/")
+        && ["plugin", "secret", "config", "service", "task", "node"].contains(&kind)
+        && call.head.method == http::Method::GET
+    {
+        let name = name.trim_end_matches("/json");
+        return Err(Error::not_found(format!("{kind} {name} not found")));
+    }
     let ends = [path.split('/').nth(1), path.rsplit('/').next()];
     let found = MISSING
         .iter()

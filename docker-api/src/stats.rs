@@ -7,7 +7,7 @@ use cluster::view::TaskView;
 use serde_json::{Value, json};
 
 use crate::call::{Call, ok, produce, stream};
-use crate::error::{Answer, Error};
+use crate::error::{Answer, Error, Result};
 use crate::json::time;
 use crate::limits::{SAMPLE_PAUSE, STREAM_PARTS};
 use crate::model::ids;
@@ -80,11 +80,6 @@ fn sample(view: &TaskView, now: &StatsReply, before: &StatsReply) -> Value {
 
 pub(crate) async fn top(call: Call) -> Answer {
     let view = call.running_task()?;
-    if let Some(options) = call.text("ps_args").filter(|options| *options != "-ef") {
-        return Err(Error::unsupported(&format!(
-            "ps_args `{options}`; the columns are those of `-ef`"
-        )));
-    }
     let mut client = call.client_at(&view).await?;
     let reply = client
         .node
@@ -92,6 +87,16 @@ pub(crate) async fn top(call: Call) -> Answer {
             task: view.task.id.to_string(),
         }))
         .await?;
+    if let Some(options) = call.text("ps_args").filter(|options| *options != "-ef") {
+        if view.task.node != call.api.config.node {
+            return Err(Error::unsupported(
+                "ps_args for a container of another node",
+            ));
+        }
+        let (options, processes) = (options.to_owned(), reply.into_inner().processes);
+        let table = tokio::task::spawn_blocking(move || run_ps(&options, &processes)).await;
+        return ok(table.map_err(std::io::Error::other)??);
+    }
     let row = |process: &Process| {
         let user = if process.uid == 0 {
             "root".to_owned()
@@ -130,4 +135,48 @@ pub(crate) async fn top(call: Call) -> Answer {
     ok(
         json!({"Titles": ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"], "Processes": processes}),
     )
+}
+
+/// Runs the host's `ps`, as Docker does. Returns its titles, and the rows of these processes.
+fn run_ps(options: &str, processes: &[Process]) -> Result<Value> {
+    let pids = Vec::from_iter(processes.iter().map(|process| process.pid.to_string()));
+    let run = |selection: &[&str]| {
+        let output = std::process::Command::new("ps")
+            .args(options.split_whitespace())
+            .args(selection)
+            .env_remove("COLUMNS")
+            .output();
+        output.map_err(|error| {
+            Error::failed(format!("cannot run `ps` of the package procps: {error}"))
+        })
+    };
+    // Some options exclude `-q`.
+    let output = match run(&["-q", &pids.join(",")])? {
+        output if output.status.success() => output,
+        _ => run(&[])?,
+    };
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut lines = text
+        .lines()
+        .map(|line| Vec::from_iter(line.split_whitespace()));
+    let titles = lines.next().unwrap_or_default();
+    let column = titles.iter().position(|title| *title == "PID");
+    let column =
+        column.ok_or_else(|| Error::invalid(format!("`ps {options}` prints no column PID")))?;
+    let own = lines.filter(|words| {
+        words
+            .get(column)
+            .is_some_and(|word| pids.iter().any(|pid| pid == word))
+    });
+    // The last column can contain spaces.
+    let row = |words: Vec<&str>| {
+        let (first, last) = words.split_at(words.len().min(titles.len() - 1));
+        Vec::from_iter(
+            first
+                .iter()
+                .map(|word| (*word).to_owned())
+                .chain([last.join(" ")]),
+        )
+    };
+    Ok(json!({"Processes": Vec::from_iter(own.map(row)), "Titles": titles}))
 }

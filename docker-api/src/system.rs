@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::call::{Call, ok};
 use crate::container::list;
-use crate::error::Answer;
+use crate::error::{Answer, Error};
 use crate::filters::Filters;
 use crate::json::time;
 use crate::limits::VERSIONS;
@@ -71,10 +71,16 @@ pub(crate) async fn info(call: Call) -> Answer {
         .map(|node| node.description.clone())
         .unwrap_or_default();
     let is_unified = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-    let swarm = json!({
-        "NodeID": config.node.to_string(), "NodeAddr": node.map(address), "LocalNodeState": "active", "ControlAvailable": true, "Error": "",
-        "Nodes": view.nodes.len(), "Managers": view.nodes.values().filter(|node| is_manager(node)).count(), "RemoteManagers": null,
-    });
+    let swarm = match description.control {
+        Some(_) => json!({
+            "NodeID": config.node.to_string(), "NodeAddr": node.map(address), "LocalNodeState": "active", "ControlAvailable": true, "Error": "",
+            "Nodes": view.nodes.len(), "Managers": view.nodes.values().filter(|node| is_manager(node)).count(), "RemoteManagers": null,
+        }),
+        None => {
+            json!({"NodeID": "", "NodeAddr": "", "LocalNodeState": "inactive", "ControlAvailable": false, "Error": "", "RemoteManagers": null})
+        }
+    };
+    let hub = json!({"Name": "docker.io", "Mirrors": [], "Secure": true, "Official": true});
     ok(json!({
         "ID": config.engine_id, "Name": node.map(cluster::Node::name), "ServerVersion": DOCKER_VERSION, "OperatingSystem": PRODUCT, "OSType": "linux",
         "Architecture": std::env::consts::ARCH, "KernelVersion": kernel(), "NCPU": description.cpu_nanos / 1_000_000_000, "MemTotal": description.memory_bytes,
@@ -84,6 +90,7 @@ pub(crate) async fn info(call: Call) -> Answer {
         "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "null", "overlay"], "Log": ["journald", "json-file", "local", "syslog"]},
         "MemoryLimit": true, "SwapLimit": true, "CpuCfsPeriod": true, "CpuCfsQuota": true, "CPUShares": true, "CPUSet": true, "PidsLimit": true,
         "Debug": false, "ExperimentalBuild": false, "IPv4Forwarding": true, "LiveRestoreEnabled": true, "SecurityOptions": ["name=seccomp,profile=builtin"],
+        "RegistryConfig": {"IndexConfigs": {"docker.io": hub}, "InsecureRegistryCIDRs": ["127.0.0.0/8", "::1/128"], "Mirrors": []},
         "IndexServerAddress": "https://index.docker.io/v1/", "SystemTime": time(cluster::Timestamp(api::now_ms())),
         "Labels": Vec::from_iter(description.labels.iter().map(|(name, value)| format!("{name}={value}"))),
     }))
@@ -103,4 +110,19 @@ pub(crate) async fn disk_usage(call: Call) -> Answer {
 
 pub(crate) async fn plugins(_: Call) -> Answer {
     ok(Vec::<Value>::new())
+}
+
+/// Test suites call this before and after their tests, and expect the status 503 outside of a swarm.
+pub(crate) async fn leave_swarm(call: Call) -> Answer {
+    let view = call.view();
+    let node = view.nodes.get(&call.api.config.node);
+    Err(match node.and_then(|node| node.description.control) {
+        Some(_) => {
+            Error::not_implemented("Swarm's calls cannot change the cluster; use `orc node rm`")
+        }
+        None => Error::new(
+            http::StatusCode::SERVICE_UNAVAILABLE,
+            "This node is not part of a swarm",
+        ),
+    })
 }

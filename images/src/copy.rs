@@ -39,7 +39,7 @@ pub struct Tree {
 pub struct PackOptions {
     /// Follow the path if it is a symbolic link.
     pub follow: bool,
-    /// Do not descend into other mounts: they appear as empty directories or files.
+    /// Do not descend into other mounts: they appear as empty directories or files. Hard links stay links then.
     pub one_mount: bool,
     /// The tree is the writable layer of an overlay. Deleted files become markers, as in the layer of an image.
     pub layer: bool,
@@ -136,7 +136,7 @@ impl Tree {
             tar: Builder::new(to),
             mount,
             layer: options.layer,
-            links: options.layer.then(BTreeMap::new),
+            links: (options.layer || options.one_mount).then(BTreeMap::new),
             adjust: Some(&with_own_ids),
             skips: &|_| false,
             bytes: 0,

@@ -6,6 +6,7 @@
 pub(crate) mod counters;
 pub(crate) mod device;
 pub(crate) mod family;
+mod limit;
 mod parent;
 mod realtime;
 mod tree;

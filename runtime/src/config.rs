@@ -287,6 +287,9 @@ pub struct InjectedFile {
     pub gid: Option<u32>,
     /// Stores the file on disk and lets the container write to it. Otherwise it is in memory and mounted read-only.
     pub writable: bool,
+    /// The relative path at which a writable file is stored, instead of a number. The container sees it in its table of mounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_as: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

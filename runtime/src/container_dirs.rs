@@ -111,7 +111,10 @@ impl ContainerDirs {
         } else {
             self.read_only_files()
         };
-        parent.join(index.to_string())
+        match file.stored_as.as_ref().filter(|_| file.writable) {
+            Some(path) => parent.join(path),
+            None => parent.join(index.to_string()),
+        }
     }
 
     /// The variables that must stay in memory.

@@ -16,6 +16,7 @@ mod join;
 mod launch;
 mod lend;
 mod memory;
+mod new_limits;
 mod oci_runtime;
 mod pre_start;
 mod ready;

@@ -209,6 +209,7 @@ mod tests {
             args: args(&config, &[]),
             env: vec![("A".into(), "1".into())],
             cwd: "/srv".into(),
+            creates_cwd: true,
             user: Ids {
                 uid: 7,
                 gid: 8,

@@ -137,6 +137,11 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns the owner that files need to belong to the container's user. `root` is the top of [`Backend::files`].
     async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)>;
 
+    /// Changes the limits of a container, whether it runs or not.
+    async fn set_limits(&self, _id: &str, _limits: runtime::Resources) -> Result<()> {
+        Err(lacks("change the limits of containers"))
+    }
+
     /// Creates an image from the container and returns its id.
     async fn commit(&self, _id: &str, _changes: CommitOptions, _pause: bool) -> Result<String> {
         Err(lacks("commit containers"))

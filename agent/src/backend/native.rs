@@ -97,6 +97,10 @@ impl Backend for Runtime {
         Runtime::run_pre_start(self, id, before).await
     }
 
+    async fn set_limits(&self, id: &str, limits: runtime::Resources) -> Result<()> {
+        Runtime::set_limits(self, id, limits).await
+    }
+
     async fn stop_pre_start(&self, id: &str) -> Result<()> {
         Runtime::stop_pre_start(self, id).await
     }

@@ -238,6 +238,7 @@ pub(super) fn file(target: &str, content: Vec<u8>, mode: u32) -> InjectedFile {
         target: target.to_owned(),
         begins_with: None,
         host_lines: Vec::new(),
+        stored_as: None,
         content,
         mode,
         uid: Some(0),

@@ -122,6 +122,11 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
+    async fn limits(&self, request: Request<api::node::LimitsRequest>) -> Answer<Done> {
+        let done = processes::set_limits(&*self.runtime, request.get_ref()).await;
+        done.map(Response::new)
+    }
+
     async fn pause(&self, request: Request<PauseRequest>) -> Answer<Done> {
         let request = request.into_inner();
         processes::pause(&*self.runtime, &self.events, &request)

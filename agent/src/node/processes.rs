@@ -1,6 +1,6 @@
-//! Acts on the processes of containers directly, without the manager: signals, pauses and lists.
+//! Acts on the processes of containers directly, without the manager: signals, pauses, limits and lists.
 
-use api::node::{Done, PauseRequest, Process, SignalRequest, TaskRequest, TopReply};
+use api::node::{Done, LimitsRequest, PauseRequest, Process, SignalRequest, TaskRequest, TopReply};
 use cluster::TaskId;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -46,6 +46,21 @@ pub(super) async fn pause(
         let _ = events.send(Event::Paused(id, request.paused)).await;
     }
     Ok(Done {})
+}
+
+/// Gives a container the limits of a service.
+pub(super) async fn set_limits(
+    runtime: &dyn Backend,
+    request: &LimitsRequest,
+) -> Result<Done, Status> {
+    let service = serde_json::from_slice(&request.service_json).map_err(|error| error.to_string());
+    let limits = service.and_then(|service| crate::core::translate::resources(&service));
+    let (task, limits) = (
+        task_id(&request.task)?,
+        limits.map_err(Status::invalid_argument)?,
+    );
+    let done = runtime.set_limits(&task, limits).await;
+    done.map(|()| Done {}).map_err(|error| status(&error))
 }
 
 /// Returns the processes of a container.

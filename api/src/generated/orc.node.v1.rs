@@ -132,6 +132,13 @@ pub struct SignalRequest {
     #[prost(int32, tag = "2")]
     pub signal: i32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitsRequest {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub service_json: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1152,6 +1159,25 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Signal"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes the limits of a container, whether it runs or not. The spec does not change.
+        pub async fn limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LimitsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Limits");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Limits"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Pauses or resumes the processes of a container. The desired state does not change.
         pub async fn pause(
             &mut self,
@@ -2088,6 +2114,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::SignalRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Changes the limits of a container, whether it runs or not. The spec does not change.
+        async fn limits(
+            &self,
+            request: tonic::Request<super::LimitsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Pauses or resumes the processes of a container. The desired state does not change.
         async fn pause(
             &self,
@@ -2632,6 +2663,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SignalSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Limits" => {
+                    #[allow(non_camel_case_types)]
+                    struct LimitsSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::LimitsRequest>
+                    for LimitsSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LimitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::limits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LimitsSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

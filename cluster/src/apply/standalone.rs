@@ -50,6 +50,17 @@ impl Step<'_> {
                 spec.networks.remove(&network).ok_or_else(missing)?;
             }
             ContainerAction::SetRestart(policy) => spec.compose.restart = Some(policy),
+            ContainerAction::SetLimits(new, fields) => {
+                let own = &mut spec.compose;
+                (own.mem_limit, own.memswap_limit) = (new.mem_limit, new.memswap_limit);
+                (own.mem_reservation, own.pids_limit) = (new.mem_reservation, new.pids_limit);
+                (own.cpu_period, own.cpu_quota) = (new.cpu_period, new.cpu_quota);
+                (own.cpus, own.cpu_shares, own.cpuset) = (new.cpus, new.cpu_shares, new.cpuset);
+                let one_off = spec.one_off.as_mut();
+                if let Some(request) = one_off.and_then(|own| own.standalone.as_mut()) {
+                    request.host_config.extend(fields);
+                }
+            }
         }
         self.store_container(
             &key,

@@ -56,11 +56,17 @@ async fn describe(call: &Call) -> Result<Value> {
     if call.access == Access::Read && state["Error"] != "" {
         state["Error"] = json!(cluster::HIDDEN_TEXT);
     }
+    let log = call
+        .api
+        .config
+        .dirs
+        .data
+        .join(format!("containers/{}/log", task.id));
     Ok(json!({
         "Id": container.id(), "Name": format!("/{}", container.name()), "Created": time(task.created_at),
         "Path": command.first().unwrap_or(&""), "Args": command.get(1..).unwrap_or_default(),
         "State": state, "RestartCount": container.status.restarts, "Image": container.status.image,
-        "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": "", "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
+        "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": log, "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
         "Driver": "overlay2", "Platform": "linux", "GraphDriver": {"Name": "overlay2", "Data": {}},
         "ExecIDs": locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),
         "Mounts": mounts(call, container, &config), "NetworkSettings": network_settings(&view, container, &config), "Config": config,
@@ -219,6 +225,13 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             .into_iter()
             .chain(aliases.clone())
             .chain([container.id()[..12].to_owned()]);
+        let of_service = task
+            .spec
+            .compose
+            .mac_address
+            .as_ref()
+            .filter(|_| endpoint == task.endpoints.first());
+        let asked_mac = attachment.and_then(|own| own.mac.as_ref()).or(of_service);
         let fixed =
             attachment.filter(|own| own.ipv4.or(own.ipv6).is_some() || !own.link_local.is_empty());
         json!({
@@ -227,7 +240,7 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             "Aliases": (!aliases.is_empty()).then_some(&aliases),
             "DNSNames": (name != "bridge" && endpoint.is_some()).then(|| Vec::from_iter(names)),
             "NetworkID": ids::network(name), "EndpointID": alive.map(|_| ids::hash(&format!("{name}/{}", task.id))).unwrap_or_default(),
-            "MacAddress": attachment.and_then(|own| own.mac.as_deref()).or(task.spec.compose.mac_address.as_deref()).unwrap_or_default(),
+            "MacAddress": asked_mac.cloned().or_else(|| default_mac(alive?)).unwrap_or_default(),
             "Gateway": text(network.and_then(|network| network.gateway4).map(IpAddr::V4)), "IPAddress": text(v4), "IPPrefixLen": prefix(v4).unwrap_or(0),
             "IPv6Gateway": text(network.and_then(|network| network.gateway6).map(IpAddr::V6)),
             "GlobalIPv6Address": text(v6), "GlobalIPv6PrefixLen": prefix(v6).unwrap_or(0),
@@ -245,6 +258,14 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
         .map(|own| (own.network.0.clone(), endpoint(&own.network.0, Some(own))));
     own.chain(mode.map(|mode| (mode.clone(), endpoint(mode, None))))
         .collect()
+}
+
+/// Returns the hardware address that a node derives from the IP address of an interface.
+fn default_mac(endpoint: &Endpoint) -> Option<String> {
+    let of_v6 =
+        || Some((cluster::stable_hash(endpoint.v6?.to_string().bytes()) as u32).to_be_bytes());
+    let [a, b, c, d] = endpoint.v4.map(|v4| v4.octets()).or_else(of_v6)?;
+    Some(format!("0a:6f:{a:02x}:{b:02x}:{c:02x}:{d:02x}"))
 }
 
 fn network_settings(view: &View, container: Container<'_>, config: &Object) -> Value {

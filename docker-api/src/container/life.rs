@@ -7,6 +7,7 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::change::{SIGKILL, at_once};
+pub(crate) use super::update::update;
 use crate::call::{Call, json_stream, no_content, ok, status};
 use crate::compose_file::check_name;
 use crate::error::{Answer, Error, Result};
@@ -156,37 +157,6 @@ pub(crate) async fn rename(call: Call) -> Answer {
     call.change_container(&view, ContainerAction::Rename(name), "`container_name`")
         .await?;
     no_content()
-}
-
-pub(crate) async fn update(call: Call) -> Answer {
-    let (view, mut fields) = (call.task()?, call.fields().await?);
-    let auto_remove = view
-        .task
-        .spec
-        .one_off
-        .as_ref()
-        .is_some_and(|one_off| one_off.auto_remove);
-    let policy = restart_policy(&mut fields, auto_remove)?;
-    let kept = || {
-        view.task
-            .spec
-            .compose
-            .restart
-            .clone()
-            .unwrap_or_else(|| "no".to_owned())
-    };
-    let action = ContainerAction::SetRestart(policy.unwrap_or_else(kept));
-    if view.task.spec.standalone().is_some() {
-        fields.finish().map_err(|error| {
-            Error::invalid(format!(
-                "{} in an update; create the container again",
-                error.message
-            ))
-        })?;
-    }
-    call.change_container(&view, action, "the service").await?;
-    call.record(view.task.id, "update", &[]);
-    ok(json!({"Warnings": []}))
 }
 
 pub(crate) async fn remove(call: Call) -> Answer {

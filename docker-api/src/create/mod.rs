@@ -167,7 +167,18 @@ fn translate(
     let joined = networks::Joined::read(&mut host, networking, &config, existing, &mut file)?;
     let anonymous = mounts::add(&mut host, &config, existing, &mut file)?;
     let host_config = host.finish()?;
-    let mut stack = file.load(existing.site())?;
+    let mut stack = file.load(existing.site()).map_err(|error| {
+        let driver = host_config
+            .get("LogConfig")
+            .and_then(|log| log["Type"].as_str());
+        match driver.filter(|_| error.message.contains("does not have this log driver")) {
+            // Clients compare the whole text.
+            Some(name) => Error::invalid(format!(
+                "logger: no log driver named '{name}' is registered"
+            )),
+            None => error,
+        }
+    })?;
     let mut spec = Arc::unwrap_or_clone(stack.services.remove(SERVICE).unwrap_or_default());
     let compose = &mut spec.compose;
     // These texts are not Compose's: they can hold anything, also braces that look like a template.

@@ -118,6 +118,12 @@ pub(crate) fn inherit(config: &mut Object, image: &Object) {
             _ => {}
         }
     }
+    if let Some(Value::Object(ports)) = config.get_mut("ExposedPorts") {
+        *ports = ports
+            .keys()
+            .map(|port| (with_protocol(port), json!({})))
+            .collect();
+    }
     config.retain(|name, value| {
         !value.is_null() || matches!(name.as_str(), "Cmd" | "Entrypoint" | "Volumes" | "OnBuild")
     });

@@ -15,10 +15,8 @@ pub(crate) fn random() -> std::io::Result<String> {
     Ok(api::hex::encode(&bytes))
 }
 
-/// Returns the id of a container. It begins with that of its task, so that prefixes work with `orc`, too.
 pub(crate) fn container(task: TaskId) -> String {
-    let own = task.to_string();
-    format!("{own}{}", &hash(&own)[own.len()..])
+    task.container_id()
 }
 
 pub(crate) fn network(name: &str) -> String {

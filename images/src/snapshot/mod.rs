@@ -99,6 +99,15 @@ impl Snapshots {
         })
     }
 
+    /// Adds `/.dockerenv`, by which programs recognize a container. The file is below the writable layer, so it is not a change.
+    ///
+    /// # Errors
+    /// The file cannot be created.
+    pub fn add_container_mark(&self, container: &str) -> Result<()> {
+        let path = self.dir_of(container)?.join("base/.dockerenv");
+        write_new(&path, "").and_then(|()| set_mode(&path, 0o755))
+    }
+
     /// Removes a container's snapshot, if it exists.
     ///
     /// # Errors

@@ -287,11 +287,12 @@ impl<R: Read> Reader<R> {
     }
 
     fn skip_data(&mut self) -> Result<()> {
-        let amount = self.data.saturating_add(self.padding);
+        let (data, amount) = (self.data, self.data.saturating_add(self.padding));
         (self.data, self.padding) = (0, 0);
         let copied = io::copy(&mut (&mut self.inner).take(amount), &mut io::sink());
         match copied.map_err(Error::io("cannot read the archive"))? {
-            copied if copied == amount => Ok(()),
+            // Docker's client ends a context right after the content of a Dockerfile that it has added.
+            copied if copied == amount || copied == data && !self.is_volume => Ok(()),
             _ => Err(bad("the archive is incomplete")),
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Process {
     /// The complete environment.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) cwd: String,
+    /// Whether a missing working directory is created.
+    pub(crate) creates_cwd: bool,
     pub(crate) user: Ids,
     pub(crate) own_ids: Option<own_ids::OwnIds>,
     pub(crate) users: Option<std::rc::Rc<crate::user_namespace::Users>>,
@@ -99,7 +101,7 @@ pub(crate) fn set_limits(process: &Process) -> Result<(), Failure> {
 /// The order matters. Without `no_new_privileges`, installing the filter requires CAP_SYS_ADMIN, so it comes before the
 /// capabilities are dropped, and must allow the calls that follow.
 pub(crate) fn restrict(process: &Process) -> Result<(), Failure> {
-    enter_directory(&process.cwd)?;
+    enter_directory(&process.cwd, process.creates_cwd)?;
     give_terminal(&process.user);
     if !process.no_new_privileges {
         install(process.filter.as_ref())?;
@@ -167,12 +169,12 @@ fn set_profile(name: &str) -> Result<(), Failure> {
     })
 }
 
-/// Enters the working directory, and creates it if possible. Works as root, like runc, because a directory that only
+/// Enters the working directory, and may create it. Works as root, like runc, because a directory that only
 /// root can enter is valid.
-fn enter_directory(cwd: &str) -> Result<(), Failure> {
+fn enter_directory(cwd: &str, creates: bool) -> Result<(), Failure> {
     let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     let entered = match std::env::set_current_dir(cwd) {
-        Err(error) if missing(&error) => {
+        Err(error) if creates && missing(&error) => {
             fs::create_dir_all(cwd).and_then(|()| std::env::set_current_dir(cwd))
         }
         other => other,

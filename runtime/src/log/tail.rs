@@ -19,72 +19,52 @@ pub(super) fn open(first: u64, path: &Path) -> Result<Option<(u64, File)>> {
 
 /// Returns the number of the record before the last `count` lines.
 pub(super) fn number_before_tail(directory: &Path, count: usize) -> Result<u64> {
-    if count == 0 {
-        return last_number(directory);
-    }
-    let mut missing = count;
-    let mut before = None;
-    for (first, path) in files(directory)?.into_iter().rev() {
-        let Some((_, mut file)) = open(first, &path)? else {
-            continue;
-        };
-        let (found, number) =
-            tail(&mut file, missing).map_err(Error::file("cannot read", &path))?;
-        before = number.map(|number| number - 1).or(before);
-        missing = missing.saturating_sub(found);
-        if missing == 0 {
-            break;
-        }
-    }
-    Ok(before.unwrap_or(0))
+    let mut lines = 0;
+    find_last(directory, |record| {
+        lines += usize::from(!record.partial);
+        count == 0 || lines > count
+    })
 }
 
 /// Returns the number of the last record, or 0 if there is none.
 pub(super) fn last_number(directory: &Path) -> Result<u64> {
+    find_last(directory, |_| true)
+}
+
+/// Tests the records from last to first. Returns the number of the first match, or 0.
+fn find_last(directory: &Path, mut matches: impl FnMut(&LogLine) -> bool) -> Result<u64> {
     for (first, path) in files(directory)?.into_iter().rev() {
         let Some((_, mut file)) = open(first, &path)? else {
             continue;
         };
-        if let (_, Some(number)) = tail(&mut file, 1).map_err(Error::file("cannot read", &path))? {
+        let found = find_last_in(&mut file, &mut matches);
+        if let Some(number) = found.map_err(Error::file("cannot read", &path))? {
             return Ok(number);
         }
     }
     Ok(0)
 }
 
-/// Returns how many of the last `count` lines are in `file`, and the number of their first record.
-fn tail(file: &mut File, count: usize) -> io::Result<(usize, Option<u64>)> {
-    let mut start = file.seek(SeekFrom::End(0))?;
-    let mut text = Vec::new();
+fn find_last_in(
+    file: &mut File,
+    mut matches: impl FnMut(&LogLine) -> bool,
+) -> io::Result<Option<u64>> {
+    let (mut start, mut rest) = (file.seek(SeekFrom::End(0))?, Vec::new());
     while start > 0 {
         let size = start.min(CHUNK as u64);
         start -= size;
         file.seek(SeekFrom::Start(start))?;
-        let mut chunk = vec![0; usize::try_from(size).unwrap_or(CHUNK)];
-        file.read_exact(&mut chunk)?;
-        chunk.extend_from_slice(&text);
-        text = chunk;
-        // Reads one line more than necessary, because the chunk may begin in the middle of a line.
-        if whole_lines(&text).take(count + 2).count() > count + 1 {
-            break;
+        let mut text = vec![0; usize::try_from(size).unwrap_or(CHUNK)];
+        file.read_exact(&mut text)?;
+        text.append(&mut rest);
+        let mut records = text.split(|byte| *byte == b'\n');
+        // The first record may begin in the previous chunk.
+        if start > 0 {
+            rest = records.next().unwrap_or_default().to_vec();
+        }
+        if let Some(found) = records.rev().filter_map(parse).find(&mut matches) {
+            return Ok(Some(found.seq));
         }
     }
-    let mut lines = 0;
-    let mut first = None;
-    for line in whole_lines(&text) {
-        if !line.partial {
-            lines += 1;
-        }
-        if lines > count {
-            lines = count;
-            break;
-        }
-        first = Some(line.seq);
-    }
-    Ok((lines, first))
-}
-
-/// Returns the records from last to first, so that the end of a split line comes before its other parts.
-fn whole_lines(text: &[u8]) -> impl Iterator<Item = LogLine> {
-    text.split(|byte| *byte == b'\n').rev().filter_map(parse)
+    Ok(None)
 }

@@ -133,6 +133,13 @@ fn create_files(
             config.resources.written_bytes,
         )
         .map_err(failed)?;
+    // As with BuildKit, the steps of a build have no mark.
+    if !config.volatile {
+        inner
+            .snapshots
+            .add_container_mark(&config.id)
+            .map_err(failed)?;
+    }
     for directory in [&directories.durable, &directories.run] {
         container_dirs::private_dir(directory)?;
     }

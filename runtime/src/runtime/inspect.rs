@@ -96,7 +96,7 @@ impl Runtime {
         );
         settings.append(&mut changes.config);
         changes.config = settings;
-        let paused = pause && self.pause(id).await.is_ok();
+        let paused = pause && !self.is_paused(id) && self.pause(id).await.is_ok();
         let (images, image) = (self.inner.images.clone(), config.image);
         let created = blocking(move || {
             let failed = |source| Error::Image {
@@ -108,8 +108,12 @@ impl Runtime {
                 .map_err(failed)
         })
         .await;
-        if paused {
-            self.unpause(id).await?;
+        // The container may have exited just before the pause, or have been killed since.
+        if paused
+            && let Err(error) = self.unpause(id).await
+            && self.is_paused(id)
+        {
+            return Err(error);
         }
         created
     }

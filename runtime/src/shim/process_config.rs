@@ -44,6 +44,7 @@ pub(super) fn main_process(
         .unwrap_or(limits::DEFAULT_OOM_SCORE_ADJ);
     Ok(Process {
         cwd: config.working_dir.clone().unwrap_or_else(|| "/".to_owned()),
+        creates_cwd: true,
         filter: filter(config, caps)?,
         no_new_privileges: config.no_new_privileges,
         ulimits: config.ulimits.clone(),
@@ -122,6 +123,7 @@ pub(super) fn exec_process(
         args: exec.args.clone(),
         env,
         cwd: exec.working_dir.clone().unwrap_or_else(|| main.cwd.clone()),
+        creates_cwd: exec.working_dir.is_none(),
         user,
         own_ids,
         caps,

@@ -30,6 +30,7 @@ fn file(target: &str, content: &str, mode: u32, id: Option<u32>, writable: bool)
         target: target.to_owned(),
         begins_with: None,
         host_lines: Vec::new(),
+        stored_as: None,
         content: content.as_bytes().to_vec(),
         mode,
         uid: id,

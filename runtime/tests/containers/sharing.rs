@@ -17,6 +17,7 @@ async fn containers_can_join_namespaces_of_a_running_one() {
         target: "/etc/hosts".into(),
         begins_with: None,
         host_lines: Vec::new(),
+        stored_as: None,
         content: b"192.0.2.1 known".to_vec(),
         mode: 0o644,
         uid: Some(0),

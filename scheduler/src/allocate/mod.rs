@@ -217,6 +217,15 @@ fn is_outdated(round: &Round<'_>, key: &ServiceKey, name: &NetworkName) -> bool 
     !round.allocations.networks.contains_key(name) && round.state.is_outdated(&key.stack, name)
 }
 
+/// Returns whether a service may be in a network that its stack does not declare. Only standalone containers may, and those
+/// that a worker has brought only keep their networks.
+fn may_visit(state: &cluster::State, key: &ServiceKey, name: &NetworkName) -> bool {
+    let is_trusted = |service: &Service| service.spec.brought_by().is_none();
+    let mut endpoints = state.tasks_of(key).flat_map(|task| &task.endpoints);
+    key.stack.is_standalone()
+        && (state.service(key).is_some_and(is_trusted) || endpoints.any(|own| own.network == *name))
+}
+
 /// Returns a network that the service's tasks can join: it exists and matches its spec.
 fn usable_network(
     round: &mut Round<'_>,
@@ -225,9 +234,10 @@ fn usable_network(
 ) -> Result<cluster::Network, WaitReason> {
     let stack = round.state.stacks.get(&key.stack);
     let spec = stack.and_then(|stack| stack.networks.values().find(|spec| spec.name == *name));
-    match (round.allocations.network(name), spec) {
-        (Some(network), Some(_)) if round.state.is_as_declared(network) => Ok(network.clone()),
-        (Some(_), Some(_)) => Err(WaitReason::transient(format!(
+    let may_join = spec.is_some() || may_visit(round.state, key, name);
+    match (round.allocations.network(name).filter(|_| may_join), spec) {
+        (Some(network), _) if round.state.is_as_declared(network) => Ok(network.clone()),
+        (Some(_), _) => Err(WaitReason::transient(format!(
             "waiting to recreate network `{name}`: containers still use it"
         ))),
         (None, Some(spec)) if !spec.compose.external => {

@@ -4,5 +4,6 @@ mod access;
 mod backends;
 mod buildkit;
 mod clients;
+mod containers;
 mod import;
 mod traefik;

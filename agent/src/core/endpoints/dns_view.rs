@@ -8,6 +8,7 @@ use overlay_net::DnsView;
 
 use super::is_internal;
 use super::names::link_name;
+use crate::core::translate::network_id;
 
 /// Returns the DNS view of a task: its networks, links and resolvers.
 ///
@@ -24,7 +25,7 @@ pub(crate) fn dns_view(task: &Task, networks: &BTreeMap<NetworkName, Network>) -
         .collect();
     let only_shared = own.len() == 1 && own[0].is_shared();
     DnsView {
-        networks: own.iter().map(|network| network.0.clone()).collect(),
+        networks: own.iter().map(|network| network_id(network)).collect(),
         encrypted: own
             .iter()
             .filter(|name| {
@@ -32,7 +33,7 @@ pub(crate) fn dns_view(task: &Task, networks: &BTreeMap<NetworkName, Network>) -
                     .get(name)
                     .is_some_and(|network| network.spec.is_encrypted())
             })
-            .map(|name| name.0.clone())
+            .map(|name| network_id(name))
             .collect(),
         aliases: if only_shared {
             shared_links(stack, compose)

@@ -128,7 +128,7 @@ impl NodeView<'_> {
                 balancer.vips.insert(
                     *address,
                     Vip {
-                        network: network.0.clone(),
+                        network: crate::core::translate::network_id(network),
                         backends,
                     },
                 );

@@ -201,6 +201,11 @@ impl LocalTask {
         self.fetch(task)?;
         let files = translate::files(task, &self.preparation.blobs, gateway(task, context));
         config.files = self.or_permanent_failure(files)?;
+        if task.spec.standalone().is_some() {
+            // Its limits may have changed since it was found.
+            config.resources =
+                self.or_permanent_failure(translate::resources(&task.spec.compose))?;
+        }
         Step::Refresh.with(Action::CreateContainer(config))
     }
 

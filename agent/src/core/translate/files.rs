@@ -36,6 +36,11 @@ pub(crate) fn files(
         ]);
     }
     list.retain(|file| !is_replaced(task, &file.target));
+    // Programs find the id of their container in the sources of these mounts, by this pattern.
+    let directory = format!("docker/containers/{}/", task.id.container_id());
+    for file in &mut list {
+        file.stored_as = Some(file.target.replace("/etc/", &directory).into());
+    }
     for file in &task.spec.files {
         let content = blobs.get(&file.digest);
         let content =
@@ -44,6 +49,7 @@ pub(crate) fn files(
             target: file.target.clone(),
             begins_with: None,
             host_lines: Vec::new(),
+            stored_as: None,
             content: content.clone(),
             mode: file.mode,
             uid: file.uid,
@@ -74,6 +80,7 @@ fn of_root(target: &str, content: String) -> InjectedFile {
         target: target.to_owned(),
         begins_with: None,
         host_lines: Vec::new(),
+        stored_as: None,
         content: content.into_bytes(),
         mode: 0o644,
         uid: Some(0),

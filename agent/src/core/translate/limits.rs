@@ -9,7 +9,7 @@ use runtime::{BlockIo, BlockRate, BlockRateKind, Resources, Ulimit};
 /// # Errors
 ///
 /// Fails if `storage_opt.size` is not a size.
-pub(super) fn resources(compose: &Service) -> Result<Resources, String> {
+pub(crate) fn resources(compose: &Service) -> Result<Resources, String> {
     let deploy = compose
         .deploy
         .as_ref()

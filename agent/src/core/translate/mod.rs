@@ -18,9 +18,11 @@ use images::ImageConfig;
 use runtime::{ContainerConfig, ExecConfig, HostNamespaces, Joined, PreStartCommand};
 
 pub(super) use files::files;
+pub(crate) use limits::resources;
 pub(super) use mounts::{
     Devices, Volumes, checkouts, copies, mounted_images, volume_labels, writable_copies,
 };
+pub(crate) use network::{SHORTENED, network_id};
 pub(super) use network::{endpoints, network_spec, protocol};
 
 use security::Security;

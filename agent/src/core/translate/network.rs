@@ -4,12 +4,26 @@ use cluster::compose_spec::Port;
 use cluster::{Network, Task};
 use overlay_net::{EndpointSpec, GatewayMode, NetworkSpec, NetworkV4, NetworkV6, Protocol};
 
+/// The beginning of the id of a network whose name is too long to be its id. No name begins with it.
+pub(crate) const SHORTENED: &str = "_long-";
+
+/// Returns the id by which [`overlay_net`] knows a network.
+pub(crate) fn network_id(name: &cluster::NetworkName) -> String {
+    match name.0.len() <= overlay_net::limits::MAX_ID {
+        true => name.0.clone(),
+        false => format!(
+            "{SHORTENED}{}",
+            &images::Digest::of(name.0.as_bytes()).hex()[..32]
+        ),
+    }
+}
+
 /// Translates a network for this node.
 pub(crate) fn network_spec(network: &Network) -> NetworkSpec {
     // Specs with invalid options are refused.
     let options = network.spec.options().ok();
     NetworkSpec {
-        id: network.spec.name.0.clone(),
+        id: network_id(&network.spec.name),
         v4: network
             .subnet4
             .zip(network.gateway4)
@@ -54,7 +68,7 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
             return Err("replicas cannot share one `mac_address`".to_owned());
         }
         specs.push(EndpointSpec {
-            network: endpoint.network.0.clone(),
+            network: network_id(&endpoint.network),
             interface: asked
                 .and_then(|attachment| attachment.interface.clone())
                 .unwrap_or_else(|| format!("eth{index}")),

@@ -1,0 +1,117 @@
+//! Changes the limits of a cgroup that has processes. The values are those that libcontainer writes at a start.
+
+use std::{fs, io};
+
+use super::Cgroup;
+use crate::config::Resources;
+use crate::limits::{DEFAULT_CPU_PERIOD_US, DEFAULT_PIDS};
+
+impl Cgroup {
+    /// Writes the limits that differ. After a failure, the old ones apply.
+    pub(crate) fn change_limits(&self, old: &Resources, new: &Resources) -> io::Result<()> {
+        self.write_limits(old, new)
+            .inspect_err(|_| drop(self.write_limits(new, old)))
+    }
+
+    fn write_limits(&self, old: &Resources, new: &Resources) -> io::Result<()> {
+        let is_unified = self.unified().is_some();
+        let write = |(name, value): &(&str, String)| {
+            let controller = name.split('.').next().unwrap_or(name);
+            let directory = self.unified().or(self.controller(controller));
+            let written = match directory
+                .map(|directory| directory.join(name))
+                .filter(|file| file.exists())
+            {
+                Some(file) => fs::write(file, format!("{value}\n")),
+                // The kernel may not count swap.
+                None if name.contains("sw") => Ok(()),
+                None => Err(io::ErrorKind::Unsupported.into()),
+            };
+            written
+                .map_err(|error| io::Error::other(format!("`{name}` cannot be {value}: {error}")))
+        };
+        let (old, new) = (files(old, is_unified), files(new, is_unified));
+        // The kernel checks some values against each other, so they may fit only after the others.
+        let refused = Vec::from_iter(
+            new.iter()
+                .filter(|file| !old.contains(file) && write(file).is_err()),
+        );
+        refused.into_iter().try_for_each(write)
+    }
+}
+
+/// Returns the files of the limits that can change, with their content.
+fn files(limits: &Resources, is_unified: bool) -> Vec<(&'static str, String)> {
+    let text =
+        |value: Option<u64>, none: &str| value.map_or(none.to_owned(), |value| value.to_string());
+    let memory = limits.memory_bytes;
+    let with_swap = memory.and(
+        limits
+            .memory_swap_bytes
+            .map_or(memory, |sum| sum.try_into().ok()),
+    );
+    let period = limits.cpu_period_us.unwrap_or(DEFAULT_CPU_PERIOD_US);
+    let quota = limits
+        .cpu_nanos
+        .map(|nanos| (nanos.saturating_mul(period) / 1_000_000_000).max(1_000));
+    let (reserved, shares) = (
+        limits.memory_reservation_bytes,
+        limits.cpu_shares.unwrap_or(1024),
+    );
+    let mut all = match is_unified {
+        true => vec![
+            ("memory.max", text(memory, "max")),
+            (
+                "memory.swap.max",
+                text(
+                    with_swap
+                        .zip(memory)
+                        .map(|(sum, own)| sum.saturating_sub(own)),
+                    "max",
+                ),
+            ),
+            ("memory.low", text(reserved, "0")),
+            ("cpu.max", format!("{} {period}", text(quota, "max"))),
+            ("cpu.weight", weight(shares).to_string()),
+        ],
+        false => vec![
+            ("memory.limit_in_bytes", text(memory, "-1")),
+            ("memory.memsw.limit_in_bytes", text(with_swap, "-1")),
+            ("memory.soft_limit_in_bytes", text(reserved, "-1")),
+            ("cpu.cfs_period_us", period.to_string()),
+            ("cpu.cfs_quota_us", text(quota, "-1")),
+            ("cpu.shares", shares.to_string()),
+        ],
+    };
+    all.push((
+        "pids.max",
+        text(limits.pids.unwrap_or(DEFAULT_PIDS).try_into().ok(), "max"),
+    ));
+    all.extend(limits.cpuset.clone().map(|cpus| ("cpuset.cpus", cpus)));
+    all
+}
+
+/// Converts shares along the curve on which the lowest, default and highest values of both versions meet.
+fn weight(shares: u64) -> u64 {
+    let power = (shares.clamp(2, 262_144) as f64).log2();
+    10_f64.powf((power - 1.0) * (power + 126.0) / 612.0).ceil() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_2_counts_swap_without_memory_and_has_weights() {
+        let limits = Resources {
+            memory_bytes: Some(10),
+            memory_swap_bytes: Some(30),
+            cpu_nanos: Some(500_000_000),
+            pids: Some(-1),
+            ..Resources::default()
+        };
+        let values = Vec::from_iter(files(&limits, true).into_iter().map(|file| file.1));
+        assert_eq!(values, ["10", "20", "0", "50000 100000", "100", "max"]);
+        assert_eq!([2, 262_144].map(weight), [1, 10_000]);
+    }
+}

@@ -1,0 +1,180 @@
+//! Details of containers and answers on which Docker's tools rely.
+
+use crate::support::{Machine, eventually};
+
+const CURL: &str = r#"curl -s --unix-socket "${DOCKER_HOST#unix://}""#;
+
+#[test]
+fn a_container_joins_the_network_of_a_stack_and_keeps_it_after_down() {
+    let machine = Machine::new("docker-join");
+    machine.compose("{name: s, services: {db: {image: orc/demo, command: [demo, store]}}}");
+    machine.run("up -d --wait").ok();
+    machine
+        .docker("docker run -d --name own --network s_default orc/demo demo store")
+        .ok();
+    let reaches = |script: &str| eventually(script, || machine.docker(script).code == 0);
+    reaches("docker exec own demo get http://db/healthz");
+    reaches("orc exec -T db demo get http://own/healthz");
+    machine.run("down").ok();
+    reaches("docker run --rm --network s_default orc/demo demo get http://own/healthz");
+    machine.run("up -d --wait").ok();
+    reaches("docker exec own demo get http://db/healthz");
+    machine.docker("orc down; docker rm -f own").ok();
+    reaches("! docker network inspect s_default");
+}
+
+#[test]
+fn a_network_with_a_long_name_works_and_survives_the_engine() {
+    let (machine, name) = (Machine::new("docker-long"), "n".repeat(150));
+    machine.docker(&format!("docker network create {name}; docker run -d --name db --network {name} orc/demo demo store")).ok();
+    machine.kill_engine();
+    let ask = format!("docker run --rm --network {name} orc/demo demo get http://db/healthz");
+    eventually("the store answers", || machine.docker(&ask).code == 0);
+    machine
+        .docker(&format!(
+            "docker rm -f db; docker network rm {name}; orc engine stop"
+        ))
+        .ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+fn programs_find_the_mark_and_the_id_of_their_container() {
+    let machine = Machine::new("docker-self");
+    machine.compose("{name: s, services: {db: {image: orc/demo, command: [demo, sleep]}}}");
+    machine.run("up -d --wait").ok();
+    let id = machine.docker("docker inspect -f {{.Id}} s-db-1");
+    machine
+        .run("exec -T db demo cat /.dockerenv /proc/self/mountinfo")
+        .says(&format!(
+            "/docker/containers/{}/hostname /etc/hostname",
+            id.ok()
+        ))
+        .ok();
+    machine
+        .docker("docker diff s-db-1")
+        .never_says("dockerenv")
+        .ok();
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"cat\", \"/.dockerenv\"]\n",
+    );
+    machine.run("image build .").exits(1);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn updated_limits_apply_at_once_and_after_a_restart() {
+    let machine = Machine::new("docker-update");
+    machine
+        .docker("docker run -d --name box -m 64m orc/demo demo sleep")
+        .ok();
+    let limits = "for file in memory.max memory/memory.limit_in_bytes cpu.max cpu/cpu.cfs_quota_us pids.max pids/pids.max; do
+        docker exec box demo cat /sys/fs/cgroup/$file 2>/dev/null | cut -d' ' -f1; done | xargs";
+    machine
+        .docker("docker update -m 128m --cpus 0.5 --pids-limit 77 box")
+        .ok();
+    assert_eq!(machine.docker(limits).ok(), "134217728 50000 77");
+    machine
+        .docker("docker update --cpuset-cpus 4000 -m 32m box")
+        .exits(1);
+    machine
+        .docker("docker update --cpu-quota 20000 box")
+        .exits(1)
+        .says("NanoCpus");
+    assert_eq!(machine.docker(limits).ok(), "134217728 50000 77");
+    machine
+        .docker("docker stop box; docker update -m 96m box; docker start box")
+        .ok();
+    assert_eq!(machine.docker(limits).ok(), "100663296 50000 77");
+    assert_eq!(
+        machine
+            .docker("docker inspect -f {{.HostConfig.Memory}} box")
+            .ok(),
+        "100663296"
+    );
+    machine.docker("docker rm -f box").ok();
+}
+
+#[test]
+fn the_log_ends_with_the_whole_last_line() {
+    let machine = Machine::new("docker-line");
+    machine.file("big", &format!("first\n{0}\n{0}\n", "x".repeat(99_999)));
+    machine
+        .docker("docker run --name job -v $PWD/big:/big orc/demo demo cat /big >/dev/null")
+        .ok();
+    let sizes = machine.docker(
+        "for tail in all 2 1 0; do docker logs -n $tail job | wc -c; done | xargs; docker rm job",
+    );
+    assert_eq!(sizes.ok(), "200006 200000 100000 0\njob");
+}
+
+#[test]
+fn a_context_may_end_without_padding_and_its_image_stays_with_a_container() {
+    let machine = Machine::new("docker-context");
+    machine
+        .file("Dockerfile", "FROM orc/demo\nCOPY note /\nEXPOSE 80\n")
+        .file("context/note", "copied");
+    machine.docker("DOCKER_BUILDKIT=0 docker build -t app -f Dockerfile context; docker run --name job app demo cat /note").says("copied").ok();
+    machine.docker("docker rmi app").exits(1).says("must force");
+    machine.docker("docker rm job; docker rmi app").ok();
+}
+
+#[test]
+fn commands_and_commits_behave_as_in_docker() {
+    let machine = Machine::new("docker-commands");
+    machine
+        .docker("docker run -d --name box orc/demo demo sleep")
+        .ok();
+    let detach = format!(
+        r#"id=$({CURL} --json '{{"Cmd":["demo","sleep"],"Tty":true,"AttachStdin":true}}' http://d/containers/box/exec | cut -d'"' -f4)
+python3 -c '
+import os, socket, sys
+api = socket.socket(socket.AF_UNIX); api.settimeout(20); api.connect(os.environ["DOCKER_HOST"][7:])
+api.sendall(b"POST /exec/%s/start HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n" % sys.argv[1].encode())
+api.recv(1000); api.sendall(b"\x10\x11"); assert api.recv(1000) == b""' $id"#
+    );
+    machine.docker(&detach).ok();
+    machine
+        .docker("docker exec -w /missing box demo id")
+        .exits(126)
+        .says("No such file");
+    machine
+        .docker("docker top box -o pid,rss,args")
+        .says("RSS")
+        .says("demo sleep")
+        .ok();
+    machine
+        .docker("docker pause box; docker commit box; docker kill box; docker rm box")
+        .ok();
+    machine.docker("for round in $(seq 8); do docker run -d --name job orc/demo demo id; docker commit job; docker rm -f job; done").ok();
+}
+
+#[test]
+fn answers_have_the_shapes_and_codes_of_docker() {
+    let machine = Machine::new("docker-shapes");
+    machine
+        .docker("docker info -f '{{.Swarm.LocalNodeState}} {{json .RegistryConfig}}'")
+        .says("inactive")
+        .says("docker.io");
+    machine
+        .docker(&format!("{CURL} -i -X POST http://d/swarm/leave"))
+        .says("503");
+    machine
+        .docker(&format!("{CURL} -i http://d/plugins/absent/json"))
+        .says("404");
+    machine
+        .docker("docker run --log-driver asdf orc/demo")
+        .says("no log driver named 'asdf'");
+    machine.docker("docker network create back; docker run -d --name box --network back orc/demo demo sleep").ok();
+    machine
+        .docker("docker network inspect -f '{{json .IPAM}}' back")
+        .says(r#""Options":null"#);
+    let mac = machine.docker("docker exec box demo cat /sys/class/net/eth0/address");
+    machine.docker("docker inspect box").says(mac.ok());
+    machine.docker("test -e $(docker inspect -f {{.LogPath}} box)/.; docker rm -f box; docker network rm back").ok();
+    machine.file("profile.json", r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["unlink", "unlinkat"], "action": "SCMP_ACT_ERRNO"}]}"#);
+    machine
+        .docker("docker run --rm --security-opt seccomp=profile.json orc/demo demo rm /.dockerenv")
+        .says("not permitted");
+}
