@@ -12,6 +12,9 @@ use crate::fields::Fields;
 use crate::image::{join, split, tags};
 use crate::logins::Logins;
 
+/// The words by which a missing image differs from other failures of a registry, which have the same code.
+const NO_TAG: &str = "the registry does not have";
+
 pub(crate) fn check_platform(call: &Call) -> Result {
     let Some(platform) = call.text("platform") else {
         return Ok(());
@@ -56,7 +59,7 @@ pub(crate) async fn pull(call: Call) -> Answer {
     let mut next = loop {
         match messages.message().await.map_err(Error::from) {
             Ok(Some(message)) if message.total_bytes == 0 && message.image.is_none() => {}
-            Err(error) if error.is_not_found() => {
+            Err(error) if error.is_not_found() || error.message.contains(NO_TAG) => {
                 return Err(Error::not_found(format!(
                     "No such image: {name}: {}",
                     error.message
