@@ -213,7 +213,7 @@ mod tests {
             ),
             (
                 "FROM scratch\nRUN --mount=from=more,source=x,target=/x true",
-                r#"{"more": {"x"}}"#,
+                r#"{"more": {"/x"}}"#,
             ),
             (
                 "FROM scratch\nRUN --mount=type=ssh,id=key true",
