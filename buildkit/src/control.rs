@@ -199,15 +199,18 @@ impl Control {
     }
 
     async fn prune(&self, request: PruneRequest) -> Result<UsageRecord> {
-        if request.keep_nanoseconds != 0 || request.filters.iter().any(|text| !text.is_empty()) {
+        if request.filters.iter().any(|text| !text.is_empty()) {
             return Err(error(
-                "cannot prune the build cache: orc does not support filters",
+                "cannot prune the build cache: orc supports only the filter `until`",
             ));
         }
+        let age = request.keep_nanoseconds;
         let request = ImagePruneRequest {
             cache: true,
             all: false,
             keep_bytes: request.keep_bytes.try_into().unwrap_or(0),
+            keep_since_ms: (age != 0)
+                .then(|| api::now_ms().saturating_add_signed(-(age / 1_000_000))),
         };
         let pruned = self.server.client.node.clone().image_prune(request).await?;
         Ok(cache_record(pruned.get_ref().freed_bytes))

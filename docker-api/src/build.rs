@@ -328,13 +328,14 @@ pub(crate) async fn commit(mut call: Call) -> Answer {
 }
 
 pub(crate) async fn prune(call: Call) -> Answer {
+    let filters = call.filters(&["until", "unused-for"])?;
+    let until = filters.time("until")?.or(filters.time("unused-for")?);
     let request = ImagePruneRequest {
         cache: true,
         all: false,
         keep_bytes: call.parsed("keep-storage")?.unwrap_or(0),
+        keep_since_ms: until.map(|time| time.0),
     };
-    // The builder also removes images without a name, which a filter is meant to protect.
-    call.filters(&[])?;
     let pruned = call.client().node.image_prune(request).await?.into_inner();
     ok(json!({"CachesDeleted": [], "SpaceReclaimed": pruned.freed_bytes}))
 }

@@ -102,11 +102,17 @@ impl Builder {
 
     /// Removes the least recently used steps and cache mounts that exceed a size. Mounts get at most half of the space.
     pub(super) fn trim(&self, bytes: u64) -> images::Result<Trimmed> {
-        let mounts = self.trim_cache_mounts(bytes / 2);
+        self.trim_older(bytes, None)
+    }
+
+    /// Trims the cache, but keeps all that was used since a time.
+    fn trim_older(&self, bytes: u64, keep_since_ms: Option<u64>) -> images::Result<Trimmed> {
+        let mounts = self.trim_cache_mounts(bytes / 2, keep_since_ms);
         let mut trimmed = self.images.trim_cache(CacheLimit {
             prefix: &format!("{CACHE}:"),
             bytes: bytes.saturating_sub(mounts),
             names: if bytes == 0 { 0 } else { BUILD_CACHE_STEPS },
+            keep_since_ms,
         })?;
         trimmed.bytes += mounts;
         Ok(trimmed)
@@ -124,11 +130,12 @@ impl Builder {
 
     /// Removes unused images and cached steps.
     pub(crate) fn prune(&self, request: &ImagePruneRequest) -> Result<ImagePruneReply, Status> {
-        if request.cache {
+        let (bytes, since) = (request.keep_bytes, request.keep_since_ms);
+        if request.cache && since.is_none() {
             self.received.trim(0);
         }
         let failed = |error: images::Error| internal(&error);
-        let size = || self.images.bytes() + self.trim_cache_mounts(u64::MAX);
+        let size = || self.images.bytes() + self.trim_cache_mounts(u64::MAX, None);
         let before = size();
         let is_removed = |names: &[String]| {
             names
@@ -136,9 +143,12 @@ impl Builder {
                 .all(|name| name.starts_with(crate::peers::COPY))
                 || request.all && names.iter().any(|name| !name.starts_with(CACHE))
         };
-        let images = self.images.remove_unused(is_removed).map_err(failed)?;
+        let images = match since {
+            None => self.images.remove_unused(is_removed).map_err(failed)?,
+            Some(_) => 0,
+        };
         let steps = match request.cache {
-            true => self.trim(request.keep_bytes).map_err(failed)?.removed,
+            true => self.trim_older(bytes, since).map_err(failed)?.removed,
             false => 0,
         };
         Ok(ImagePruneReply {

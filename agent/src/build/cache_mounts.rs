@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dockerfile::{Diagnostic, MountKind, Run, Step};
 use images::Digest;
@@ -41,7 +41,9 @@ impl Builder {
     }
 
     /// Removes the least recently used caches until the others have at most `limit` bytes. Returns their size. Blocking.
-    pub(super) fn trim_cache_mounts(&self, limit: u64) -> u64 {
+    /// Caches that were used since `keep_since_ms` stay.
+    pub(super) fn trim_cache_mounts(&self, limit: u64, keep_since_ms: Option<u64>) -> u64 {
+        let since = keep_since_ms.map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
         let entries = std::fs::read_dir(self.directory.join("mounts"))
             .into_iter()
             .flatten()
@@ -54,8 +56,9 @@ impl Builder {
             .collect();
         caches.sort();
         let mut total = 0;
-        for ((_, bytes), directory) in caches.into_iter().rev() {
+        for ((used, bytes), directory) in caches.into_iter().rev() {
             if total + bytes >= limit
+                && since.is_none_or(|since| used < since)
                 && let Some(_turn) = self.locks.lock_if_unused(&directory.to_string_lossy())
                 && std::fs::remove_dir_all(&directory).is_ok()
             {

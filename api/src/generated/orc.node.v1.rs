@@ -740,6 +740,9 @@ pub struct ImagePruneRequest {
     /// of the cached steps that were used last
     #[prost(uint64, tag = "3")]
     pub keep_bytes: u64,
+    /// removes only steps and cache mounts that were last used before this time
+    #[prost(uint64, optional, tag = "4")]
+    pub keep_since_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImagePruneReply {

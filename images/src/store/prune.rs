@@ -15,6 +15,8 @@ pub struct CacheLimit<'a> {
     /// Total size of the layers that only the cache uses.
     pub bytes: u64,
     pub names: usize,
+    /// Images that were used at or after this time stay, also above the limits.
+    pub keep_since_ms: Option<u64>,
 }
 
 /// The result of [`ImageStore::trim_cache`].
@@ -126,7 +128,7 @@ fn trim(index: &mut Index, limit: CacheLimit<'_>, in_use: &BTreeSet<String>) -> 
     }
     cached.sort_by_key(|entry| std::cmp::Reverse(entry.0));
     let (mut trimmed, mut kept, mut gone) = (Trimmed::default(), 0, BTreeSet::new());
-    for (_, text, id, image) in cached {
+    for (at_ms, text, id, image) in cached {
         let new = image
             .layers
             .iter()
@@ -134,7 +136,8 @@ fn trim(index: &mut Index, limit: CacheLimit<'_>, in_use: &BTreeSet<String>) -> 
         let bytes: u64 = new
             .map(|layer| layer.bytes + layer.blob.as_ref().map_or(0, |blob| blob.size))
             .sum();
-        if kept < limit.names && trimmed.bytes + bytes <= limit.bytes {
+        let is_recent = limit.keep_since_ms.is_some_and(|since| at_ms >= since);
+        if is_recent || kept < limit.names && trimmed.bytes + bytes <= limit.bytes {
             kept += 1;
             trimmed.bytes += bytes;
             counted.extend(image.layers.iter().map(|layer| layer.chain.clone()));
@@ -195,6 +198,7 @@ mod tests {
                 prefix,
                 bytes,
                 names,
+                keep_since_ms: None,
             };
             let trimmed = trim(&mut index, limit, &BTreeSet::new());
             let found: Vec<_> = index.names.keys().map(String::as_str).collect();
@@ -221,6 +225,7 @@ mod tests {
             prefix: "cache:",
             bytes,
             names: 9,
+            keep_since_ms: None,
         };
         assert_eq!(trim(&mut index, limit(10), &BTreeSet::new()).bytes, 10);
         trim(&mut index, limit(9), &BTreeSet::new());
