@@ -16,6 +16,7 @@ use super::run::file;
 use super::{Build, Builder, failed};
 use crate::chain;
 use crate::core::translate::files::resolver_file;
+use crate::core::translate::network_id;
 
 /// The network that all builds share. Names of the networks of users begin with a letter or a digit.
 pub(super) const NETWORK: &str = "_builds";
@@ -149,10 +150,11 @@ impl Build {
         let problem = |text: &str| {
             Diagnostic::error(step.location, format!("network `{name}` {text}")).option("network")
         };
+        let id = network_id(&cluster::NetworkName(name.clone()));
         let found = self
             .builder
             .net
-            .network(name)
+            .network(&id)
             .await
             .map_err(|error| failed(step, &error))?;
         let (network, taken) = found.ok_or_else(|| {
@@ -162,7 +164,7 @@ impl Build {
         let address = network.v4.and_then(|v4| spare_address(v4, &taken));
         let address = address
             .ok_or_else(|| problem("has no free IPv4 address").hint("give it a larger `subnet`"))?;
-        Ok(Some(endpoint(name, "eth1", address)))
+        Ok(Some(endpoint(&id, "eth1", address)))
     }
 
     /// Removes the network namespaces of all stages.
