@@ -13,7 +13,7 @@ use crate::image::{join, split, tags};
 use crate::logins::Logins;
 
 /// The words by which a missing image differs from other failures of a registry, which have the same code.
-const NO_TAG: &str = "the registry does not have";
+const NO_TAG: [&str; 2] = ["the registry does not have", "HTTP status 404"];
 
 pub(crate) fn check_platform(call: &Call) -> Result {
     let Some(platform) = call.text("platform") else {
@@ -59,7 +59,10 @@ pub(crate) async fn pull(call: Call) -> Answer {
     let mut next = loop {
         match messages.message().await.map_err(Error::from) {
             Ok(Some(message)) if message.total_bytes == 0 && message.image.is_none() => {}
-            Err(error) if error.is_not_found() || error.message.contains(NO_TAG) => {
+            Err(error)
+                if error.is_not_found()
+                    || NO_TAG.iter().any(|words| error.message.contains(words)) =>
+            {
                 return Err(Error::not_found(format!(
                     "No such image: {name}: {}",
                     error.message
