@@ -19,7 +19,7 @@ const OTHER_OPTIONS: &str = "context dockerfilekey local-sessionid sharedkey vcs
     source cmdline cache-from cache-imports";
 /// Options of an output that the client applies, or that change nothing.
 const OTHER_OUTPUT_OPTIONS: &str =
-    "name push dest unpack store buildinfo-attrs mode=copy platform-split=false";
+    "name load push dest unpack store buildinfo-attrs mode=copy platform-split=false";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Output {
