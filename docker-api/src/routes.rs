@@ -7,7 +7,7 @@ use cluster::Access;
 use futures_util::future::BoxFuture;
 
 use crate::call::Call;
-use crate::container::{describe, life, list};
+use crate::container::{describe, life, list, update};
 use crate::error::{Answer, Error};
 use crate::{
     archive, attach, build, buildx, create, events, exec, image, image_archive, logs, network,
@@ -69,7 +69,7 @@ const FULL: &[Route] = routes![
     POST "/containers/{name}/unpause" => life::unpause,
     POST "/containers/{name}/wait" => life::wait,
     POST "/containers/{name}/rename" => life::rename,
-    POST "/containers/{name}/update" => life::update,
+    POST "/containers/{name}/update" => update::update,
     POST "/containers/{name}/attach" => attach::attach,
     POST "/containers/{name}/resize" => attach::resize,
     GET "/containers/{name}/top" => stats::top,

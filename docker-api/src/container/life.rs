@@ -7,7 +7,6 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::change::{SIGKILL, at_once};
-pub(crate) use super::update::update;
 use crate::call::{Call, json_stream, no_content, ok, status};
 use crate::compose_file::check_name;
 use crate::error::{Answer, Error, Result};

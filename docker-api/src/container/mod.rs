@@ -4,7 +4,7 @@ mod change;
 pub(crate) mod describe;
 pub(crate) mod life;
 pub(crate) mod list;
-mod update;
+pub(crate) mod update;
 
 use client::Client;
 use cluster::TaskId;

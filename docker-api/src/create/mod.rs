@@ -144,6 +144,17 @@ fn creation_result(view: &View, key: &ServiceKey) -> Option<Result<TaskId>> {
     }
 }
 
+/// Gives the error about an unknown log driver the text of Docker, which clients compare as a whole.
+fn reword_log_driver(error: Error, host_config: &Object) -> Error {
+    let log = host_config.get("LogConfig");
+    match log.and_then(|log| log["Type"].as_str()) {
+        Some(name) if error.message.contains("does not have this log driver") => Error::invalid(
+            format!("logger: no log driver named '{name}' is registered"),
+        ),
+        _ => error,
+    }
+}
+
 /// Translates a request without its name and its image. `image` is the `config` of that image.
 fn translate(
     mut fields: Fields,
@@ -167,18 +178,8 @@ fn translate(
     let joined = networks::Joined::read(&mut host, networking, &config, existing, &mut file)?;
     let anonymous = mounts::add(&mut host, &config, existing, &mut file)?;
     let host_config = host.finish()?;
-    let mut stack = file.load(existing.site()).map_err(|error| {
-        let driver = host_config
-            .get("LogConfig")
-            .and_then(|log| log["Type"].as_str());
-        match driver.filter(|_| error.message.contains("does not have this log driver")) {
-            // Clients compare the whole text.
-            Some(name) => Error::invalid(format!(
-                "logger: no log driver named '{name}' is registered"
-            )),
-            None => error,
-        }
-    })?;
+    let loaded = file.load(existing.site());
+    let mut stack = loaded.map_err(|error| reword_log_driver(error, &host_config))?;
     let mut spec = Arc::unwrap_or_clone(stack.services.remove(SERVICE).unwrap_or_default());
     let compose = &mut spec.compose;
     // These texts are not Compose's: they can hold anything, also braces that look like a template.
@@ -190,11 +191,9 @@ fn translate(
         .flatten()
         .filter_map(Value::as_str);
     compose.environment = lines
-        .map(|line| {
-            line.split_once('=')
-                .map_or((line.to_owned(), None), |(name, value)| {
-                    (name.to_owned(), Some(value.to_owned()))
-                })
+        .map(|line| match line.split_once('=') {
+            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            None => (line.to_owned(), None),
         })
         .collect();
     compose.entrypoint = entrypoint.map(|words| if words == [""] { Vec::new() } else { words });

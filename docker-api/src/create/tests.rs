@@ -173,7 +173,7 @@ fn a_refusal_names_the_field() {
         ),
         (
             json!({"HostConfig": {"LogConfig": {"Type": "awslogs"}}}),
-            "HostConfig.LogConfig: ",
+            "no log driver named 'awslogs'",
         ),
         (
             json!({"HostConfig": {"Memory": "much"}}),
