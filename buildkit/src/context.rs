@@ -60,23 +60,13 @@ impl Upload {
         start: ContextStart,
     ) -> Result<(Self, OpenedContext, Streaming<OpenedContext>)> {
         let (parts, queue) = mpsc::channel(STREAM_PARTS);
-        let (upload, mut node) = (
-            Self {
-                parts,
-                waiting: Vec::new(),
-            },
-            server.client.node.clone(),
-        );
+        let waiting = Vec::new();
+        let (upload, mut node) = (Self { parts, waiting }, server.client.node.clone());
         upload.send(Kind::Start(start)).await;
-        let mut answers = node
-            .send_context(ReceiverStream::new(queue))
-            .await?
-            .into_inner();
-        Ok((
-            upload,
-            answers.message().await?.unwrap_or_default(),
-            answers,
-        ))
+        let call = node.send_context(ReceiverStream::new(queue));
+        let mut answers = call.await?.into_inner();
+        let first = answers.message().await?.unwrap_or_default();
+        Ok((upload, first, answers))
     }
 
     async fn send(&self, kind: Kind) {

@@ -33,43 +33,29 @@ struct Tree {
 /// Writes the output with this index.
 pub(crate) async fn write(job: &Job, image: &str, index: usize, output: &Output) -> Result {
     let is_archive = *output == Output::Archive;
-    let mut step = job.progress.begin(if is_archive {
-        "exporting to client tarball"
-    } else {
-        "exporting to client directory"
-    });
+    let kind = if is_archive { "tarball" } else { "directory" };
+    let mut step = job.progress.begin(&format!("exporting to client {kind}"));
     let written = async {
         let tree = Tree::of(job, image).await?;
-        match is_archive {
-            true => tree.send_archive(open(job, index).await?, &mut step).await,
-            false => {
-                tree.send_directory(open(job, index).await?, &mut step)
-                    .await
-            }
+        if is_archive {
+            return tree.send_archive(open(job, index).await?, &mut step).await;
         }
+        let call = open(job, index).await?;
+        tree.send_directory(call, &mut step).await
     };
-    let written = written
-        .await
-        .map_err(while_doing("cannot write the output"));
-    step.end_with(written)
+    let written = written.await;
+    step.end_with(written.map_err(while_doing("cannot write the output")))
 }
 
 type Call<T> = (mpsc::Sender<T>, Answers<T>);
 
 async fn open<T: Message + Default + 'static>(job: &Job, index: usize) -> Result<Call<T>> {
-    let metadata = metadata([(
-        "buildkit-attachable-exporter-id",
-        index.to_string().as_str(),
-    )])?;
+    let id = index.to_string();
+    let metadata = metadata([("buildkit-attachable-exporter-id", id.as_str())])?;
     let ((sender, queue), session) = (mpsc::channel(STREAM_PARTS), job.session(None).await?);
-    Ok((
-        sender,
-        session.call(
-            "/moby.filesync.v1.FileSend/DiffCopy",
-            metadata,
-            ReceiverStream::new(queue),
-        ),
-    ))
+    let path = "/moby.filesync.v1.FileSend/DiffCopy";
+    let answers = session.call(path, metadata, ReceiverStream::new(queue));
+    Ok((sender, answers))
 }
 
 impl Tree {
@@ -80,14 +66,8 @@ impl Tree {
         let request = ImageSaveRequest {
             references: vec![image.to_owned()],
         };
-        let mut parts = job
-            .server
-            .client
-            .node
-            .clone()
-            .image_save(request)
-            .await?
-            .into_inner();
+        let mut node = job.server.client.node.clone();
+        let mut parts = node.image_save(request).await?.into_inner();
         while let Some(part) = parts.message().await? {
             saved.write_all(&part.data).await?;
         }
@@ -124,11 +104,8 @@ impl Tree {
                 }
                 step.count(COPYING, bytes, 0);
             }
-            let _ = sender
-                .send(Data {
-                    data: ARCHIVE_END.to_vec(),
-                })
-                .await;
+            let data = ARCHIVE_END.to_vec();
+            let _ = sender.send(Data { data }).await;
             Ok(())
         };
         try_join(sent, answers.try_next()).await.map(drop)
@@ -141,19 +118,11 @@ impl Tree {
     ) -> Result {
         let lister = sender.clone();
         let listed = async move {
-            for file in self
-                .files
-                .iter()
-                .map(|(file, _)| Some(file.clone()))
-                .chain([None])
-            {
+            let files = self.files.iter().map(|(file, _)| Some(file.clone()));
+            for file in files.chain([None]) {
+                let packet = Packet::new(PacketKind::File, 0, Vec::new());
                 // If the call has ended, its answer says why.
-                let _ = lister
-                    .send(Packet {
-                        file,
-                        ..Packet::default()
-                    })
-                    .await;
+                let _ = lister.send(Packet { file, ..packet }).await;
             }
             Ok(())
         };

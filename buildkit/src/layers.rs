@@ -17,7 +17,7 @@ const WHITEOUT: &[u8] = b".wh.";
 /// The rest of such a name, if the entry removes all that lower layers have in its directory.
 const OPAQUE: &[u8] = b".wh..opq";
 
-#[derive(Clone)]
+#[derive(Default)]
 struct Entry {
     file: File,
     /// The place of the content.
@@ -103,14 +103,8 @@ impl Tree {
                 continue;
             };
             if let Some(name) = name.as_bytes().strip_prefix(WHITEOUT) {
-                self.remove(
-                    &if name == OPAQUE {
-                        parent.to_owned()
-                    } else {
-                        parent.join(as_path(name))
-                    },
-                    layer,
-                );
+                let name = if name == OPAQUE { &[] } else { name };
+                self.remove(&parent.join(as_path(name)), layer);
                 continue;
             }
             let (mut file, mut offset) = (describe(&mut entry, &path)?, self.bytes);
@@ -152,32 +146,14 @@ impl Tree {
         if !entry.file.kind().is_dir() {
             self.remove(&path, usize::MAX);
         }
-        for parent in path
-            .ancestors()
-            .skip(1)
-            .filter(|parent| parent.file_name().is_some())
-        {
-            match self
-                .entries
-                .get_mut(parent)
-                .filter(|known| known.file.kind().is_dir())
-            {
-                Some(known) => known.layer = entry.layer,
-                None => {
-                    let file = File {
-                        mode: DIRECTORY | 0o755,
-                        ..File::default()
-                    };
-                    self.entries.insert(
-                        parent.to_owned(),
-                        Entry {
-                            file,
-                            offset: 0,
-                            layer: entry.layer,
-                        },
-                    );
-                }
+        let parents = path.ancestors().skip(1);
+        for parent in parents.filter(|parent| parent.file_name().is_some()) {
+            let known = self.entries.entry(parent.to_owned()).or_default();
+            if !known.file.kind().is_dir() {
+                *known = Entry::default();
+                known.file.mode = DIRECTORY | 0o755;
             }
+            known.layer = entry.layer;
         }
         self.entries.insert(path, entry);
     }
@@ -199,12 +175,8 @@ impl Tree {
     /// Files with the same content become hard links to the first of them.
     fn into_files(self) -> Vec<(File, u64)> {
         let mut first = BTreeMap::new();
-        let named = |(
-            path,
-            Entry {
-                mut file, offset, ..
-            },
-        ): (PathBuf, Entry)| {
+        let named = |(path, entry): (PathBuf, Entry)| {
+            let (mut file, offset) = (entry.file, entry.offset);
             file.path = path.as_os_str().as_bytes().to_vec();
             if file.content_bytes() > 0 {
                 let name = first.entry(offset).or_insert_with(|| file.path.clone());

@@ -159,13 +159,18 @@ impl Session {
         self.call(path, metadata, stream::iter([Name { name }]))
     }
 
+    /// Asks a question that has one answer.
+    async fn ask_once<A: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        name: &str,
+    ) -> Result<Option<A>> {
+        self.ask(path, MetadataMap::new(), name).try_next().await
+    }
+
     pub(crate) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
         let path = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
-        match self
-            .ask::<Data>(path, MetadataMap::new(), id)
-            .try_next()
-            .await
-        {
+        match self.ask_once::<Data>(path, id).await {
             Ok(secret) => Ok(secret.map(|secret| secret.data)),
             Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
                 Ok(None)
@@ -178,20 +183,13 @@ impl Session {
     /// that verifier accepts an empty question.
     pub(crate) async fn has_policy(&self) -> bool {
         let path = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
-        self.ask::<Empty>(path, MetadataMap::new(), "")
-            .try_next()
-            .await
-            .is_err()
+        self.ask_once::<Empty>(path, "").await.is_err()
     }
 
     /// Returns the client's login for a registry, if it has one.
     pub(crate) async fn login(&self, host: &str) -> Result<Option<Login>> {
         let path = "/moby.filesync.v1.Auth/Credentials";
-        match self
-            .ask::<Login>(path, MetadataMap::new(), host)
-            .try_next()
-            .await
-        {
+        match self.ask_once::<Login>(path, host).await {
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             login => Ok(login?.filter(|login| !login.secret.is_empty())),
         }
@@ -207,12 +205,7 @@ impl Session {
     ) -> Result<Option<String>> {
         let path = "/moby.sshforward.v1.SSH/CheckAgent";
         // The error for a missing agent has no code of its own.
-        if self
-            .ask::<Empty>(path, MetadataMap::new(), id)
-            .try_next()
-            .await
-            .is_err()
-        {
+        if self.ask_once::<Empty>(path, id).await.is_err() {
             return Ok(None);
         }
         // The directory's own path may be too long for the address of a socket.
@@ -234,7 +227,6 @@ impl Session {
 
     async fn forward(self: Arc<Self>, connection: UnixStream, metadata: MetadataMap) -> Result {
         let (reader, mut writer) = connection.into_split();
-
         let path = "/moby.sshforward.v1.SSH/ForwardAgent";
         let mut answers = self.call::<_, Data>(path, metadata, messages(reader));
         while let Some(answer) = answers.try_next().await? {

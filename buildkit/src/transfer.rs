@@ -69,27 +69,20 @@ impl Transfer {
         directory: &str,
         filter: &Filter,
     ) -> Result<(Self, Vec<File>)> {
-        let encode =
-            |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
-        let mut values = vec![("dir-name", encode(directory))];
-        values.extend(
-            filter
-                .paths
-                .iter()
-                .map(|path| ("followpaths", encode(path))),
-        );
-        values.extend(
-            filter
-                .excluded
-                .iter()
-                .map(|text| ("exclude-patterns", encode(text))),
-        );
-        let flags = [
-            "dir-name-encoded",
-            "followpaths-encoded",
-            "exclude-patterns-encoded",
-        ];
-        values.extend(flags.map(|key| (key, "1".to_owned())));
+        let mut values = Vec::new();
+        for (key, flag, texts) in [
+            ("dir-name", "dir-name-encoded", &[directory.to_owned()][..]),
+            ("followpaths", "followpaths-encoded", &filter.paths),
+            (
+                "exclude-patterns",
+                "exclude-patterns-encoded",
+                &filter.excluded,
+            ),
+        ] {
+            let encode = |text: &String| form_urlencoded::byte_serialize(text.as_bytes()).collect();
+            values.extend(texts.iter().map(|text| (key, encode(text))));
+            values.push((flag, "1".to_owned()));
+        }
         let metadata = metadata(values.iter().map(|(key, value)| (*key, value.as_str())))?;
         let (requests, queue) = mpsc::channel(BATCH_FILES);
         let packets = session.call(
@@ -97,15 +90,13 @@ impl Transfer {
             metadata,
             ReceiverStream::new(queue),
         );
-        let (mut transfer, mut files) = (
-            Self {
-                requests,
-                packets,
-                lacking: BTreeMap::new(),
-                bytes: 0,
-            },
-            Vec::new(),
-        );
+        let mut transfer = Self {
+            requests,
+            packets,
+            lacking: BTreeMap::new(),
+            bytes: 0,
+        };
+        let mut files = Vec::new();
         while let Some(file) = transfer.next(PacketKind::File).await?.file {
             if files.len() == FILES || transfer.bytes > LISTING_BYTES as u64 {
                 let limit = LISTING_BYTES >> 20;
@@ -143,11 +134,13 @@ impl Transfer {
     /// Asks for the content of a file. At most `BATCH_FILES` may be incomplete at a time.
     pub(crate) async fn request(&mut self, files: &[File], index: usize) {
         self.lacking.insert(index, files[index].size);
+        self.send(PacketKind::Request, index).await;
+    }
+
+    async fn send(&mut self, kind: PacketKind, index: usize) {
+        let packet = Packet::new(kind, index, Vec::new());
         // If the call has ended, the next packet says why.
-        let _ = self
-            .requests
-            .send(Packet::new(PacketKind::Request, index, Vec::new()))
-            .await;
+        let _ = self.requests.send(packet).await;
     }
 
     /// Returns the next part of a requested file, with its index. Returns `None` when all are complete.
@@ -184,10 +177,7 @@ impl Transfer {
     }
 
     pub(crate) async fn end(mut self) -> Result {
-        let _ = self
-            .requests
-            .send(Packet::new(PacketKind::End, 0, Vec::new()))
-            .await;
+        self.send(PacketKind::End, 0).await;
         self.next(PacketKind::End).await.map(drop)
     }
 }
