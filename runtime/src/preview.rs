@@ -172,7 +172,11 @@ impl<'a> Preview<'a> {
                     "it is a file, but the container has a directory there; add the file's name to the target".to_owned()
                 }
                 Some((0, _, Entry::Found(_, found))) if !found.is_dir() && is_directory => {
-                    "the container has a file there; mount a file that exists".to_owned()
+                    match self.layers[index].source.iter().all(|path| path.exists()) {
+                        true => "it is a directory, but the container has a file there; mount a file",
+                        false => "it does not exist on the host; put the file back, or correct the path",
+                    }
+                    .to_owned()
                 }
                 Some((1.., path, Entry::Found(_, found))) if !found.is_dir() => {
                     format!("`{}` is a file in the container", path.display())
@@ -323,7 +327,8 @@ mod tests {
             "0 sh app/plain:/etc",
             "on `/etc`: it is a file, but the container has a directory",
         );
-        check("0 sh missing:/etc/passwd", "the container has a file there");
+        check("0 sh missing:/etc/passwd", "does not exist on the host");
+        check("0 sh app:/etc/passwd", "the container has a file there");
         check("0 sh app:/etc/passwd/x", "`/etc/passwd` is a file");
     }
 

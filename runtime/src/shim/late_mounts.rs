@@ -9,8 +9,11 @@ use std::path::Path;
 
 use libcontainer::syscall::linux::{self, MountAttr};
 use libcontainer::syscall::syscall::SyscallType;
-use rustix::fs::{CWD, Mode, OFlags};
-use rustix::mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use rustix::fs::CWD;
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_remount, move_mount,
+    open_tree,
+};
 use serde_json::Value;
 
 use crate::bundle::Failure;
@@ -184,18 +187,13 @@ fn protect_cgroups(service_targets: &[String]) -> io::Result<()> {
     for (point, kind) in mount_points()? {
         let is_cgroup = kind.starts_with("cgroup") || point == CGROUPS;
         if is_cgroup && !service_targets.iter().any(|target| covers(target, &point)) {
-            let mount =
-                match rustix::fs::open(&point, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
-                    // Another mount covers it.
-                    Err(rustix::io::Errno::NOENT) => continue,
-                    mount => mount?,
-                };
-            set_attributes(
-                &mount,
-                false,
-                linux::MOUNT_ATTR_RDONLY,
-                MountPropagationFlags::empty(),
-            )?;
+            // Unlike `mount_setattr`, this works before Linux 5.12. A user namespace forbids clearing the other flags.
+            let kept = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+            match mount_remount(&point, MountFlags::BIND | MountFlags::RDONLY | kept, "") {
+                // Another mount covers it.
+                Err(rustix::io::Errno::NOENT) => {}
+                result => result?,
+            }
         }
     }
     Ok(())
@@ -232,7 +230,9 @@ fn set_attributes(
         .mount_setattr(mount.as_fd(), Path::new(""), flags, &attributes, size)
         .map_err(|error| match error {
             libcontainer::syscall::SyscallError::Nix(own) if own as i32 == libc::ENOSYS => {
-                io::Error::other("this kernel lacks `mount_setattr`; orc needs Linux 5.12 or later")
+                io::Error::other(
+                    "a mount at or below `/dev` needs Linux 5.12; list the device in `devices`",
+                )
             }
             error => io::Error::other(error),
         })
