@@ -63,8 +63,6 @@ pub const IMPORT_WAIT: Duration = Duration::from_secs(300);
 
 /// How long a password manager may take to fill the named pipe of an environment file. It may ask its user first.
 pub(crate) const PIPE_WAIT: Duration = Duration::from_secs(60);
-/// How often a watch looks whether its Compose files have changed.
-pub(crate) const WATCH_RULES: Duration = Duration::from_secs(1);
 /// How long watched files must be quiet before a restart, a rebuild or a command: after a few changes, and after many.
 pub(crate) const WATCH_QUIET: [Duration; 2] =
     [Duration::from_millis(100), Duration::from_millis(500)];

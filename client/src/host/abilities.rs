@@ -1,5 +1,7 @@
 //! Refuses what the engine of an ordinary user cannot do, and names the remedy.
 
+use std::os::unix::fs::MetadataExt;
+
 use compose_spec::{MountKind, Project, Service};
 use host_ops::abilities::Abilities;
 
@@ -41,6 +43,9 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
         }
     }
     shared_volumes(project, own.0, &mut findings);
+    let groups = rustix::process::getgroups().unwrap_or_default();
+    let groups = Vec::from_iter(groups.iter().map(|group| group.as_raw()));
+    lost_groups(project, own, &groups, &mut findings);
     let mut with_other_image = project.services.iter().filter(|(_, service)| {
         service.provider.is_none() && service.image.as_deref() != Some("orc/demo")
     });
@@ -86,6 +91,50 @@ fn shared_volumes(project: &Project, own: u32, findings: &mut Findings) {
                 "without root, only a service that mounts a file of yours writes as you; mount one in `{name}`, too"
             );
             findings.warning(name, &["user"], message, hint);
+        }
+    }
+}
+
+/// Warns about mounts and devices that the user can use only through a supplementary group. No container gets those groups.
+fn lost_groups(project: &Project, own: (u32, u32), groups: &[u32], findings: &mut Findings) {
+    for (name, service) in &project.services {
+        let mounts = service
+            .volumes
+            .iter()
+            .enumerate()
+            .filter_map(|(index, mount)| {
+                let source = mount
+                    .source
+                    .as_ref()
+                    .filter(|_| mount.kind == MountKind::Bind)?;
+                Some((
+                    "volumes",
+                    index,
+                    source,
+                    if mount.read_only { 0o5 } else { 0o7 },
+                ))
+            });
+        let devices = service.devices.iter().enumerate();
+        let devices = devices.map(|(index, device)| ("devices", index, &device.source, 0o6));
+        for (attribute, index, path, needed) in mounts.chain(devices) {
+            let Ok(found) = std::fs::metadata(path) else {
+                continue;
+            };
+            let (mode, group) = (found.mode(), found.gid());
+            let is_foreign = found.uid() != own.0 && group != own.1 && groups.contains(&group);
+            if is_foreign
+                && (mode >> 3) & !mode & needed != 0
+                && !compose_spec::is_engine_socket(path)
+            {
+                let message = format!(
+                    "you can use `{path}` through your group {group}, but the containers of an ordinary user cannot"
+                );
+                let hint = format!(
+                    "`group_add` does not help; run `sudo setfacl -m u:{}:rwX` on it, or run orc with `sudo`",
+                    own.0
+                );
+                findings.warning(name, &[attribute, &index.to_string()], message, hint);
+            }
         }
     }
 }
@@ -142,6 +191,32 @@ mod tests {
             });
             super::super::tests::expect_findings(attributes, "", |loaded| {
                 check(loaded, &Abilities::default())
+            });
+        }
+    }
+
+    #[test]
+    fn a_path_that_needs_a_supplementary_group_is_named() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let found = directory.path().metadata().unwrap();
+        let (owner, other) = (
+            (found.uid(), found.gid() + 1),
+            (found.uid() + 1, found.gid() + 1),
+        );
+        for (mode, suffix, own, groups, expect) in [
+            (0o770, "", other, vec![found.gid()], "through your group"),
+            (0o775, "", other, vec![found.gid()], "through your group"),
+            (0o775, ":ro", other, vec![found.gid()], ""),
+            (0o770, "", other, vec![], ""),
+            (0o770, "", owner, vec![found.gid()], ""),
+        ] {
+            std::fs::set_permissions(&directory, PermissionsExt::from_mode(mode)).unwrap();
+            let mount = format!("volumes: ['{}:/b{suffix}']", directory.path().display());
+            super::super::tests::expect_findings(&mount, expect, |project| {
+                let mut findings = Findings::default();
+                lost_groups(project, own, &groups, &mut findings);
+                findings
             });
         }
     }

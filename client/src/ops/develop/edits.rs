@@ -1,13 +1,15 @@
 //! Notices that the rules in the Compose files differ from those of the running watch.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use compose_spec::{LoadRequest, Loaded, Watch};
+use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::Notify;
 
 use super::scan::{Stamp, stamp};
 use crate::files::DiskFiles;
-use crate::limits::WATCH_RULES;
 use crate::report::Report;
 
 pub(super) struct Edits {
@@ -26,11 +28,30 @@ impl Edits {
         }
     }
 
+    /// Watches the directories of the files, because editors replace a file. A failure only costs the warning.
+    fn watch(&self, event: Arc<Notify>) -> Option<RecommendedWatcher> {
+        let kinds = Config::default().with_event_kinds(EventKindMask::CORE);
+        let mut watcher = RecommendedWatcher::new(move |_| event.notify_one(), kinds).ok()?;
+        let targets = Vec::from_iter(
+            self.files
+                .keys()
+                .filter_map(|file| file.canonicalize().ok()),
+        );
+        let files = self.files.keys().chain(&targets).map(PathBuf::as_path);
+        for directory in files.filter_map(Path::parent) {
+            let _ = watcher.watch(directory, RecursiveMode::NonRecursive);
+        }
+        Some(watcher)
+    }
+
     /// Warns after each change of the rules. Never returns.
     pub(super) async fn report(mut self, to_load: &LoadRequest, output: &dyn Report) {
+        let event = Arc::new(Notify::new());
+        let _watcher = self.watch(event.clone());
+        // A file may have changed since it was loaded.
+        event.notify_one();
         loop {
-            // The watcher reports only the paths in the rules, and Compose files are usually outside of them.
-            tokio::time::sleep(WATCH_RULES).await;
+            event.notified().await;
             let files = stamps(self.files.keys().cloned());
             if std::mem::replace(&mut self.files, files) == self.files {
                 continue;
