@@ -55,7 +55,9 @@ use tonic::transport::Channel;
 
 pub use disk::Space;
 pub use execute::TaskSocket;
-pub use images::{Credentials, export_logins};
+pub use images::{
+    Credentials, MAIN_FILE, ProjectFiles, add_document, export_logins, pull_project, push_project,
+};
 pub use node::{NodeService, log_in};
 
 use execute::Executor;
@@ -361,4 +363,4 @@ pub use overlay_net::{
 };
 pub use runtime::{has_shims, leave_unit, open_any_shim};
 
-pub(crate) use images::chain;
+pub use images::chain;

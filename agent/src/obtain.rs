@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use images::{Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference};
+use images::{Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Variant};
 
 use crate::peers::{From, Peers};
 use crate::pull::pull;
@@ -118,8 +118,8 @@ async fn obtain<S: Sources>(
     }
     // Only managers know which image belongs to the digest of a registry.
     let is_pinned = reference
-        .parse::<Reference>()
-        .is_ok_and(|reference| reference.digest().is_some());
+        .parse::<Variant>()
+        .is_ok_and(|name| name.reference.digest().is_some());
     if !is_pinned && sources.copy(From::AnyNode).await? {
         return sources.registry(PullPolicy::Never).await;
     }

@@ -15,7 +15,7 @@ use cluster::NodeId;
 use cluster::view::NodeAddresses;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
-use images::{Digest, ImageStore, PullProgress, Reference};
+use images::{Digest, ImageStore, PullProgress, Variant};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -129,7 +129,7 @@ impl Peers {
     ) -> images::Result<bool> {
         let id = reference.parse::<Digest>().ok();
         let name = id.map_or(reference.to_owned(), |id| format!("{COPY}{}", id.hex()));
-        let name: Option<Reference> = name.parse().ok();
+        let name: Option<Variant> = name.parse().ok();
         let mut offers = self.offers(reference, from).await;
         while let Some(offer) = offers.next().await {
             let reason = match copy(store, offer, name.clone(), progress).await {
@@ -155,22 +155,42 @@ impl Peers {
                 From::AnyNode => Expected::Node(node),
             };
             let channel = connect(identity, vec![addresses.control], expected);
-            let request = ImageListRequest {
-                with_config: !is_id,
-                reference: Some(reference.to_owned()),
-            };
             let mut client = api::node_client(channel.clone());
+            let find = async {
+                // A name refers to another image on each kind of processor. Nodes of 0.2 know only the plain one.
+                let (plain, wanted) = Variant::split(reference);
+                let processor = wanted.as_deref().unwrap_or(images::ARCHITECTURE);
+                for reference in [plain.to_owned(), format!("{plain}#{processor}")] {
+                    let request = ImageListRequest {
+                        with_config: !is_id,
+                        reference: Some(reference),
+                    };
+                    let found = client
+                        .image_list(request)
+                        .await
+                        .ok()?
+                        .into_inner()
+                        .images
+                        .pop();
+                    match found {
+                        Some(image) if is_for(&image, processor) => return Some(image),
+                        None if is_id => break,
+                        _ => {}
+                    }
+                }
+                None
+            };
             let limit = Duration::from_millis(if is_id {
                 BUSY_PEER_ANSWER_MS
             } else {
                 PEER_ANSWER_MS
             });
-            let reply = tokio::time::timeout(limit, client.image_list(request)).await;
             // A node that does not answer, or is not a manager, cannot help.
-            let images = reply.ok()?.ok()?.into_inner().images;
-            let node = channel;
-            let mut usable = images.into_iter().filter(runs_here);
-            usable.next().map(|image| Offer { node, image })
+            let image = tokio::time::timeout(limit, find).await.ok()??;
+            Some(Offer {
+                node: channel,
+                image,
+            })
         };
         let asked = stream::iter(nodes).map(ask).buffer_unordered(PEERS_AT_ONCE);
         let offers = asked.filter_map(std::future::ready);
@@ -183,19 +203,17 @@ impl Peers {
     }
 }
 
-/// Returns whether an image is for this node's processor. A name refers to another image on each kind of processor.
-fn runs_here(image: &Image) -> bool {
+/// Returns whether a processor runs an image without an emulator.
+fn is_for(image: &Image, processor: &str) -> bool {
     let config: serde_json::Value = serde_json::from_slice(&image.config_json).unwrap_or_default();
-    match (config["architecture"].as_str(), images::ARCHITECTURE) {
-        (None | Some(""), _) | (Some("386"), "amd64") | (Some("arm"), "arm64") => true,
-        (Some(needed), own) => units::architecture(needed) == own,
-    }
+    let needed = units::architecture(config["architecture"].as_str().unwrap_or_default());
+    units::emulator(needed, processor.split('/').next().unwrap_or_default()).is_none()
 }
 
 async fn copy(
     store: &ImageStore,
     offer: Offer,
-    name: Option<Reference>,
+    name: Option<Variant>,
     progress: &(impl Fn(PullProgress) + Sync),
 ) -> Result<images::Result<()>, Status> {
     let Image { id, size_bytes, .. } = offer.image;

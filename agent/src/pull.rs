@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use images::{Credentials, Error, Image, ImageStore, PullPolicy, PullProgress, Reference};
+use images::{Credentials, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Variant};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
@@ -47,7 +47,7 @@ impl Pulls {
 ///
 /// # Errors
 ///
-/// Fails as [`ImageStore::ensure`] does.
+/// Fails as [`ImageStore::ensure`] does, and if the only image of the name is not for the wanted processor.
 pub(crate) async fn pull(
     images: ImageStore,
     reference: String,
@@ -59,9 +59,23 @@ pub(crate) async fn pull(
     let tracked = tracker.track(&reference);
     let progress = move |news: PullProgress| progress(&news, tracked.record(&news));
     on_own_thread(async move || {
-        images
+        let image = images
             .ensure(&reference, policy, &credentials, progress)
-            .await
+            .await?;
+        let (name, wanted) = Variant::split(&reference);
+        let kind = |processor: &str| processor.split('/').next().map(str::to_owned);
+        match wanted
+            .filter(|wanted| !image.processor.is_empty() && kind(wanted) != kind(&image.processor))
+        {
+            None => Ok(image),
+            Some(wanted) => Err(Error::Malformed {
+                what: format!("image `{name}`"),
+                reason: format!(
+                    "it is for `linux/{}`, and not for `linux/{wanted}`",
+                    image.processor
+                ),
+            }),
+        }
     })
     .await
 }

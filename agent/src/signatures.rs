@@ -14,7 +14,7 @@ pub(crate) async fn check(manager: &Channel, name: &str, image: &Image) -> Resul
         name: name.to_owned(),
         id: image.id.clone(),
         digest: image.digest.clone().unwrap_or_default(),
-        architecture: images::ARCHITECTURE.to_owned(),
+        architecture: image.processor.clone(),
     });
     answer.await.map(drop).map_err(|status| Failure {
         message: status.message().to_owned(),
@@ -54,7 +54,11 @@ impl Verifier {
                 name,
                 id,
                 digest,
-                architecture,
+                architecture: if architecture.is_empty() {
+                    images::ARCHITECTURE
+                } else {
+                    architecture
+                },
             };
             Ok(image.signer(keys, &credentials).await)
         });

@@ -4,6 +4,7 @@ mod bases;
 mod context;
 mod files;
 mod live_data;
+mod platforms;
 mod proxies;
 mod service;
 
@@ -108,7 +109,7 @@ impl BuildOptions {
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
-        self.run_with(client, || files, report, observe).await
+        self.run_on_nodes(client, || files, report, observe).await
     }
 
     /// Does the same with the files of the disk. Unlike `run`, it can move between threads.
@@ -119,7 +120,7 @@ impl BuildOptions {
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
         let files = crate::files::DiskFiles::default();
-        self.run_with(client, || &files, report, observe).await
+        self.run_on_nodes(client, || &files, report, observe).await
     }
 
     async fn run_with<'f>(
@@ -136,11 +137,14 @@ impl BuildOptions {
         let shown = self.display_path(&local.context, &file);
         let mut sources = self.own_sources();
         let id = sources.sources.add(&file, shown.clone(), text.clone());
-        let site = client.site.clone();
-        let mut request = local.request(&site, shown, text, &file, &fetched.or(files()));
-        if let Some(remote) = site.remote() {
+        let node = client.target.map(|node| format!("node {node}"));
+        let host = node.or(client.site.host().map(str::to_owned));
+        let mut request = local.request(host.is_none(), shown, text, &file, &fetched.or(files()));
+        if let Some(host) = host {
+            // Logins of this machine stay here.
+            request.docker_config.clear();
             client
-                .send_directories(remote, &mut request, &mut held)
+                .send_directories(&host, &mut request, &mut held)
                 .await?;
         }
         let mut stream = client.build(request).await?;
@@ -221,7 +225,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
 
     fn request(
         &self,
-        site: &crate::Site,
+        is_here: bool,
         shown: String,
         text: String,
         file: &Path,
@@ -235,7 +239,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             target: self.target.clone().unwrap_or_default(),
             args: proxies::of_host(self.network.as_deref() == Some("host"))
                 // A server does not reach the internet as a laptop does.
-                .filter(|_| site.host().is_none())
+                .filter(|_| is_here)
                 .chain(self.args.clone())
                 .collect(),
             context_ignores: self.read_context_ignore_files(files).collect(),

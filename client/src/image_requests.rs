@@ -40,6 +40,23 @@ impl Client {
         Ok(reply.or_refused("cannot read the image")?.images.pop())
     }
 
+    /// Returns the name under which the engine has an image for the `platform` of a service, such as `redis:7#arm64`.
+    pub async fn name_for_platform(
+        &mut self,
+        image: &str,
+        service: &compose_spec::Service,
+    ) -> Outcome<String> {
+        let processor = units::processor(service.platform.as_deref().unwrap_or_default());
+        // An earlier release names no processor. It runs only the images of its own, and does not know these names.
+        let is_plain =
+            processor.is_empty() || ["", &processor].contains(&&*self.version().await?.processor);
+        Ok(if is_plain {
+            image.to_owned()
+        } else {
+            format!("{image}#{processor}")
+        })
+    }
+
     /// Gives an image a further name. Another image with that name loses it.
     pub async fn tag_image(&mut self, reference: &str, name: &str) -> Outcome {
         let request = ImageTagRequest {

@@ -68,7 +68,7 @@ impl Import {
                 .values()
                 .flat_map(|stack| stack.services.values())
         };
-        if services().any(|service| service.spec.needs_new_confinement()) {
+        if services().any(|service| service.spec.needed_version() >= ClusterVersion::BOUNDARIES) {
             return ClusterVersion::BOUNDARIES;
         }
         if services().any(|service| service.spec.follows_load()) {

@@ -41,6 +41,7 @@ mod needs;
 mod network_spec;
 mod node;
 mod options;
+pub mod pinned;
 mod pools;
 mod probe;
 mod readers;

@@ -6,7 +6,10 @@ use std::fmt;
 use compose_spec::is_device_name;
 use serde::{Deserialize, Serialize};
 
-use crate::{Node, PathKind, ServiceSpec, device_names};
+use crate::{Node, PathKind, ServiceSpec, device_names, device_requests};
+
+/// The GPUs of a node that count for the spread of replicas. Nodes repeat the check for each.
+const COUNTED_GPUS: usize = 8;
 
 /// Something that only some hosts have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,6 +67,16 @@ impl ServiceSpec {
         }
         needs
     }
+
+    /// Returns the number of GPUs that each replica takes, and the questions whose answers count those of a node.
+    #[must_use]
+    pub fn counted_gpus(&self) -> Option<(usize, Vec<HostNeed>)> {
+        let (_, requests) = device_requests(&self.compose).ok()?;
+        let request = requests.into_iter().find(|own| own.count > Some(0))?;
+        let vendor = (request.driver).map_or_else(String::new, |name| name + ".com/");
+        let cards = (0..COUNTED_GPUS).map(|index| HostNeed::Device(format!("{vendor}gpu={index}")));
+        Some((request.count?.try_into().ok()?, cards.collect()))
+    }
 }
 
 impl Node {
@@ -97,7 +110,10 @@ impl fmt::Display for HostNeed {
             Self::Runtime(name) => write!(f, "runtime `{name}`"),
             Self::Cpus(list) => write!(f, "CPUs `{list}`"),
             Self::Cgroup(path) => write!(f, "cgroup `{path}`"),
-            Self::Path(path) => write!(f, "path `{path}`"),
+            Self::Path(path) => match path.strip_prefix("/proc/sys/fs/binfmt_misc/") {
+                Some(name) => write!(f, "emulator `{name}` of the package `qemu-user-static`"),
+                None => write!(f, "path `{path}`"),
+            },
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct ServiceSpec {
     #[serde(default)]
     pub one_off: Option<OneOff>,
     /// The id of the exact image to use, whatever `compose.image` refers to now. A rollback sets it. It does not affect
-    /// `hash`.
+    /// `hash`. See [`crate::pinned`] for several processors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_id: Option<String>,
     /// Whether the service mounts paths that the file gives relative to its own directory.

@@ -116,7 +116,11 @@ impl State {
         };
         self.services_of_revision(stack).any(|(_, service)| {
             let spec = &service.spec;
-            spec.is_built_from_commit() && spec.image_id.as_deref().is_some_and(is_lost)
+            let mut ids = spec
+                .image_id
+                .iter()
+                .flat_map(|ids| crate::pinned::images(ids));
+            spec.is_built_from_commit() && ids.any(is_lost)
         })
     }
 }

@@ -35,7 +35,7 @@ pub enum TrustAction {
 /// `index.docker.io/library/nginx` both become `docker.io/nginx`.
 #[must_use]
 pub fn repository(name: &str) -> String {
-    let name = name.split('@').next().unwrap_or(name).to_lowercase();
+    let name = name.split(['@', '#']).next().unwrap_or(name).to_lowercase();
     let is_host = |part: &str| part.contains(['.', ':']) || part == "localhost";
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if is_host(host) => (host, path),

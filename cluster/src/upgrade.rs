@@ -46,6 +46,8 @@ impl ClusterVersion {
     pub const BOUNDARIES: Self = Self(0, 3);
     /// Adds [`crate::ContainerAction::SetLimits`].
     pub const NEW_LIMITS: Self = Self(0, 3);
+    /// Adds an image for each processor, see [`crate::pinned`].
+    pub const PLATFORMS: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -122,12 +124,28 @@ impl Node {
 }
 
 impl crate::ServiceSpec {
-    /// Returns whether an agent of 0.2 would ignore or refuse the confinement that the service asks for.
-    pub(crate) fn needs_new_confinement(&self) -> bool {
+    /// Returns the oldest version whose agents do all that the service asks for.
+    pub(crate) fn needed_version(&self) -> ClusterVersion {
         let mut options = self.compose.security_opt.iter();
-        self.compose.userns_mode.as_deref() == Some("auto")
-            || options.any(|option| option.parse::<compose_spec::SecurityOption>().is_err())
+        let is_confined = self.compose.userns_mode.as_deref() == Some("auto")
+            || options.any(|option| option.parse::<compose_spec::SecurityOption>().is_err());
+        let has_several = self
+            .image_id
+            .as_deref()
+            .is_some_and(crate::pinned::has_several);
+        highest([
+            (is_confined, ClusterVersion::BOUNDARIES),
+            (has_several, ClusterVersion::PLATFORMS),
+            (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
+            (self.follows_load(), ClusterVersion::LOAD),
+        ])
     }
+}
+
+/// Returns the highest of the versions that are needed.
+fn highest(versions: impl IntoIterator<Item = (bool, ClusterVersion)>) -> ClusterVersion {
+    let needed = versions.into_iter().filter(|(is_needed, _)| *is_needed);
+    needed.map(|(_, version)| version).max().unwrap_or_default()
 }
 
 impl ChangeKind {
@@ -141,28 +159,20 @@ impl ChangeKind {
             Self::SetResource(ResourceAction::CreateNetwork(spec)) if spec.is_encrypted() => {
                 ClusterVersion::ENCRYPTION
             }
-            Self::ApplyStack(request)
-                if request
-                    .spec
+            Self::ApplyStack(request) => {
+                let spec = &request.spec;
+                let services = spec
                     .services
                     .values()
-                    .any(|spec| spec.needs_new_confinement()) =>
-            {
-                ClusterVersion::BOUNDARIES
+                    .map(|own| (true, own.needed_version()));
+                let is_encrypted = spec.networks.values().any(crate::NetworkSpec::is_encrypted);
+                highest(services.chain([
+                    (is_encrypted, ClusterVersion::ENCRYPTION),
+                    (spec.has_checkouts(), ClusterVersion::DATA),
+                ]))
             }
-            Self::CreateOneOff { spec, .. } if spec.needs_new_confinement() => {
-                ClusterVersion::BOUNDARIES
-            }
+            Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
-            Self::ApplyStack(request)
-                if request
-                    .spec
-                    .networks
-                    .values()
-                    .any(crate::NetworkSpec::is_encrypted) =>
-            {
-                ClusterVersion::ENCRYPTION
-            }
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(ResourceAction::Container(
@@ -172,15 +182,6 @@ impl ChangeKind {
             Self::SetResource(
                 ResourceAction::Container(..) | ResourceAction::GrantDockerApi(..),
             ) => ClusterVersion::DOCKER_API,
-            Self::ApplyStack(request)
-                if request
-                    .spec
-                    .services
-                    .values()
-                    .any(|spec| spec.compose.use_api_socket) =>
-            {
-                ClusterVersion::DOCKER_API
-            }
             Self::Membership(MembershipAction::AddLabelledToken { .. }) => {
                 ClusterVersion::BOUNDARIES
             }
@@ -189,17 +190,6 @@ impl ChangeKind {
             }
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
-            Self::CreateOneOff { spec, .. } if spec.follows_load() => ClusterVersion::LOAD,
-            Self::ApplyStack(request)
-                if request
-                    .spec
-                    .services
-                    .values()
-                    .any(|spec| spec.follows_load()) =>
-            {
-                ClusterVersion::LOAD
-            }
-            Self::ApplyStack(request) if request.spec.has_checkouts() => ClusterVersion::DATA,
             Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,
             Self::Membership(MembershipAction::Admit(candidate)) => {
                 candidate.import.needed_version()

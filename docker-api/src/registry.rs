@@ -15,23 +15,16 @@ use crate::logins::Logins;
 /// The words by which a missing image differs from other failures of a registry, which have the same code.
 const NO_TAG: [&str; 2] = ["the registry does not have", "HTTP status 404"];
 
-pub(crate) fn check_platform(call: &Call) -> Result {
-    let Some(platform) = call.text("platform") else {
-        return Ok(());
-    };
-    match platform
-        .strip_prefix("linux/")
-        .unwrap_or(platform)
-        .split('/')
-        .next()
-        .map(units::architecture)
-    {
-        Some("linux" | units::ARCHITECTURE) => Ok(()),
-        _ => Err(Error::unsupported(&format!(
-            "the platform `{platform}` on a node with linux/{}",
-            units::ARCHITECTURE
-        ))),
+/// Returns the name of an image for the platform that a call asks for.
+pub(crate) fn for_platform(call: &Call, name: &str) -> Result<String> {
+    let platform = call.text("platform").unwrap_or("linux");
+    if platform.contains('/') && !platform.starts_with("linux/") || platform == "windows" {
+        return Err(Error::unsupported(&format!("the platform `{platform}`")));
     }
+    Ok(match units::processor(platform).as_str() {
+        "" | units::ARCHITECTURE => name.to_owned(),
+        other => format!("{name}#{other}"),
+    })
 }
 
 fn progress(status: &str, id: &str, message: &ImageProgress) -> Value {
@@ -39,17 +32,17 @@ fn progress(status: &str, id: &str, message: &ImageProgress) -> Value {
 }
 
 pub(crate) async fn pull(call: Call) -> Answer {
-    check_platform(&call)?;
     let Some(repository) = call.text("fromImage") else {
         return crate::build::import(call).await;
     };
     let name = join(repository, call.text("tag"));
+    let variant = for_platform(&call, &name)?;
     let (logins, before) = (
         Logins::for_image(&call, &name)?,
-        call.image(&name).await.ok().map(|image| image.id),
+        call.image(&variant).await.ok().map(|image| image.id),
     );
     let request = ImagePullRequest {
-        reference: name.clone(),
+        reference: variant,
         always: true,
         docker_config: logins.path(),
         ..Default::default()
@@ -80,6 +73,11 @@ pub(crate) async fn pull(call: Call) -> Answer {
             .await?;
         while let Some(message) = next {
             if let Some(image) = &message.image {
+                // Docker's clients do not name the platform again when they use the image.
+                if !name.contains('@') && call.images(Some(&name)).await?.is_empty() {
+                    let tagged = call.client().tag_image(&image.id, &name).await;
+                    tagged.map_err(|failure| Error::failed(failure.in_one_line()))?;
+                }
                 call.record_image("pull", &name, repository);
                 for digest in &image.digests {
                     sink.json(json!({"status": format!("Digest: {digest}")}))

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::commit::update_config;
 use crate::copy::Tree;
+use crate::registry::platform;
 use crate::snapshot::{OverlayMount, Snapshots, mount_detached};
 use crate::{
     CommitOptions, Error, Image, ImageStore, Reference, Result, config, inside, limits, lower,
@@ -35,8 +36,8 @@ pub struct NewConfig {
     pub name: String,
     /// Creation time (RFC 3339).
     pub created: String,
-    /// The processor that the image is for.
-    pub architecture: String,
+    /// The processor that the image is for, in the form of [`units::processor`].
+    pub processor: String,
     /// The `config` object of the OCI image specification.
     pub config: Map<String, Value>,
     /// All entries of the image's history.
@@ -221,7 +222,8 @@ impl ImageStore {
         let (_, record) = self.record(files_of)?;
         if let Some(fields) = image.as_object_mut() {
             fields.insert("created".to_owned(), json!(new.created));
-            fields.insert("architecture".to_owned(), json!(new.architecture));
+            fields.remove("variant");
+            fields.extend(platform::fields(&new.processor));
             fields.insert("config".to_owned(), json!(new.config));
             fields.insert("history".to_owned(), json!(new.history));
         }

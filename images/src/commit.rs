@@ -79,7 +79,7 @@ impl ImageStore {
             return Ok(id.to_string());
         }
         let id = self.blobs().write(&config)?;
-        let names: Vec<_> = name.into_iter().map(|name| (name, None)).collect();
+        let names: Vec<_> = name.into_iter().map(|name| (name.into(), None)).collect();
         self.commit(&id, layers, &names)?;
         Ok(id.to_string())
     }

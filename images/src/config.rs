@@ -51,7 +51,8 @@ pub(crate) struct Parsed {
     pub(crate) diff_ids: Vec<Digest>,
     pub(crate) created: Option<String>,
     pub(crate) os: Option<String>,
-    pub(crate) architecture: Option<String>,
+    /// In the form of [`units::processor`].
+    pub(crate) processor: String,
 }
 
 /// Reads the configuration of an image that is not in the store yet, and checks its limits.
@@ -105,7 +106,11 @@ pub(crate) fn parse(json: &[u8]) -> Result<Parsed> {
         diff_ids,
         created: file.created,
         os: file.os,
-        architecture: file.architecture,
+        processor: units::processor(&format!(
+            "{}/{}",
+            file.architecture.unwrap_or_default(),
+            file.variant.unwrap_or_default()
+        )),
     })
 }
 
@@ -186,6 +191,7 @@ struct File {
     created: Option<String>,
     os: Option<String>,
     architecture: Option<String>,
+    variant: Option<String>,
     config: Option<RawConfig>,
     rootfs: Option<RawRootfs>,
 }

@@ -89,7 +89,7 @@ fn create(
         bytes,
         blob: None,
     };
-    store.add(&id, vec![layer], &[(reference.clone(), None)])
+    store.add(&id, vec![layer], &[(reference.clone().into(), None)])
 }
 
 fn config(diff_id: &Digest, libraries: &[PathBuf]) -> serde_json::Value {

@@ -42,6 +42,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod unpack;
+mod variant;
 pub mod volume;
 mod xattr;
 
@@ -61,10 +62,12 @@ pub use login::{Login, log_in, log_out};
 pub use pull::{blocking, check_access};
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
+pub use registry::artifact::{MAIN_FILE, ProjectFiles, add_document, pull_project, push_project};
 pub use registry::credentials::export_logins;
 pub use registry::platform::ARCHITECTURE;
 pub use registry::signature::Signed;
 pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
+pub use variant::Variant;
 
 /// Reference of the built-in image, which is created from the program's own executable.
 pub const DEMO_REFERENCE: &str = "orc/demo";
@@ -79,6 +82,8 @@ pub struct Image {
     /// Digest of the manifest or index that the registry returned for the reference.
     pub digest: Option<String>,
     pub config: ImageConfig,
+    /// The processor that it is for, in the form of [`units::processor`]. Empty if it names none.
+    pub processor: String,
     /// Directories of the unpacked layers, from bottom to top.
     pub layers: Vec<PathBuf>,
     /// Total size of the files of all layers, in bytes.

@@ -8,8 +8,14 @@ pub const MANIFEST_BYTES: u64 = 4 << 20;
 pub const CONFIG_BYTES: u64 = 8 << 20;
 /// Number of layers of an image. The kernel mounts at most 500; Docker builds at most 127.
 pub const LAYERS: usize = 256;
+/// Total size of the files of a published Compose project, in bytes.
+pub const PROJECT_BYTES: u64 = 16 << 20;
+/// A longer wait for the disk gets a line in the log.
+pub const SLOW_SYNC: Duration = Duration::from_secs(3);
 /// Number of documents from an index to an image's manifest: an index may refer to another index.
 pub const INDEX_DEPTH: usize = 3;
+/// Number of platforms of one image, in a build or an archive.
+pub const PLATFORMS: usize = 16;
 /// Number of entries in an index.
 pub const INDEX_ENTRIES: usize = 1024;
 /// Size of a compressed layer, in bytes.

@@ -9,7 +9,7 @@ use super::registry::{Access, Registry};
 use super::store::{Blob, Layer, chain_ids, is_demo};
 use super::{
     Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Result,
-    demo, limits,
+    Variant, demo, limits,
 };
 
 pub(crate) type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
@@ -36,7 +36,7 @@ pub async fn check_access(reference: Reference, credentials: &Credentials) -> Re
 }
 
 impl ImageStore {
-    /// Returns the image for a reference, and pulls it if `policy` requires that. Concurrent calls for the same
+    /// Returns the image for an id or a [`Variant`], and pulls it if `policy` requires that. Concurrent calls for the same
     /// image or layer do the work once. [`super::DEMO_REFERENCE`] is always created locally, whatever the policy.
     ///
     /// # Errors
@@ -49,14 +49,14 @@ impl ImageStore {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Image> {
         // Only complete ids are accepted here: `cafe` is a name to pull, even if an id starts with it.
-        if let Ok(id) = reference.parse::<Digest>() {
+        if let Ok(id) = Variant::split(reference).0.parse::<Digest>() {
             let missing = || Error::NotPresent {
                 reference: id.to_string(),
             };
             return self.get(&id.to_string())?.ok_or_else(missing);
         }
-        let reference: Reference = reference.parse()?;
-        if is_demo(&reference) && self.demo_executable().is_some() {
+        let reference: Variant = reference.parse()?;
+        if is_demo(&reference.reference) && self.demo_executable().is_some() {
             let lock = self.downloads().get(super::DEMO_REFERENCE);
             let _guard = lock.lock().await;
             let store = self.clone();
@@ -81,20 +81,18 @@ impl ImageStore {
         {
             return Ok(image);
         }
-        self.pull(
-            (&reference, crate::ARCHITECTURE),
-            &reference,
-            credentials,
-            &progress,
-        )
-        .await?;
+        progress(PullProgress::Resolving);
+        let (target, settings) = (reference.reference.clone(), credentials.clone());
+        let sources = blocking(move || Ok(Sources::of(target, &settings))).await?;
+        let pull = |source| self.pull_from(source, &reference, credentials, &progress);
+        sources.try_each(&progress, pull).await?;
         self.named(&reference)?.ok_or_else(|| Error::NotFound {
             reference: reference.familiar(),
         })
     }
 
     /// Returns whether the policy allows using the stored image of this name without contacting the registry.
-    fn is_recent_enough(&self, reference: &Reference, policy: PullPolicy) -> bool {
+    fn is_recent_enough(&self, reference: &Variant, policy: PullPolicy) -> bool {
         match policy {
             PullPolicy::Missing | PullPolicy::Never => true,
             PullPolicy::Always => false,
@@ -122,28 +120,10 @@ impl ImageStore {
         Ok(reference.pinned(digest))
     }
 
-    /// Pulls the image that a reference has for a processor, and stores it under `name`.
-    ///
-    /// # Errors
-    /// As [`ImageStore::ensure`].
-    pub async fn pull(
-        &self,
-        (reference, architecture): (&Reference, &str),
-        name: &Reference,
-        credentials: &Credentials,
-        progress: Progress<'_>,
-    ) -> Result<()> {
-        progress(PullProgress::Resolving);
-        let (target, settings) = (reference.clone(), credentials.clone());
-        let sources = blocking(move || Ok(Sources::of(target, &settings))).await?;
-        let pull = |source| self.pull_from((source, architecture), name, credentials, progress);
-        sources.try_each(progress, pull).await
-    }
-
     async fn pull_from(
         &self,
-        (source, architecture): (&Source, &str),
-        name: &Reference,
+        source: &Source,
+        name: &Variant,
         credentials: &Credentials,
         progress: Progress<'_>,
     ) -> Result<()> {
@@ -154,7 +134,8 @@ impl ImageStore {
         {
             return self.name_stored(&known.id, name, digest).await;
         }
-        let resolved = registry.resolve(architecture).await?;
+        let processor = name.processor.as_deref().unwrap_or(crate::ARCHITECTURE);
+        let resolved = registry.resolve(processor).await?;
         let id = resolved.manifest.config.digest.clone();
         if self.get(&id.to_string())?.is_some() {
             return self
@@ -173,7 +154,7 @@ impl ImageStore {
     }
 
     /// Records that a registry has just resolved a name to an image that the store has.
-    async fn name_stored(&self, id: &str, name: &Reference, digest: Digest) -> Result<()> {
+    async fn name_stored(&self, id: &str, name: &Variant, digest: Digest) -> Result<()> {
         let (store, (id, record)) = (self.clone(), self.record(id)?);
         let names = [(name.clone(), Some(digest))];
         blocking(move || store.add(&id, record.layers, &names)).await
@@ -274,10 +255,7 @@ pub(super) fn check_layers(parsed: &Parsed, blobs: &[Blob]) -> Result<Vec<Digest
     match &parsed.os {
         Some(os) if os != "linux" && !os.is_empty() => Err(Error::malformed(
             "image",
-            format!(
-                "it was built for {os}/{}",
-                parsed.architecture.as_deref().unwrap_or("?")
-            ),
+            format!("it was built for {os}/{}", parsed.processor),
         )),
         _ => Ok(chain_ids(&parsed.diff_ids)),
     }

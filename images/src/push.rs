@@ -7,15 +7,18 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::archive::{MANIFEST_TYPE, manifest};
+use crate::archive::{INDEX_TYPE, MANIFEST_TYPE, index, manifest, platform_entry};
 use crate::copy::Tree;
 use crate::digest::{Hasher, copy_hashed};
+use crate::pull::Progress;
 use crate::registry::{Access, Registry};
 use crate::store::{Blob, Layer, is_demo};
-use crate::{Credentials, Digest, Error, ImageStore, PullProgress, Reference, Result, limits};
+use crate::{
+    Credentials, Digest, Error, ImageStore, PullProgress, Reference, Result, Variant, limits,
+};
 
 impl ImageStore {
-    /// Uploads an image to the registry in its name. Returns the digest of its manifest there.
+    /// Uploads an image to the registry in its name, as an index if it has variants. Returns its digest there.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::Reference`], [`Error::NoArchive`], or [`Error::Push`] with the registry's answer.
@@ -25,48 +28,73 @@ impl ImageStore {
         credentials: &Credentials,
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Digest> {
-        let reference: Reference = name.parse()?;
-        if reference.digest().is_some() {
-            return Err(Error::Reference {
-                reference: name.to_owned(),
-                reason: "an image is pushed by its tag, without a digest",
-            });
-        }
+        let reference = tagged(name)?;
         let not_found = || Error::NotFound {
             reference: reference.familiar(),
         };
-        let image = self.named(&reference)?.ok_or_else(not_found)?;
+        let plain = Variant::from(reference.clone());
+        let image = self.named(&plain)?.ok_or_else(not_found)?;
         if is_demo(&reference) {
             return Err(Error::NoArchive {
                 reference: reference.familiar(),
             });
         }
-        let (id, record) = self.record(&image.id)?;
+        let images = [vec![(plain, image.id.parse()?)], self.variants(name)].concat();
         let _ingest = self.begin_ingest();
-        let failed = |error| push_error(&reference, error);
-        let registry = Registry::connect(&reference, Access::Push, credentials, &progress);
-        let registry = registry.await.map_err(failed)?;
+        let upload = async {
+            let registry =
+                Registry::connect(&reference, Access::Push, credentials, &progress).await?;
+            let mut entries = Vec::new();
+            for (_, id) in &images {
+                let json = self
+                    .push_parts(&registry, id, &reference, &progress)
+                    .await?;
+                if images.len() == 1 {
+                    return registry.put_manifest(&json, MANIFEST_TYPE).await;
+                }
+                let digest = Digest::of(json.as_bytes()).to_string();
+                registry
+                    .put_manifest_as(&digest, &json, MANIFEST_TYPE)
+                    .await?;
+                entries.push(platform_entry(&json, &self.config_json(&id.to_string())?)?);
+            }
+            registry.put_manifest(&index(&entries), INDEX_TYPE).await
+        };
+        let digest = upload
+            .await
+            .map_err(|error| push_error(&reference, error))?;
+        for (name, id) in images {
+            let layers = self.record(&id.to_string())?.1.layers;
+            self.add(&id, layers, &[(name, Some(digest.clone()))])?;
+        }
+        Ok(digest)
+    }
+
+    /// Uploads the layers and the configuration of an image, and returns its manifest.
+    async fn push_parts(
+        &self,
+        registry: &Registry<'_>,
+        id: &Digest,
+        reference: &Reference,
+        progress: Progress<'_>,
+    ) -> Result<String> {
+        let (_, record) = self.record(&id.to_string())?;
         let layers = record.layers.iter().map(|layer| async {
-            let blob = self.push_layer(&registry, layer, &reference).await?;
+            let blob = self.push_layer(registry, layer, reference).await?;
             progress(PullProgress::Ready {
                 layer: blob.digest.clone(),
             });
             Ok::<_, Error>(blob)
         });
         let blobs = stream::iter(layers).buffered(limits::PULL_PARALLEL);
-        let blobs: Vec<Blob> = blobs.try_collect().await.map_err(failed)?;
+        let blobs: Vec<Blob> = blobs.try_collect().await?;
         let config = Blob {
-            size: self.blobs().open_blob(&id)?.1,
+            size: self.blobs().open_blob(id)?.1,
             digest: id.clone(),
         };
-        self.push_blob(&registry, &config).await.map_err(failed)?;
+        self.push_blob(registry, &config).await?;
         let descriptors = blobs.iter().map(|blob| self.descriptor(blob));
-        let json = manifest(&config, &descriptors.collect::<Result<Vec<_>>>()?);
-        let digest = registry.put_manifest(&json, MANIFEST_TYPE).await;
-        let digest = digest.map_err(failed)?;
-        let names = [(reference.clone(), Some(digest.clone()))];
-        self.add(&id, self.record(&image.id)?.1.layers, &names)?;
-        Ok(digest)
+        Ok(manifest(&config, &descriptors.collect::<Result<Vec<_>>>()?))
     }
 
     async fn push_layer(
@@ -193,7 +221,19 @@ impl Write for Compressor<'_> {
     }
 }
 
-fn push_error(reference: &Reference, error: Error) -> Error {
+/// Reads a name to push to.
+pub(crate) fn tagged(name: &str) -> Result<Reference> {
+    let reference: Reference = name.parse()?;
+    match reference.digest() {
+        None => Ok(reference),
+        Some(_) => Err(Error::Reference {
+            reference: name.to_owned(),
+            reason: "an image is pushed by its tag, without a digest",
+        }),
+    }
+}
+
+pub(crate) fn push_error(reference: &Reference, error: Error) -> Error {
     match error {
         Error::Registry { reason, .. } => Error::Push {
             reference: reference.familiar(),

@@ -255,6 +255,7 @@ impl Manager {
             pid: u64::from(std::process::id()),
             started_at_ms: self.started_at_ms,
             build_id: self.config.build_id.clone(),
+            processor: scheduler::PROCESSOR.to_owned(),
         };
         api::control_server(ControlService::new(
             self.events.clone(),

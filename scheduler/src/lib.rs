@@ -30,7 +30,8 @@ mod update;
 mod wait;
 
 pub use decide::{Decision, decide, decide_all, decide_touched};
-pub use images::Images;
+pub use images::{Images, emulator_need};
 pub use outlook::outlook;
 pub use place::{plan_volume_move, rebalance};
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};
+pub use units::ARCHITECTURE as PROCESSOR;

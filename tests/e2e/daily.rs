@@ -90,14 +90,15 @@ fn run_shows_a_network_once_although_it_waits_for_two_conditions() {
 }
 
 #[test]
-fn a_check_refuses_two_platforms_and_does_not_wrap_its_error_in_a_pipe() {
+fn a_check_does_not_wrap_its_error_in_a_pipe() {
     let machine = Machine::new("daily-platforms");
-    let file =
-        "services: {a-service-with-a-long-name: {build: {platforms: [linux/amd64, linux/arm64]}}}";
-    machine.compose(file).file("Dockerfile", "FROM orc/demo\n");
+    machine.compose(
+        "services: {a-service-with-a-very-long-name: {image: orc/demo, platform: windows/amd64}}",
+    );
     let outcome = machine.run("config --check");
-    let line = "error: cannot build service `a-service-with-a-long-name`: an image can have only one platform\n";
+    let line = "error: service `a-service-with-a-very-long-name` is for `windows/amd64`, but this host is `linux/";
     assert!(outcome.exits(1).stderr.contains(line), "{}", outcome.stderr);
-    machine.compose(&file.replace("{build", "{platform: linux/amd64, build"));
+    machine.compose("services: {web: {build: {platforms: [linux/amd64, linux/arm64]}}}");
+    machine.file("Dockerfile", "FROM orc/demo\n");
     machine.run("config --check").ok();
 }

@@ -43,10 +43,13 @@ mod offline;
 mod output;
 mod outside;
 mod placement;
+#[cfg(target_arch = "x86_64")]
+mod platforms;
 mod ports;
 mod pre_start;
 mod programs;
 mod providers;
+mod published;
 mod pulling;
 mod pushing;
 mod readme;

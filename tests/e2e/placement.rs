@@ -153,10 +153,11 @@ fn a_platform_that_the_host_lacks_is_refused() {
         "x86_64" => "linux/amd64",
         _ => "linux/arm64/v8",
     };
+    machine.shell("mount -t tmpfs none /proc/sys/fs/binfmt_misc");
     machine.compose(&service(&format!("platform: {own}")));
     machine.orc(&["up", "-d"]).ok();
     for (foreign, reason) in [
-        ("linux/s390x", "but this host is `linux/"),
+        ("linux/s390x", "qemu-user-static"),
         ("windows", "but this host is `linux/"),
         ("linux/amd64/v9", "no node fits: 1 of platform linux/"),
     ] {

@@ -3,11 +3,9 @@
 use api::node::build_progress::Kind;
 use api::node::{BuildProgress, RunningPull};
 use dockerfile::{Base, Diagnostic, Location, Plan, Source};
-use images::{
-    ARCHITECTURE, CommitOptions, DEMO_REFERENCE, Image, PullPolicy, PullProgress, Reference,
-};
+use images::{CommitOptions, DEMO_REFERENCE, Image, PullPolicy, PullProgress, Reference, Variant};
 
-use super::{Build, Builder, Built, CACHE, Findings, config, key, platform};
+use super::{Build, Builder, Built, CACHE, Findings, config, key, locked, platform};
 use crate::chain;
 use crate::peers::From;
 use crate::pull::on_own_thread;
@@ -19,23 +17,22 @@ impl Build {
     /// Returns what a stage builds on.
     pub(super) async fn base(&self, plan: &Plan<'_>, number: usize) -> Result<Built, Findings> {
         let location = plan.location(number);
-        let mut architecture = plan.target_platform().architecture.clone();
+        let mut processor = locked(&self.target).clone();
         let (name, files) = match plan.base(number).map_err(|problem| vec![problem])? {
             Base::Stage(base) => return self.stage(plan, base).await,
             Base::Scratch => ("scratch".to_owned(), self.empty_image(location)),
             Base::Image { name, platform } => {
                 if let Some(text) = platform {
-                    architecture = platform::runnable(&text, location)
-                        .map_err(|problem| vec![problem])?
-                        .architecture;
+                    let own = platform::parse(&text, location).map_err(|problem| vec![problem])?;
+                    processor = platform::processor(&own);
                 }
-                if let Some(unknown) = self.unknown_image(&name) {
+                if let Some(unknown) = self.unknown_image(&format!("{name}#{processor}")) {
                     return Ok(unknown);
                 }
                 let files = self
                     .image(
                         &name,
-                        &architecture,
+                        &processor,
                         self.request.pull && !self.request.check,
                         location,
                     )
@@ -65,9 +62,13 @@ impl Build {
                 .env
                 .push(("PATH".to_owned(), DEFAULT_PATH.to_owned()));
         }
+        // An image without files says nothing about the programs that steps will add.
+        let image = self.builder.images.get(&files).ok().flatten();
+        let image = image.filter(|image| !image.layers.is_empty());
         Ok(Built {
             base: name,
-            architecture,
+            processor,
+            programs: image.map(|image| image.processor).unwrap_or_default(),
             files,
             config,
             history: raw["history"].as_array().cloned().unwrap_or_default(),
@@ -79,6 +80,7 @@ impl Build {
     fn unknown_image(&self, name: &str) -> Option<Built> {
         let changes_nothing = self.request.check || self.request.dry_run;
         let is_unknown = changes_nothing && matches!(self.builder.images.get(name), Ok(None));
+        let (name, _) = Variant::split(name);
         is_unknown.then(|| Built {
             unknown: Some(format!("image `{name}` is not on this host yet")),
             ..Built::default()
@@ -149,21 +151,20 @@ impl Build {
         pull: bool,
         location: Location,
     ) -> Result<String, Diagnostic> {
-        let platform = platform::target(&self.request.platforms)?;
-        self.image(name, &platform.architecture, pull, location)
-            .await
+        let processor = locked(&self.target).clone();
+        self.image(name, &processor, pull, location).await
     }
 
     /// Returns the id of an image that may run under its name.
     async fn image(
         &self,
         name: &str,
-        architecture: &str,
+        processor: &str,
         pull: bool,
         location: Location,
     ) -> Result<String, Diagnostic> {
-        let id = self.obtain(name, architecture, pull, location).await?;
-        let checked = self.builder.check_signature(name, id.clone(), architecture);
+        let id = self.obtain(name, processor, pull, location).await?;
+        let checked = self.builder.check_signature(name, id.clone(), processor);
         (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
         Ok(id)
     }
@@ -172,58 +173,27 @@ impl Build {
     async fn obtain(
         &self,
         name: &str,
-        architecture: &str,
+        processor: &str,
         pull: bool,
         location: Location,
     ) -> Result<String, Diagnostic> {
         self.check_base(name, location).await?;
-        let images = self.builder.images.clone();
-        let architecture_of = |image: &str| {
-            Some(
-                self.builder.images.raw_config(image).ok()?["architecture"]
-                    .as_str()?
-                    .to_owned(),
-            )
+        let (images, variant) = (self.builder.images.clone(), format!("{name}#{processor}"));
+        let variant = match Variant::split(&variant) {
+            (_, Some(_)) => variant,
+            (_, None) => name.to_owned(),
         };
-        // The name itself belongs to the image that containers of this host use.
-        let is_foreign = architecture != ARCHITECTURE
-            && (pull || architecture_of(name).is_none_or(|own| own != architecture));
-        let foreign = is_foreign.then(|| key(&["platform", name, architecture]));
-        if let Some(id) = foreign
-            .as_ref()
-            .filter(|_| !pull)
-            .and_then(|key| self.find_cached(key))
-        {
-            return Ok(id);
+        if !pull {
+            self.copy_from_managers(&variant, location).await?;
         }
-        if foreign.is_none() && !pull {
-            self.copy_from_managers(name, location).await?;
-        }
-        let (reference, wanted) = (name.to_owned(), architecture.to_owned());
-        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(name));
+        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(&variant));
+        let policy = if pull {
+            PullPolicy::Always
+        } else {
+            PullPolicy::Missing
+        };
         let pulling = on_own_thread(async move || {
-            let Some(key) = foreign else {
-                let policy = if pull {
-                    PullPolicy::Always
-                } else {
-                    PullPolicy::Missing
-                };
-                return images
-                    .ensure(&reference, policy, &credentials, report)
-                    .await;
-            };
-            let name = format!("{CACHE}:{key}");
-            images
-                .pull(
-                    (&reference.parse()?, &wanted),
-                    &name.parse()?,
-                    &credentials,
-                    &report,
-                )
-                .await?;
-            images
-                .get(&name)?
-                .ok_or(images::Error::NotFound { reference })
+            images.ensure(&variant, policy, &credentials, report).await
         });
         let pulled = tokio::select! {
             pulled = pulling => pulled,
@@ -233,9 +203,6 @@ impl Build {
             Diagnostic::error(location, chain(&error))
                 .hint("check the name and the platform; a private image needs `orc login`")
         })?;
-        if let Some(own) = architecture_of(&image.id).filter(|own| !own.is_empty()) {
-            platform::runnable(&own, location)?;
-        }
         let reference = |text: &str| text.parse::<Reference>().ok();
         match self.builder.is_node && reference(name) == reference(DEMO_REFERENCE) {
             true => self.portable_demo(&image, location),
@@ -246,7 +213,10 @@ impl Build {
     /// Copies a missing image from a manager that has it, as a task would. It may be in no registry.
     async fn copy_from_managers(&self, name: &str, location: Location) -> Result<(), Diagnostic> {
         let Builder { images, peers, .. } = &*self.builder;
-        let is_demo = name.parse().is_ok_and(|name| images::is_demo(&name));
+        let is_demo = Variant::split(name)
+            .0
+            .parse()
+            .is_ok_and(|name| images::is_demo(&name));
         if !peers.exist() || is_demo || images.id_of(name).is_some() {
             return Ok(());
         }

@@ -4,7 +4,8 @@
 //! without a configuration, named after the digest of everything that the step depends on: the cache. An interrupted
 //! build therefore keeps its finished steps. The next start of the agent removes the container of the interrupted step.
 //!
-//! Stages are built at the same time, unless one needs the other.
+//! Stages are built at the same time, unless one needs the other. Platforms are built one after the other, so that the second
+//! finds the stages that they share in the cache.
 
 mod base;
 mod cache;
@@ -102,7 +103,11 @@ struct Build {
     context_ignores: BTreeMap<String, IgnoreFile>,
     /// The paths and patterns that steps read from the context.
     read: Mutex<BTreeSet<String>>,
+    /// The processor that is being built for, and its stages.
+    target: Mutex<String>,
     stages: Mutex<BTreeMap<usize, Arc<StageResult>>>,
+    /// The warnings so far. Each platform finds the same ones.
+    warnings: Mutex<Findings>,
     /// The network namespaces of stages that have used the network.
     connections: tokio::sync::Mutex<BTreeMap<usize, Connection>>,
     steps: AtomicU32,
@@ -125,7 +130,10 @@ struct Built {
     files: String,
     /// The image that the first stage builds on, for messages.
     base: String,
-    architecture: String,
+    /// The processor that the stage is for.
+    processor: String,
+    /// The processor that the programs of its base are for; empty if that is unknown.
+    programs: String,
     config: ImageConfig,
     /// `ARG`s that stages on top of this one inherit. `None` for an image.
     args: Option<BTreeMap<String, String>>,
@@ -193,7 +201,9 @@ impl Builder {
             credentials,
             restriction,
             progress,
+            target: Mutex::default(),
             stages: Mutex::default(),
+            warnings: Mutex::default(),
             connections: tokio::sync::Mutex::default(),
             steps: AtomicU32::default(),
             cached: AtomicU32::default(),
@@ -246,11 +256,43 @@ impl Build {
         builder.store_when_idle().await;
     }
 
-    /// Builds the target and gives it its configuration and names.
+    /// Builds the images of all platforms, and gives them their names. Returns the id of the first.
     async fn finish(&self) -> Result<String, Findings> {
-        let request = &self.request;
+        let platforms = platform::targets(&self.request.platforms);
+        let mut images = Vec::new();
+        for platform in platforms.map_err(|problem| vec![problem])? {
+            let suffix = match images.is_empty() {
+                true => String::new(),
+                false => format!("#{}", platform::processor(&platform)),
+            };
+            images.push((self.build_for(platform).await?, suffix));
+        }
+        let (builder, names, id) = (
+            self.builder.clone(),
+            self.request.names.clone(),
+            images[0].0.clone(),
+        );
+        let name_all = move || {
+            images
+                .iter()
+                .filter(|(id, _)| !id.is_empty())
+                .try_for_each(|(id, suffix)| {
+                    let names = Vec::from_iter(names.iter().map(|name| format!("{name}{suffix}")));
+                    builder.images.tag_build(id, &names)
+                })
+        };
+        blocking(name_all)
+            .await
+            .map_err(|error| without_location(&error))?;
+        Ok(id)
+    }
+
+    /// Builds the target for one platform. Returns the id of its image, which is empty after a check or a dry run.
+    async fn build_for(&self, platform: Platform) -> Result<String, Findings> {
+        let (request, processor) = (&self.request, platform::processor(&platform));
         let (file, warnings) = dockerfile::parse(&request.dockerfile)?;
-        let platform = platform::target(&request.platforms).map_err(|problem| vec![problem])?;
+        locked(&self.target).clone_from(&processor);
+        locked(&self.stages).clear();
         let options = Options {
             file: request.file.clone(),
             target: Some(request.target.clone()).filter(|target| !target.is_empty()),
@@ -266,13 +308,17 @@ impl Build {
         let stages = locked(&self.stages).keys().copied().collect();
         plan.check_bases(&stages);
         self.accept(plan.warnings).await?;
-        let built = built?;
+        let mut built = built?;
         if request.check || request.dry_run {
             return Ok(String::new());
         }
+        // As in Docker, a requested platform wins over that of the last `FROM`.
+        if !request.platforms.is_empty() {
+            built.processor = processor;
+        }
         self.configure(built)
             .await
-            .map_err(|error| vec![Diagnostic::error(Location::default(), chain(&error))])
+            .map_err(|error| without_location(&error))
     }
 
     /// Creates the image that the user gets.
@@ -281,29 +327,27 @@ impl Build {
         let config = config::to_json(&built.config);
         let key = key(&[
             &built.files,
-            &built.architecture,
+            &built.processor,
             &json!(config).to_string(),
             &history_text(&built.history),
         ]);
-        let id = match self.find_cached(&key) {
-            Some(id) => id,
-            None => {
-                let new = NewConfig {
-                    name: format!("{CACHE}:{key}"),
-                    created: self.request.created.clone(),
-                    architecture: built.architecture,
-                    config,
-                    history: built.history,
-                };
-                let images = self.builder.images.clone();
-                blocking(move || images.configure(&built.files, &new)).await?
-            }
+        if let Some(id) = self.find_cached(&key) {
+            return Ok(id);
+        }
+        let new = NewConfig {
+            name: format!("{CACHE}:{key}"),
+            created: self.request.created.clone(),
+            processor: built.processor,
+            config,
+            history: built.history,
         };
-        let (builder, names, image) =
-            (self.builder.clone(), self.request.names.clone(), id.clone());
-        blocking(move || builder.images.tag_build(&image, &names)).await?;
-        Ok(id)
+        let images = self.builder.images.clone();
+        blocking(move || images.configure(&built.files, &new)).await
     }
+}
+
+fn without_location(error: &images::Error) -> Findings {
+    vec![Diagnostic::error(Location::default(), chain(error))]
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -1,53 +1,61 @@
-//! Decides for which processors this host can build.
+//! Decides for which processors a build is, and whether this host can run its commands.
 
 use dockerfile::{Diagnostic, Location, Platform};
 use images::ARCHITECTURE;
+use images::limits::PLATFORMS;
 
-/// Processors by their names in QEMU.
-const EMULATED: [&str; 7] = [
-    "x86_64", "i386", "aarch64", "arm", "ppc64le", "riscv64", "s390x",
-];
-
-/// Returns the platform of a build.
-pub(super) fn target(requested: &[String]) -> Result<Platform, Diagnostic> {
-    let platform = match requested {
-        [] => Ok(Platform::parse(ARCHITECTURE)),
-        [text] => runnable(text, Location::default()),
-        _ => Err(
-            Diagnostic::error(Location::default(), "an image can have only one platform").hint(
-                format!("keep `linux/{ARCHITECTURE}`, and remove the others"),
-            ),
-        ),
-    };
-    platform.map_err(|problem| problem.option("platforms"))
+/// Returns the platforms of a build, each once. That of this host is the first, because its image gets the plain names.
+pub(super) fn targets(requested: &[String]) -> Result<Vec<Platform>, Diagnostic> {
+    let mut all: Vec<Platform> = Vec::new();
+    for text in requested {
+        let platform =
+            parse(text, Location::default()).map_err(|error| error.option("platforms"))?;
+        if all.len() == PLATFORMS {
+            let message = format!("an image can have at most {PLATFORMS} platforms");
+            return Err(Diagnostic::error(Location::default(), message).option("platforms"));
+        }
+        if all
+            .iter()
+            .all(|known| processor(known) != processor(&platform))
+        {
+            all.push(platform);
+        }
+    }
+    all.sort_by_key(|platform| processor(platform) != ARCHITECTURE);
+    all.extend(requested.is_empty().then(|| Platform::parse(ARCHITECTURE)));
+    Ok(all)
 }
 
-/// Reads a platform, and checks that this host can run its programs.
-pub(super) fn runnable(text: &str, location: Location) -> Result<Platform, Diagnostic> {
-    let platform = Platform::parse(text);
-    if platform.os == "linux" && available().any(|name| name == platform.architecture) {
+/// Reads a platform of Linux.
+pub(super) fn parse(text: &str, location: Location) -> Result<Platform, Diagnostic> {
+    let platform = Platform::parse(if text == "linux" { ARCHITECTURE } else { text });
+    let own = processor(&platform);
+    if platform.os == "linux"
+        && !own.is_empty()
+        && format!("a#{own}").parse::<images::Variant>().is_ok()
+    {
         return Ok(platform);
     }
-    let names: Vec<String> = available().map(|name| format!("`linux/{name}`")).collect();
+    Err(
+        Diagnostic::error(location, format!("cannot build for `{text}`"))
+            .hint("name a platform of Linux, such as `linux/amd64` or `linux/arm64`"),
+    )
+}
+
+pub(super) fn processor(platform: &Platform) -> String {
+    units::processor(&platform.to_string())
+}
+
+/// Fails unless this host can run the programs of a processor.
+pub(super) fn check_emulator(processor: &str, location: Location) -> Result<(), Diagnostic> {
+    let entry = units::emulator(processor, ARCHITECTURE);
+    let Some(advice) = entry.and_then(|entry| host_ops::emulator::advice(&entry)) else {
+        return Ok(());
+    };
     let message = format!(
-        "cannot build for `{platform}`: this host runs {}",
-        names.join(", ")
+        "cannot run a command for `linux/{processor}`: this host is `linux/{ARCHITECTURE}`"
     );
-    Err(Diagnostic::error(location, message)
-        .hint("install the package `qemu-user-static`, which emulates other processors"))
-}
-
-fn available() -> impl Iterator<Item = &'static str> {
-    let names = EMULATED.map(|qemu| (units::architecture(qemu), qemu));
-    let others = names.into_iter().filter(|(name, qemu)| {
-        *name != ARCHITECTURE && ((ARCHITECTURE, *name) == ("amd64", "386") || is_emulated(qemu))
-    });
-    [ARCHITECTURE]
-        .into_iter()
-        .chain(others.map(|(name, _)| name))
-}
-
-fn is_emulated(processor: &str) -> bool {
-    let entry = std::fs::read_to_string(format!("/proc/sys/fs/binfmt_misc/qemu-{processor}"));
-    entry.is_ok_and(|entry| entry.starts_with("enabled"))
+    Err(Diagnostic::error(location, message).hint(format!(
+        "{advice}; a stage with `FROM --platform=$BUILDPLATFORM` needs no emulator"
+    )))
 }

@@ -8,13 +8,15 @@ use super::{Build, Findings, locked};
 
 impl Build {
     /// Reports warnings. Fails if the Dockerfile asks to treat them as errors.
-    pub(super) async fn accept(&self, findings: Findings) -> Result<(), Findings> {
+    pub(super) async fn accept(&self, mut findings: Findings) -> Result<(), Findings> {
         if findings
             .iter()
             .any(|finding| finding.severity == Severity::Error)
         {
             return Err(findings);
         }
+        findings.retain(|finding| !locked(&self.warnings).contains(finding));
+        locked(&self.warnings).extend(findings.clone());
         self.report(findings).await;
         Ok(())
     }

@@ -37,6 +37,7 @@ impl Build {
         built: &Built,
         name: &str,
     ) -> Result<String, Diagnostic> {
+        super::platform::check_emulator(&built.programs, step.location)?;
         let id = self.builder.new_id();
         let recorded = self.builder.record(&id);
         let _running = recorded.map_err(|error| failed(step, &error))?;
@@ -90,7 +91,7 @@ impl Build {
             created: self.request.created.clone(),
             config,
             history: Vec::new(),
-            architecture: built.architecture.clone(),
+            processor: built.processor.clone(),
         };
         // The build has failed already. Without this image, only `--shell` does not work.
         let kept = tokio::task::block_in_place(|| self.builder.images.configure(files, &new));

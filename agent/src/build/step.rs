@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::copy_step::{Below, IGNORE_IT};
 use super::origin::{OpenOrigin, Part};
-use super::{Build, Built, CACHE, cancelled, failed, key};
+use super::{Build, Built, CACHE, cancelled, failed, key, locked};
 
 /// Where a step is.
 #[derive(Clone, Copy)]
@@ -170,8 +170,13 @@ impl Build {
     ) {
         self.steps.fetch_add(1, Ordering::Relaxed);
         self.cached.fetch_add(u32::from(cached), Ordering::Relaxed);
+        let name = plan.stage_name(position.stage);
         let message = BuildStep {
-            stage: plan.stage_name(position.stage),
+            stage: match (self.request.platforms.len() > 1, name.parse::<u32>()) {
+                (false, _) => name,
+                (true, Ok(_)) => locked(&self.target).clone(),
+                (true, Err(_)) => format!("{} {name}", locked(&self.target)),
+            },
             number: position.number.try_into().unwrap_or(u32::MAX),
             total: position.total.try_into().unwrap_or(u32::MAX),
             text: step.text.clone(),

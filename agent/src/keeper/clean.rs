@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use cluster::{ImageOrders, has_source_tag};
-use images::{Entry, Reference, blocking};
+use images::{Entry, Variant, blocking};
 
 use super::Shared;
 use crate::build::CACHE;
@@ -28,7 +28,8 @@ enum Origin {
 impl Origin {
     fn of(entry: &Entry) -> Self {
         let is_copy = |name: &String| name.starts_with(COPY);
-        let is_built = |name: &String| name.starts_with(CACHE) || has_source_tag(name);
+        let is_built =
+            |name: &String| name.starts_with(CACHE) || has_source_tag(Variant::split(name).0);
         let names = entry.names.iter();
         if !entry.names.is_empty() && names.clone().all(|(name, _)| is_copy(name)) {
             return Self::Copy;
@@ -36,7 +37,13 @@ impl Origin {
         let others = names.filter(|(name, _)| !is_copy(name) && !is_built(name));
         let pinned = others.map(|(name, digest)| {
             let digest = digest.as_ref()?.parse().ok()?;
-            Some(name.parse::<Reference>().ok()?.pinned(digest).to_string())
+            Some(
+                name.parse::<Variant>()
+                    .ok()?
+                    .reference
+                    .pinned(digest)
+                    .to_string(),
+            )
         });
         match pinned.collect::<Option<Vec<_>>>() {
             None => Self::User,
@@ -100,7 +107,10 @@ impl Shared {
         for view in services.flat_map(|service| service.tasks.values()) {
             let (spec, container) = (&view.task.spec, view.task.container());
             let named = spec.image_id.as_ref().or(spec.compose.image.as_ref());
-            let used = named.into_iter().chain(container.map(|own| &own.image));
+            let named = named
+                .into_iter()
+                .flat_map(|text| cluster::pinned::images(text));
+            let used = named.chain(container.map(|own| own.image.as_str()));
             used.filter_map(|image| images.id_of(image))
                 .for_each(|id| _ = entries.remove(&id));
         }

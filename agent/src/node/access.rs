@@ -27,6 +27,7 @@ impl NodeService {
         let [reference] = references else {
             return Err(denied());
         };
+        let (reference, _) = images::Variant::split(reference);
         // Nobody can guess an id, and a worker learns ids only from its own tasks.
         if reference.parse::<Digest>().is_ok() {
             return Ok(());

@@ -23,9 +23,10 @@ impl NodeService {
         let Some(restriction) = request.restriction else {
             // The node that gets a task checks an image that this one lacks.
             if let Ok(Some(image)) = self.images.get(&name) {
+                let (name, _) = images::Variant::split(&name);
                 (self
                     .builder
-                    .check_signature(&name, image.id, images::ARCHITECTURE))
+                    .check_signature(name, image.id, &image.processor))
                 .await?;
             }
             return Ok(Response::new(Done {}));

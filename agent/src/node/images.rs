@@ -11,7 +11,8 @@ use api::node::{
 };
 use futures_util::TryFutureExt;
 use images::{
-    Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference, blocking,
+    Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference, Variant,
+    blocking,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -249,7 +250,7 @@ pub(super) fn save(images: ImageStore, request: ImageSaveRequest) -> Answers<Ima
 /// Gives an image another name.
 pub(super) async fn tag(images: ImageStore, request: ImageTagRequest) -> Result<Done, Status> {
     let tagged = blocking(move || images.tag(&request.reference, &request.name)).await;
-    tagged.map(|_| Done {}).map_err(|error| status(&error))
+    tagged.map(|()| Done {}).map_err(|error| status(&error))
 }
 
 /// Removes names of images, and images without names. Returns what was removed.
@@ -338,7 +339,7 @@ fn message(summary: ImageSummary) -> Image {
 /// Returns the short form of a name, as users write it. The store has full names.
 fn familiar(reference: &str) -> String {
     reference
-        .parse::<Reference>()
+        .parse::<Variant>()
         .map_or_else(|_| reference.to_owned(), |parsed| parsed.familiar())
 }
 

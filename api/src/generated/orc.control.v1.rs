@@ -59,6 +59,9 @@ pub struct VersionReply {
     /// distinguishes builds of the same version
     #[prost(string, tag = "6")]
     pub build_id: ::prost::alloc::string::String,
+    /// `amd64`, `arm64`; empty before orc 0.3
+    #[prost(string, tag = "7")]
+    pub processor: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobChunk {

@@ -111,7 +111,7 @@ impl BuildOptions {
                 .as_deref()
                 .unwrap_or(Path::new("Dockerfile")),
         );
-        let is_elsewhere = client.site.host().is_some();
+        let is_elsewhere = client.site.host().is_some() || client.target.is_some();
         for (directory, _) in held.iter().filter(|_| is_elsewhere) {
             let dockerfile = Some(directory.join(name))
                 .filter(|_| *directory == self.context && name.is_relative());

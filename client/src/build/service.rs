@@ -78,10 +78,10 @@ impl BuildOptions {
             limits: build.ulimits.iter().map(limit).collect(),
             network: network(project, build),
             entitlements: entitlements(build),
-            platforms: spec
-                .platform
-                .clone()
-                .map_or_else(|| build.platforms.clone(), |own| vec![own]),
+            platforms: match build.platforms.is_empty() {
+                true => Vec::from_iter(spec.platform.clone()),
+                false => build.platforms.clone(),
+            },
             contexts: contexts(loaded, project, &build.additional_contexts),
             places: places(loaded, service, build),
             sources: loaded.sources.clone(),

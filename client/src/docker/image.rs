@@ -7,7 +7,7 @@ use cluster::Timestamp;
 use serde_json::{Map, Value, json};
 
 /// Returns the whole OCI configuration of an image.
-fn document(image: &Image) -> Value {
+pub(crate) fn document(image: &Image) -> Value {
     serde_json::from_slice(&image.config_json).unwrap_or_default()
 }
 
@@ -37,25 +37,28 @@ pub fn join(repository: &str, tag: Option<&str>) -> String {
 
 /// Returns the names of an image that have a tag.
 pub fn tags(image: &Image) -> Vec<String> {
+    let tagged = names(image).filter(|name| !name.contains('@'));
+    let mut tags = Vec::from_iter(tagged.map(|name| join(name, None)));
+    tags.dedup();
+    tags
+}
+
+/// Returns the names of an image without the processor after `#`, which Docker does not know.
+fn names(image: &Image) -> impl Iterator<Item = &str> {
     image
         .references
         .iter()
-        .filter(|name| !name.contains('@'))
-        .map(|name| join(name, None))
-        .collect()
+        .filter_map(|name| name.split('#').next())
 }
 
 /// Returns the names of an image that have a digest.
 pub fn digests(image: &Image) -> BTreeSet<String> {
-    let first = image.references.first().into_iter();
-    let pulled = first
+    let pulled = (names(image).take(1))
         .zip(&image.digests)
         .map(|(name, digest)| join(name, Some(digest)));
-    image
-        .references
-        .iter()
+    names(image)
         .filter(|name| name.contains('@'))
-        .cloned()
+        .map(str::to_owned)
         .chain(pulled)
         .collect()
 }

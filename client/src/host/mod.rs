@@ -197,35 +197,25 @@ pub fn architecture() -> &'static str {
     units::ARCHITECTURE
 }
 
-/// Checks the platform of the image. Other CPUs are not emulated.
+/// Checks that this host runs the platform of a service, by itself or with an emulator.
 fn platform(name: &str, service: &Service, findings: &mut Findings) {
-    let Some(platform) = service
-        .platform
-        .as_deref()
-        .filter(|platform| !platform.is_empty())
-    else {
-        return;
+    let (platform, own) = (
+        service.platform.as_deref().unwrap_or_default(),
+        architecture(),
+    );
+    let is_linux = match platform.split_once('/') {
+        Some((system, _)) => system == "linux",
+        None => !matches!(platform, "windows" | "darwin" | "freebsd"),
     };
-    let own = architecture();
-    let mut parts = platform.split('/');
-    let (first, second) = (parts.next().unwrap_or_default(), parts.next());
-    let (system, processor) = match second {
-        Some(processor) => (first, Some(processor)),
-        None if matches!(first, "linux" | "windows" | "darwin" | "freebsd") => (first, None),
-        None => ("linux", Some(first)),
+    let remove = "remove `platform` if the image exists for this host, too";
+    let emulator = units::emulator(&units::processor(platform), own);
+    let hint = match emulator.and_then(|entry| host_ops::emulator::advice(&entry)) {
+        _ if !is_linux => remove.to_owned(),
+        Some(advice) => format!("{advice}, or {remove}"),
+        None => return,
     };
-
-    if system != "linux" || processor.is_some_and(|processor| units::architecture(processor) != own)
-    {
-        let message =
-            format!("service `{name}` is for `{platform}`, but this host is `linux/{own}`");
-        findings.error(
-            name,
-            &["platform"],
-            message,
-            "remove `platform` if the image exists for this host, too",
-        );
-    }
+    let message = format!("service `{name}` is for `{platform}`, but this host is `linux/{own}`");
+    findings.error(name, &["platform"], message, &hint);
 }
 
 #[cfg(test)]

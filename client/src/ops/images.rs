@@ -38,6 +38,13 @@ pub struct ImageOptions {
     pub pull: Option<String>,
 }
 
+/// Which of `build.platforms` to build.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Platforms {
+    Needed,
+    All,
+}
+
 /// The images that a command needs.
 pub struct NeededImages<'a> {
     pub loaded: &'a Loaded,
@@ -51,6 +58,15 @@ impl NeededImages<'_> {
     /// Takes each missing image from the first place that has it: Docker, the registry, the build. The engine itself pulls
     /// the images that cannot be built.
     pub async fn ensure(&self, client: &mut Client, output: &dyn Report) -> Outcome {
+        self.ensure_for(Platforms::Needed, client, output).await
+    }
+
+    pub(super) async fn ensure_for(
+        &self,
+        platforms: Platforms,
+        client: &mut Client,
+        output: &dyn Report,
+    ) -> Outcome {
         let Some(project) = self.loaded.project_for_builds() else {
             return Ok(());
         };
@@ -76,7 +92,8 @@ impl NeededImages<'_> {
                 .image
                 .clone()
                 .unwrap_or_else(|| image_name(&project.name, name));
-            if self.needs_build(client, service, &image, output).await? {
+            let wanted = client.name_for_platform(&image, service).await?;
+            if self.needs_build(client, service, &wanted, output).await? {
                 builds.extend(BuildOptions::of_service(
                     self.loaded,
                     project,
@@ -88,9 +105,13 @@ impl NeededImages<'_> {
             }
         }
         if !builds.is_empty() {
-            builds
-                .iter_mut()
-                .for_each(|build| build.dry_run = self.dry_run);
+            for build in &mut builds {
+                build.dry_run = self.dry_run;
+                let own = project.services[&build.name].platform.as_deref();
+                if platforms == Platforms::Needed || own.is_some() {
+                    build.keep_needed_platforms(own, client).await?;
+                }
+            }
             let built = Vec::from_iter(builds.iter().map(|build| build.name.clone()));
             build_all(client, builds, self.options.quiet_build, output)
                 .await
@@ -118,8 +139,11 @@ impl NeededImages<'_> {
         let pulled = services.filter(|service| {
             service.build.is_none() && self.policy(service) != Some("never") && !self.dry_run
         });
-        let mut private = Vec::new();
-        for image in BTreeSet::from_iter(pulled.filter_map(|service| service.image.clone())) {
+        let (mut images, mut private) = (BTreeSet::new(), Vec::new());
+        for (image, service) in pulled.filter_map(|own| Some((own.image.as_ref()?, own))) {
+            images.insert(client.name_for_platform(image, service).await?);
+        }
+        for image in images {
             if remote.logins(&image).await.is_some()
                 && client.images(Some(image.clone())).await?.is_empty()
             {

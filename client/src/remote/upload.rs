@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::{Remote, cache_file, files, remember, sha256};
+use super::{cache_file, files, remember, sha256};
 use crate::client::{Client, refusal};
 use crate::failure::{Context, Failure, Outcome};
 
@@ -41,7 +41,7 @@ impl Client {
     /// Sends the directories of a build to another host, and replaces their paths.
     pub(crate) async fn send_directories(
         &mut self,
-        remote: &Remote,
+        host: &str,
         request: &mut ImageBuildRequest,
         held: &mut Vec<Held>,
     ) -> Outcome {
@@ -61,11 +61,8 @@ impl Client {
             ),
         ];
         if let Some((_, what, hint)) = unsendable.into_iter().find(|(is_used, ..)| *is_used) {
-            return Err(Failure::new(format!(
-                "a build on {} cannot use {what} of this machine",
-                remote.host
-            ))
-            .hint(hint));
+            let message = format!("a build on {host} cannot use {what} of this machine");
+            return Err(Failure::new(message).hint(hint));
         }
         let further = request
             .contexts
@@ -79,7 +76,7 @@ impl Client {
             {
                 let sent = self
                     .send_directory(
-                        remote,
+                        host,
                         path.clone().into(),
                         ignore.cloned().unwrap_or_default(),
                     )
@@ -91,15 +88,9 @@ impl Client {
         Ok(())
     }
 
-    async fn send_directory(
-        &mut self,
-        remote: &Remote,
-        top: PathBuf,
-        ignore: String,
-    ) -> Outcome<Held> {
+    async fn send_directory(&mut self, host: &str, top: PathBuf, ignore: String) -> Outcome<Held> {
         let place = format!(
-            "{}\0{}\0{}\0{ignore}",
-            remote.host,
+            "{host}\0{}\0{}\0{ignore}",
             self.site.user_name(),
             top.display()
         );

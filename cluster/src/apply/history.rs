@@ -278,6 +278,14 @@ fn record_images(history: &mut History, images: BTreeMap<(String, String), Strin
         return;
     };
     for (name, service) in &mut newest.services {
+        // A container has only one of these images.
+        if service
+            .image
+            .as_deref()
+            .is_some_and(crate::pinned::has_several)
+        {
+            continue;
+        }
         let hash = history
             .specs
             .get(&service.spec)

@@ -77,14 +77,15 @@ pub(crate) async fn create(call: Call) -> Answer {
         || Ok(format!("orc_{}", &random[8..16])),
         |name| container::life::free_name(&call, name),
     )?;
-    crate::registry::check_platform(&call)?;
     let reference = fields.text("Image")?;
     if reference.is_empty() {
         return Err(Error::invalid(
             "config cannot be empty in order to create a container",
         ));
     }
-    let image = call.image(&reference).await?;
+    let image = call
+        .image(&crate::registry::for_platform(&call, &reference)?)
+        .await?;
     // `VolumesFrom` needs the volumes that the images of other containers declare.
     container::list::image_configs(&call).await;
     let Request {

@@ -247,6 +247,7 @@ pub(super) fn version(engine_id: &str) -> api::control::VersionReply {
         pid: u64::from(std::process::id()),
         started_at_ms: client::now_ms(),
         build_id: identity::build_id(),
+        processor: client::architecture().to_owned(),
     }
 }
 
@@ -290,7 +291,7 @@ fn agent_config(
         docker: client::engine::backend::docker_socket(dirs)?,
         docker_config: project::docker_config(),
         podman_logins: project::podman_logins(),
-        docker_certs: Some(PathBuf::from("/etc/docker/certs.d")),
+        docker_certs: Some(crate::logins::DOCKER_CERTS.into()),
         docker_daemon: Some(PathBuf::from("/etc/docker/daemon.json")),
         program: None,
         abilities: host_ops::abilities::Abilities::detect(),

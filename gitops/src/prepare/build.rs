@@ -132,6 +132,10 @@ impl Build {
             inputs: Vec::new(),
         };
         build.find_inputs(origin)?;
+        let platform = &project.services[name].platform;
+        if let Some(own) = platform {
+            build.options.platforms = vec![own.clone()];
+        }
 
         // Paths are left out of the hash, and the contents behind them count instead.
         let mut section = section.clone();
@@ -145,6 +149,13 @@ impl Build {
             .values_mut()
             .filter(|context| !is_external(context))
             .for_each(String::clear);
+        // The hash of a service for the usual platform stays as it is.
+        if platform
+            .iter()
+            .any(|own| !own.ends_with(client::architecture()))
+        {
+            section.platforms.clone_from(&build.options.platforms);
+        }
         let ids: Vec<&String> = build.inputs.iter().map(|(_, id)| id).collect();
         let hash = sha256(&api::convert::to_json(&(
             section,
@@ -236,6 +247,7 @@ impl Build {
             export(files, path, &root).doing(|| self.failed())?;
         }
         let mut options = self.options.clone();
+        options.keep_needed_platforms(None, client).await?;
         if !is_external(&options.context.to_string_lossy()) {
             options.context = root.join(options.context);
             options.dockerfile = options.dockerfile.map(|file| root.join(file));

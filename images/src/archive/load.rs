@@ -1,26 +1,16 @@
 //! Loads images from an untrusted archive.
-//!
-//! The files of the archive are stored under generated names. The names in the archive are only compared with each
-//! other, and never used as paths.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufReader, Read};
-use std::path::PathBuf;
+use std::io::Read;
 
-use tar::EntryType;
-use tempfile::TempDir;
-
+use super::spool::{Spool, bad};
 use super::{
     CONTAINERD_NAME, DOCKER_MANIFEST, DockerImage, OCI_INDEX, OCI_NAME, OciIndex, blob_path,
 };
-use crate::digest::copy_hashed;
 use crate::pull::check_layers;
 use crate::registry::manifest::{self, ImageManifest, Manifest};
 use crate::registry::platform::ARCHITECTURE;
 use crate::store::{Blob, NewImage};
-use crate::unpack::{decoder, tarball};
-use crate::{Digest, Error, ImageStore, Reference, Result, config, limits};
+use crate::{Digest, Error, ImageStore, Reference, Result, Variant, config, limits};
 
 impl ImageStore {
     /// Loads an archive of `docker save` or an OCI layout as tar, uncompressed or compressed with gzip or zstd.
@@ -62,7 +52,7 @@ impl ImageStore {
         &self,
         archive: impl Read + Send,
         id: &str,
-        name: Option<&Reference>,
+        name: Option<&Variant>,
     ) -> Result<()> {
         self.load_first(archive, Some(id), name)
     }
@@ -75,7 +65,7 @@ impl ImageStore {
         &self,
         archive: impl Read,
         id: Option<&str>,
-        name: Option<&Reference>,
+        name: Option<&Variant>,
     ) -> Result<()> {
         let _ingest = self.begin_ingest();
         let spool = Spool::fill(self, archive)?;
@@ -84,7 +74,7 @@ impl ImageStore {
             if id.is_some_and(|id| id != own) {
                 continue;
             }
-            let names = name.map(|name| (name.clone(), name.digest().cloned()));
+            let names = name.map(|name| (name.clone(), name.reference.digest().cloned()));
             let image = NewImage {
                 names: names.into_iter().collect(),
                 ..self.install(&spool, &image)?
@@ -133,104 +123,21 @@ impl ImageStore {
 struct ArchivedImage {
     config: String,
     layers: Vec<String>,
-    names: Vec<Reference>,
+    names: Vec<Variant>,
     /// Digest of the manifest, if the archive is an OCI layout.
     digest: Option<Digest>,
 }
 
-/// The files of an archive, stored in a temporary directory.
-struct Spool {
-    // Deletes the files when it is dropped.
-    _dir: TempDir,
-    files: BTreeMap<String, SpooledFile>,
-    links: BTreeMap<String, String>,
-}
-
-struct SpooledFile {
-    path: PathBuf,
-    digest: Digest,
-    size: u64,
-}
-
 impl Spool {
-    fn fill(store: &ImageStore, archive: impl Read) -> Result<Spool> {
-        let tmp = store.tmp();
-        let dir = tempfile::Builder::new().prefix("load-").tempdir_in(tmp);
-        let dir = dir.map_err(Error::file("cannot create a directory in", tmp))?;
-        let plain = decoder(BufReader::with_capacity(256 << 10, archive))
-            .map_err(Error::io("cannot read the archive"))?;
-        let mut reader = tarball::Reader::new(plain);
-        let (mut files, mut links, mut remaining, mut count) =
-            (BTreeMap::new(), BTreeMap::new(), limits::LAYER_BYTES, 0);
-        while let Some(entry) = reader.next()? {
-            count += 1;
-            if count > limits::ARCHIVE_ENTRIES {
-                let limit = limits::ARCHIVE_ENTRIES as u64;
-                return Err(Error::Limit {
-                    what: "number of files in the archive".into(),
-                    limit,
-                });
-            }
-            let name = normalize("", &entry.path)?;
-            match entry.kind {
-                EntryType::Regular | EntryType::Continuous => {
-                    let path = dir.path().join(count.to_string());
-                    let mut file =
-                        File::create(&path).map_err(Error::file("cannot create", &path))?;
-                    let (digest, size) = copy_hashed(&mut reader.data(), &mut file, remaining)
-                        .map_err(Error::io("cannot read a file of the archive"))?;
-                    remaining -= size;
-                    files.insert(name, SpooledFile { path, digest, size });
-                }
-                // Old versions of Docker save each layer once, and refer to it by symbolic links.
-                EntryType::Symlink => {
-                    let dir = name.rsplit_once('/').map_or("", |(dir, _)| dir).to_owned();
-                    links.insert(name, normalize(&dir, &entry.link)?);
-                }
-                EntryType::Link => {
-                    links.insert(name, normalize("", &entry.link)?);
-                }
-                _ => {}
-            }
-        }
-        Ok(Spool {
-            _dir: dir,
-            files,
-            links,
-        })
-    }
-
-    fn file(&self, name: &str) -> Result<&SpooledFile> {
-        let mut name = normalize("", name.as_bytes())?;
-        for _ in 0..=self.links.len() {
-            if let Some(file) = self.files.get(&name) {
-                return Ok(file);
-            }
-            match self.links.get(&name) {
-                Some(target) => name.clone_from(target),
-                None => break,
-            }
-        }
-        Err(bad(format!(
-            "it does not contain `{}`",
-            name.escape_debug()
-        )))
-    }
-
-    fn read(&self, name: &str, limit: u64) -> Result<Vec<u8>> {
-        let file = self.file(name)?;
-        if file.size > limit {
-            return Err(Error::Limit {
-                what: format!("size of `{}`", name.escape_debug()),
-                limit,
-            });
-        }
-        std::fs::read(&file.path).map_err(Error::file("cannot read", &file.path))
-    }
-
     fn images(&self) -> Result<Vec<ArchivedImage>> {
         let images = if self.file(DOCKER_MANIFEST).is_ok() {
-            self.docker_images()
+            let has_variant =
+                |image: &ArchivedImage| image.names.iter().any(|name| name.processor.is_some());
+            let with_variants = self
+                .oci_images()
+                .ok()
+                .filter(|all| all.iter().any(has_variant));
+            with_variants.map_or_else(|| self.docker_images(), Ok)
         } else if self.file(OCI_INDEX).is_ok() {
             self.oci_images()
         } else {
@@ -261,7 +168,7 @@ impl Spool {
             let names = tags
                 .iter()
                 .filter(|tag| !tag.contains("<none>"))
-                .map(|tag| tag.parse())
+                .map(|tag| tag.parse::<Reference>().map(Variant::from))
                 .collect::<Result<_>>()?;
             Ok(ArchivedImage {
                 config: image.config,
@@ -286,7 +193,7 @@ impl Spool {
         let mut images: Vec<ArchivedImage> = Vec::new();
         for entry in index.manifests {
             let digest: Digest = entry.digest.parse()?;
-            let manifest = self.oci_manifest(&digest)?;
+            let manifests = self.oci_manifests(&digest)?;
             let annotations = entry.annotations.unwrap_or_default();
             let name = annotations
                 .get(CONTAINERD_NAME)
@@ -294,24 +201,50 @@ impl Spool {
             // Ignore a tag without a repository.
             let name = name
                 .filter(|name| name.contains(['/', ':']))
-                .map(|name| name.parse())
+                .map(|name| name.parse::<Reference>())
                 .transpose()?;
-            let config = blob_path(&manifest.config.digest);
-            match images.iter_mut().find(|known| known.config == config) {
-                Some(known) => known.names.extend(name),
-                None => images.push(ArchivedImage {
-                    config,
-                    layers: manifest
-                        .layers
-                        .iter()
-                        .map(|layer| blob_path(&layer.digest))
-                        .collect(),
-                    names: name.into_iter().collect(),
-                    digest: Some(digest),
-                }),
+            // Without its other platforms, an image is still the one that a registry has under the digest.
+            let digest = Some(digest).filter(|_| manifests.len() == 1);
+            for (position, (processor, manifest)) in manifests.into_iter().enumerate() {
+                let processor = Some(processor).filter(|own| position > 0 && own != ARCHITECTURE);
+                let name = name.clone().map(|reference| Variant {
+                    reference,
+                    processor,
+                });
+                let config = blob_path(&manifest.config.digest);
+                let layers = manifest.layers.iter().map(|layer| blob_path(&layer.digest));
+                match images.iter_mut().find(|known| known.config == config) {
+                    Some(known) => known.names.extend(name),
+                    None => images.push(ArchivedImage {
+                        config,
+                        layers: layers.collect(),
+                        names: name.into_iter().collect(),
+                        digest: digest.clone(),
+                    }),
+                }
             }
         }
         Ok(images)
+    }
+
+    /// Returns the manifests of an entry with their processors, that for this host first. An archive may lack the others.
+    fn oci_manifests(&self, digest: &Digest) -> Result<Vec<(String, ImageManifest)>> {
+        let json = self.read_checked(digest, limits::MANIFEST_BYTES)?;
+        let mut listed = Vec::from_iter(manifest::processors(&json));
+        listed.sort_by_key(|(processor, _)| (processor != ARCHITECTURE, processor.clone()));
+        listed.dedup_by(|a, b| a.0 == b.0);
+        let mut found = Vec::new();
+        for (processor, digest) in listed.into_iter().take(limits::PLATFORMS) {
+            match self.oci_manifest(&digest) {
+                Err(Error::Malformed { .. }) if processor != ARCHITECTURE => {}
+                Err(_) if self.file(&blob_path(&digest)).is_err() => {}
+                manifest => found.push((processor, manifest?)),
+            }
+        }
+        if found.is_empty() {
+            found.push((String::new(), self.oci_manifest(digest)?));
+        }
+        Ok(found)
     }
 
     /// Returns the manifest for this machine, after checking the digests of all its blobs.
@@ -331,23 +264,6 @@ impl Spool {
         }
         Err(bad("too many nested indexes"))
     }
-
-    fn read_checked(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
-        self.check(digest)?;
-        self.read(&blob_path(digest), limit)
-    }
-
-    fn check(&self, digest: &Digest) -> Result<()> {
-        let actual = &self.file(&blob_path(digest))?.digest;
-        if actual == digest {
-            return Ok(());
-        }
-        Err(Error::Mismatch {
-            what: "digest of a blob",
-            expected: digest.clone(),
-            actual: actual.clone(),
-        })
-    }
 }
 
 fn check_count(layers: usize) -> Result<()> {
@@ -358,33 +274,4 @@ fn check_count(layers: usize) -> Result<()> {
         });
     }
     Ok(())
-}
-
-/// Resolves a file name in the archive relative to `dir`, and removes `.` and `..`. The result is never used as a
-/// path.
-fn normalize(dir: &str, name: &[u8]) -> Result<String> {
-    let name = std::str::from_utf8(name).map_err(|_| bad("a file name is not valid UTF-8"))?;
-    if name.len() > limits::PATH_BYTES {
-        return Err(bad("a file name is too long"));
-    }
-    let mut parts: Vec<&str> = Vec::new();
-    for part in dir.split('/').chain(name.split('/')) {
-        match part {
-            "" | "." => {}
-            ".." => {
-                parts.pop().ok_or_else(|| {
-                    bad(format!(
-                        "`{}` is outside of the archive",
-                        name.escape_debug()
-                    ))
-                })?;
-            }
-            part => parts.push(part),
-        }
-    }
-    Ok(parts.join("/"))
-}
-
-fn bad(reason: impl ToString) -> Error {
-    Error::malformed("image archive", reason)
 }

@@ -1,13 +1,14 @@
 //! Saves images to a tar archive and loads them: the format of `docker save`, and the OCI layout.
 //!
 //! Written archives have both formats, like those of Docker since version 25. When loading, Docker's format is
-//! preferred.
+//! preferred, unless an image has several platforms: only the OCI layout can express that.
 
 mod layout;
 mod load;
 mod save;
+mod spool;
 
-pub(crate) use save::{MANIFEST_TYPE, manifest};
+pub(crate) use save::{INDEX_TYPE, MANIFEST_TYPE, index, manifest, platform_entry};
 
 use std::collections::BTreeMap;
 

@@ -11,17 +11,18 @@ use super::{
     OCI_NAME, blob_path,
 };
 use crate::push::Compressed;
-use crate::store::{Blob, Record};
-use crate::{Digest, Error, ImageStore, Reference, Result, limits};
+use crate::registry::platform;
+use crate::store::Blob;
+use crate::{Digest, Error, ImageStore, Reference, Result, Variant, config, limits};
 
 pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
+pub(crate) const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 impl ImageStore {
     /// Writes images, selected by name or id, to an archive that both `docker load` and OCI tools can read.
-    /// An image with the built-in layer has another id there. Blocking.
+    /// A name includes its variants. An image with the built-in layer has another id there. Blocking.
     ///
     /// # Errors
     /// [`Error::NotFound`], or an I/O error.
@@ -35,75 +36,117 @@ impl ImageStore {
         // Apptainer creates no directories by itself.
         writer.bytes("blobs/", &[])?;
         writer.bytes("blobs/sha256/", &[])?;
-        let (mut docker, mut oci) = (Vec::new(), Vec::new());
-        for (id, (record, names)) in &images {
-            let mut config = self.blobs().read(id, limits::CONFIG_BYTES)?;
-            let (mut layers, mut paths) = (Vec::new(), Vec::new());
-            for layer in &record.layers {
-                let archive = layer
-                    .blob
-                    .clone()
-                    .map_or_else(|| self.compress(layer), |blob| Ok(Compressed::Stored(blob)));
-                let (descriptor, blob) = match archive? {
-                    Compressed::Stored(blob) => (self.write_layer(&mut writer, &blob)?, blob),
-                    Compressed::BuiltIn {
-                        mut file,
-                        blob,
-                        diff_id,
-                    } => {
-                        if writer.written.insert(blob.digest.clone()) {
-                            file.rewind().map_err(Error::io("cannot read a layer"))?;
-                            writer.entry(&blob_path(&blob.digest), blob.size, &mut file)?;
-                        }
-                        let text = String::from_utf8_lossy(&config);
-                        config = text
-                            .replace(&layer.diff_id.to_string(), &diff_id.to_string())
-                            .into();
-                        (
-                            json!({"mediaType": format!("{LAYER_TYPE}+gzip"), "digest": blob.digest, "size": blob.size}),
-                            blob,
-                        )
-                    }
-                };
-                layers.push(descriptor);
-                paths.push(blob_path(&blob.digest));
-            }
-            let id = &Digest::of(&config);
-            writer.blob_bytes(id, &config)?;
-            let descriptor = Blob {
-                digest: id.clone(),
-                size: config.len() as u64,
-            };
-            let manifest = manifest(&descriptor, &layers);
-            let digest = Digest::of(manifest.as_bytes());
-            writer.blob_bytes(&digest, manifest.as_bytes())?;
-            oci.extend(entries(&digest, manifest.len(), names));
-            docker.push(DockerImage {
-                config: blob_path(id),
-                repo_tags: Some(names.iter().map(Reference::familiar).collect()),
-                layers: paths,
-            });
+        let (mut docker, mut entries) = (Vec::new(), BTreeMap::new());
+        for id in BTreeSet::from_iter(images.iter().flat_map(|(_, ids)| ids)) {
+            let (mut image, entry) = self.write_image(&mut writer, id)?;
+            let names = images.iter().filter(|(_, ids)| ids[0] == *id);
+            let names = names.filter_map(|(name, _)| name.as_ref().map(Reference::familiar));
+            image.repo_tags = Some(names.collect());
+            docker.push(image);
+            entries.insert(id, entry);
         }
-        let index = json!({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": oci});
-        writer.bytes(OCI_INDEX, index.to_string().as_bytes())?;
+        let mut oci = Vec::new();
+        for (name, ids) in &images {
+            let mut entry = entries[&ids[0]].clone();
+            if ids.len() > 1 {
+                let json = index(&Vec::from_iter(ids.iter().map(|id| entries[id].clone())));
+                writer.blob_bytes(&Digest::of(json.as_bytes()), json.as_bytes())?;
+                entry = document_entry(&json, INDEX_TYPE);
+            } else if let Some(fields) = entry.as_object_mut() {
+                // The only image is usable on every host.
+                fields.remove("platform");
+            }
+            if let Some(name) = name {
+                entry["annotations"] =
+                    json!({CONTAINERD_NAME: name.to_string(), OCI_NAME: name.tag()});
+            }
+            oci.push(entry);
+        }
+        writer.bytes(OCI_INDEX, index(&oci).as_bytes())?;
         let docker =
             serde_json::to_vec(&docker).map_err(|e| Error::malformed(DOCKER_MANIFEST, e))?;
         writer.bytes(DOCKER_MANIFEST, &docker)?;
         writer.finish()
     }
 
-    /// Returns each selected image once, with the names that selected it.
-    fn select(&self, references: &[String]) -> Result<BTreeMap<Digest, (Record, Vec<Reference>)>> {
-        let mut images: BTreeMap<Digest, (Record, Vec<Reference>)> = BTreeMap::new();
-        for text in references {
-            let (id, record) = self.record(text)?;
-            let (_, names) = images.entry(id).or_insert_with(|| (record, Vec::new()));
+    /// Writes the parts of an image. Returns its entries for Docker's list, and for an index.
+    fn write_image<W: Write>(
+        &self,
+        writer: &mut Writer<W>,
+        id: &Digest,
+    ) -> Result<(DockerImage, Value)> {
+        let mut config = self.blobs().read(id, limits::CONFIG_BYTES)?;
+        let (_, record) = self.record(&id.to_string())?;
+        let (mut layers, mut paths) = (Vec::new(), Vec::new());
+        for layer in &record.layers {
+            let archive = layer
+                .blob
+                .clone()
+                .map_or_else(|| self.compress(layer), |blob| Ok(Compressed::Stored(blob)));
+            let (descriptor, blob) = match archive? {
+                Compressed::Stored(blob) => (self.write_layer(writer, &blob)?, blob),
+                Compressed::BuiltIn {
+                    mut file,
+                    blob,
+                    diff_id,
+                } => {
+                    if writer.written.insert(blob.digest.clone()) {
+                        file.rewind().map_err(Error::io("cannot read a layer"))?;
+                        writer.entry(&blob_path(&blob.digest), blob.size, &mut file)?;
+                    }
+                    let text = String::from_utf8_lossy(&config);
+                    config = text
+                        .replace(&layer.diff_id.to_string(), &diff_id.to_string())
+                        .into();
+                    (
+                        json!({"mediaType": format!("{LAYER_TYPE}+gzip"), "digest": blob.digest, "size": blob.size}),
+                        blob,
+                    )
+                }
+            };
+            layers.push(descriptor);
+            paths.push(blob_path(&blob.digest));
+        }
+        let id = &Digest::of(&config);
+        writer.blob_bytes(id, &config)?;
+        let descriptor = Blob {
+            digest: id.clone(),
+            size: config.len() as u64,
+        };
+        let manifest = manifest(&descriptor, &layers);
+        let digest = Digest::of(manifest.as_bytes());
+        writer.blob_bytes(&digest, manifest.as_bytes())?;
+        let image = DockerImage {
+            config: blob_path(id),
+            repo_tags: None,
+            layers: paths,
+        };
+        Ok((image, platform_entry(&manifest, &config)?))
+    }
+
+    /// Returns each selected name once, with the ids of its images. Images that only an id selects have no name.
+    fn select(&self, references: &[String]) -> Result<Vec<(Option<Reference>, Vec<Digest>)>> {
+        let mut images: Vec<(Option<Reference>, Vec<Digest>)> = Vec::new();
+        let mut texts = Vec::from_iter(references);
+        // Docker's format gives the name to the first image, which should be that of this host.
+        texts.sort_by_key(|text| Variant::split(text).1.is_some());
+        for text in texts {
+            let mut ids = vec![self.record(text)?.0];
+            ids.extend(self.variants(text).into_iter().map(|(_, id)| id));
             // Ignore ids, although some of them are also valid names.
-            if let Ok(name) = text.parse::<Reference>()
-                && self.named(&name)?.is_some()
-                && !names.contains(&name)
+            let name = match text.parse::<Variant>() {
+                Ok(name) if self.named(&name)?.is_some() => Some(name.reference),
+                _ => None,
+            };
+            match images
+                .iter_mut()
+                .find(|(known, _)| name.is_some() && *known == name)
             {
-                names.push(name);
+                Some((_, known)) => {
+                    ids.retain(|id| !known.contains(id));
+                    known.extend(ids);
+                }
+                None => images.push((name, ids)),
             }
         }
         Ok(images)
@@ -139,15 +182,21 @@ pub(crate) fn manifest(config: &Blob, layers: &[Value]) -> String {
     manifest.to_string()
 }
 
-/// Returns the index entries of an image: one per name, or one without a name.
-fn entries(digest: &Digest, size: usize, names: &[Reference]) -> Vec<Value> {
-    let entry = |annotations: Value| json!({"mediaType": MANIFEST_TYPE, "digest": digest, "size": size, "annotations": annotations});
-    if names.is_empty() {
-        return vec![json!({"mediaType": MANIFEST_TYPE, "digest": digest, "size": size})];
-    }
-    let annotations =
-        |name: &Reference| json!({CONTAINERD_NAME: name.to_string(), OCI_NAME: name.tag()});
-    names.iter().map(|name| entry(annotations(name))).collect()
+/// Returns the index with these entries.
+pub(crate) fn index(entries: &[Value]) -> String {
+    json!({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": entries}).to_string()
+}
+
+fn document_entry(json: &str, media_type: &str) -> Value {
+    json!({"mediaType": media_type, "digest": Digest::of(json.as_bytes()), "size": json.len()})
+}
+
+/// Returns the entry of an index for an image with this manifest and configuration.
+pub(crate) fn platform_entry(manifest: &str, config: &[u8]) -> Result<Value> {
+    let mut entry = document_entry(manifest, MANIFEST_TYPE);
+    entry["platform"] = platform::fields(&config::parse(config)?.processor).into();
+    entry["platform"]["os"] = json!("linux");
+    Ok(entry)
 }
 
 /// Returns the suffix of a layer's media type.

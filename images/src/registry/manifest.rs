@@ -56,6 +56,14 @@ pub(crate) fn parse(json: &[u8], architecture: &str) -> Result<Manifest> {
     }
 }
 
+/// Returns the processors of an index, each with the digest of its manifest. Other documents have none.
+pub(crate) fn processors(json: &[u8]) -> impl Iterator<Item = (String, Digest)> + use<> {
+    let document = serde_json::from_slice::<Document>(json).ok();
+    let entries = document.and_then(|document| document.manifests);
+    (entries.into_iter().flatten())
+        .filter_map(|entry| Some((entry.platform?.processor()?, entry.digest.parse().ok()?)))
+}
+
 fn index(entries: Vec<Entry>, architecture: &str) -> Result<Digest> {
     if entries.len() > limits::INDEX_ENTRIES {
         return Err(Error::Limit {

@@ -3,6 +3,7 @@
 //! All operations are limited in silence, size, and number of attempts without progress. Plain HTTP is only used for
 //! registries on this machine, unless `certs.d` has a directory for them.
 
+pub(super) mod artifact;
 mod certificates;
 mod connect;
 pub(super) mod credentials;

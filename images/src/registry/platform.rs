@@ -1,6 +1,7 @@
-//! Chooses the image in an index that runs on this machine.
+//! Chooses the image in an index for a processor.
 
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
 pub use units::ARCHITECTURE;
 
@@ -23,29 +24,40 @@ impl std::fmt::Display for Platform {
     }
 }
 
-/// Returns the position of the entry for `architecture`, or else of the first entry without a platform.
-/// Attestations have the platform `unknown/unknown`, which never matches.
-pub(super) fn choose(platforms: &[Option<Platform>], architecture: &str) -> Option<usize> {
-    let matches = |platform: &Platform| {
-        platform.os == "linux"
-            && platform.architecture == architecture
-            && is_baseline(platform, architecture)
-    };
-    let exact = platforms
-        .iter()
-        .position(|platform| platform.as_ref().is_some_and(matches));
-    exact.or_else(|| platforms.iter().position(Option::is_none))
+impl Platform {
+    /// Returns its processor, if it is one of Linux. Attestations have the platform `unknown/unknown`.
+    pub(super) fn processor(&self) -> Option<String> {
+        (self.os == "linux").then(|| units::processor(&self.to_string()))
+    }
 }
 
-/// Returns whether every processor of the architecture can run this variant.
-fn is_baseline(platform: &Platform, architecture: &str) -> bool {
-    match (architecture, platform.variant.as_deref()) {
-        (_, None | Some("")) => true,
-        ("arm64", Some(variant)) => variant == "v8",
-        ("amd64", Some(variant)) => variant == "v1",
-        ("arm", Some(variant)) => variant == "v6" || variant == "v7",
-        _ => true,
-    }
+/// Returns the position of the entry for a processor, or else for an older one of its kind, or else of the first entry
+/// without a platform.
+pub(super) fn choose(platforms: &[Option<Platform>], processor: &str) -> Option<usize> {
+    let older = match processor.split_once('/') {
+        None if processor == "arm" => "arm/v6",
+        Some(("arm", _)) | None => processor,
+        Some((kind, _)) => kind,
+    };
+    let position = |wanted: &str| {
+        let mut found = platforms.iter().map(|own| own.as_ref()?.processor());
+        found.position(|own| own.as_deref() == Some(wanted))
+    };
+    let unspecific = || platforms.iter().position(Option::is_none);
+    position(processor).or(position(older)).or_else(unspecific)
+}
+
+/// Returns the fields that name a processor in a configuration or an index.
+pub(crate) fn fields(processor: &str) -> Map<String, Value> {
+    let full = if processor == "arm" {
+        "arm/v7"
+    } else {
+        processor
+    };
+    let pairs = ["architecture", "variant"].into_iter().zip(full.split('/'));
+    pairs
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect()
 }
 
 /// Lists the platforms for the error that none matches.
@@ -92,6 +104,11 @@ mod tests {
             Some(1),
         );
         check(&["linux/amd64/v3", "linux/amd64"], "amd64", Some(1));
+        check(&["linux/amd64", "linux/amd64/v3"], "amd64/v3", Some(1));
+        check(&["linux/amd64/v2", "linux/amd64"], "amd64/v3", Some(1));
+        check(&["linux/arm/v6", "linux/arm/v7"], "arm", Some(1));
+        check(&["linux/arm/v5", "linux/arm/v6"], "arm", Some(1));
+        check(&["linux/arm/v7"], "arm/v6", None);
         check(&["windows/amd64"], "amd64", None);
         check(&["unknown/unknown"], "amd64", None);
         check(&[""], "amd64", Some(0));

@@ -178,8 +178,18 @@ impl Registry<'_> {
 
     /// Stores a manifest under the tag of the reference, and returns its digest.
     pub(crate) async fn put_manifest(&self, json: &str, media_type: &str) -> Result<Digest> {
+        let tag = self.reference.tag().unwrap_or("latest");
+        self.put_manifest_as(tag, json, media_type).await
+    }
+
+    /// Does the same under another tag, or under the manifest's digest.
+    pub(crate) async fn put_manifest_as(
+        &self,
+        name: &str,
+        json: &str,
+        media_type: &str,
+    ) -> Result<Digest> {
         let request = || async {
-            let name = self.reference.tag().unwrap_or("latest");
             let mut request = Request::new(Method::PUT, self.url("manifests", name)?);
             request.header(header::CONTENT_TYPE, media_type);
             request.body = Some(json.to_owned().into());

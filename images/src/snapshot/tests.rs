@@ -25,6 +25,7 @@ fn image(dir: &Path, layers: &[&dyn Fn(&Path)]) -> Image {
         digest: None,
         config: ImageConfig::default(),
         layers: layers.iter().enumerate().map(create_layer).collect(),
+        processor: String::new(),
         size: 0,
         created: None,
     }

@@ -6,7 +6,7 @@ use std::fs;
 use super::locks::locked;
 use super::{ImageStore, find};
 use crate::snapshot;
-use crate::{Digest, Error, Reference, Result};
+use crate::{Digest, Error, Result, Variant};
 
 /// The result of [`ImageStore::remove`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,16 +45,20 @@ impl Drop for IngestGuard {
 }
 
 impl ImageStore {
-    /// Removes a name. Removes the image and its layers as well if this was its last name, or if it was selected by
+    /// Removes a name, also from its variants. Removes the image and its layers as well if this was its last name, or if it was selected by
     /// id.
     ///
     /// # Errors
     /// [`Error::NotFound`]. [`Error::InUse`] if a container uses the image and `force` is not set. With `force`,
     /// the layers are removed by the first sweep after the container was removed.
     pub fn remove(&self, reference_or_id: &str, force: bool) -> Result<Removed> {
+        let (text, mut of_variants) = (self.stored_as(reference_or_id), Vec::new());
+        for (variant, _) in self.variants(text) {
+            of_variants.extend(self.remove(&variant.to_string(), force)?.untagged);
+        }
         let used = snapshot::layers_in_use(&self.inner.data_dir)?;
         let removed = self.change_index(|index| {
-            let (id, name) = find(index, reference_or_id)?.ok_or_else(|| Error::NotFound {
+            let (id, name) = find(index, text)?.ok_or_else(|| Error::NotFound {
                 reference: reference_or_id.to_owned(),
             })?;
             let names = index.names_of(&id);
@@ -85,7 +89,7 @@ impl ImageStore {
                 index.images.remove(&id);
             }
             Ok(Removed {
-                untagged,
+                untagged: [untagged, of_variants].concat(),
                 deleted: is_last.then(|| id.to_string()),
             })
         })?;
@@ -156,6 +160,6 @@ impl ImageStore {
 }
 
 fn familiar_name(text: &str) -> String {
-    text.parse::<Reference>()
+    text.parse::<Variant>()
         .map_or_else(|_| text.to_owned(), |reference| reference.familiar())
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::now_ms;
-use crate::{Digest, Error, Reference, Result, limits};
+use crate::{Digest, Error, Result, Variant, limits};
 
 const VERSION: u32 = 1;
 
@@ -21,7 +21,7 @@ pub(crate) struct Index {
     version: u32,
     /// By id, which is the digest of the configuration. Each change copies the index, so its large parts are shared.
     pub(crate) images: BTreeMap<Digest, Arc<Record>>,
-    /// By normalized reference.
+    /// By the normalized text of a [`Variant`].
     pub(crate) names: BTreeMap<String, Name>,
     /// Images that lost a name to another image, with the time when they got it.
     #[serde(default)]
@@ -69,7 +69,7 @@ pub(crate) struct Name {
 pub(crate) struct NewImage {
     pub(crate) id: Digest,
     pub(crate) layers: Vec<Layer>,
-    pub(crate) names: Vec<(Reference, Option<Digest>)>,
+    pub(crate) names: Vec<(Variant, Option<Digest>)>,
 }
 
 impl Default for Index {
@@ -113,28 +113,46 @@ impl Index {
         replace(path, &text)
     }
 
+    /// Sets a name. Its variants lose their names, unless a registry has them in the same index.
     pub(super) fn set_name(&mut self, text: String, name: Name) {
+        let is_stale = |own: &Name| own.digest.is_none() || own.digest != name.digest;
+        let stale = self.variants(&text).filter(|(_, own)| is_stale(own));
+        for variant in Vec::from_iter(stale.map(|(variant, _)| variant.clone())) {
+            let old = self.names.remove(&variant);
+            self.replaced.extend(old.map(|old| (old.id, old.at_ms)));
+        }
         let id = name.id.clone();
         if let Some(old) = self.names.insert(text, name).filter(|old| old.id != id) {
             self.replaced.insert(old.id, old.at_ms);
         }
     }
 
-    pub(super) fn add(&mut self, image: NewImage) {
-        for (reference, digest) in image.names {
-            let name = Name {
-                id: image.id.clone(),
-                digest,
-                at_ms: now_ms(),
-            };
-            self.set_name(reference.to_string(), name);
+    /// Returns the names that consist of a plain one and a processor.
+    pub(super) fn variants(&self, plain: &str) -> impl Iterator<Item = (&String, &Name)> + use<'_> {
+        // `$` is the character after `#`.
+        self.names.range(format!("{plain}#")..format!("{plain}$"))
+    }
+
+    pub(super) fn add(&mut self, images: Vec<NewImage>) {
+        let mut names = Vec::new();
+        for NewImage {
+            id,
+            layers,
+            names: own,
+        } in images
+        {
+            names.extend(
+                own.into_iter()
+                    .map(|(variant, digest)| (variant, id.clone(), digest)),
+            );
+            self.images.insert(id, Arc::new(Record { layers }));
         }
-        self.images.insert(
-            image.id,
-            Arc::new(Record {
-                layers: image.layers,
-            }),
-        );
+        // A plain name that came later would remove its variants.
+        names.sort_by_key(|(variant, ..)| variant.processor.is_some());
+        for (variant, id, digest) in names {
+            let at_ms = now_ms();
+            self.set_name(variant.to_string(), Name { id, digest, at_ms });
+        }
     }
 
     /// Returns the ids that start with these hexadecimal digits.

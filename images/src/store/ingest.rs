@@ -9,7 +9,7 @@ use super::layers::Layers;
 use super::locks::{KeyedLocks, locked};
 use super::{Found, ImageStore, find, find_named};
 use crate::clock::now_ms;
-use crate::{Digest, Error, Image, Reference, Result};
+use crate::{Digest, Error, Image, Result, Variant};
 
 impl ImageStore {
     pub(crate) fn blobs(&self) -> &Blobs {
@@ -33,9 +33,10 @@ impl ImageStore {
     }
 
     /// Returns the image with this name. Does not look for ids.
-    pub(crate) fn named(&self, reference: &Reference) -> Result<Option<Image>> {
+    pub(crate) fn named(&self, name: &Variant) -> Result<Option<Image>> {
+        let name = self.stored_as(&name.to_string()).parse()?;
         let index = locked(&self.inner.index);
-        let found = find_named(&index, reference)
+        let found = find_named(&index, &name)
             .and_then(|(id, name)| Found::in_index(&index, id, Some(name)));
         drop(index);
         found.map_or(Ok(None), |found| self.image(found))
@@ -43,17 +44,18 @@ impl ImageStore {
 
     /// Returns the time since the name was last resolved to its image in milliseconds, or `None` if this is
     /// unknown.
-    pub(crate) fn age_ms(&self, reference: &Reference) -> Option<u64> {
+    pub(crate) fn age_ms(&self, name: &Variant) -> Option<u64> {
         let index = locked(&self.inner.index);
-        let (_, text) = find_named(&index, reference)?;
+        let (_, text) = find_named(&index, name)?;
         let at = index.names.get(&text)?.at_ms;
         now_ms().checked_sub(at).filter(|_| at > 0)
     }
 
     /// Returns the id and the parts of an image.
     pub(crate) fn record(&self, reference_or_id: &str) -> Result<(Digest, Record)> {
+        let text = self.stored_as(reference_or_id);
         let index = locked(&self.inner.index);
-        let found = find(&index, reference_or_id)?
+        let found = find(&index, text)?
             .and_then(|(id, _)| Some((id.clone(), index.images.get(&id)?.as_ref().clone())));
         found.ok_or_else(|| Error::NotFound {
             reference: reference_or_id.to_owned(),
@@ -128,7 +130,7 @@ impl ImageStore {
         &self,
         id: &Digest,
         layers: Vec<Layer>,
-        names: &[(Reference, Option<Digest>)],
+        names: &[(Variant, Option<Digest>)],
     ) -> Result<()> {
         self.commit_all(vec![NewImage {
             id: id.clone(),
@@ -157,7 +159,7 @@ impl ImageStore {
     pub(crate) fn commit_all(&self, images: Vec<NewImage>) -> Result<()> {
         self.inner.layers.sync()?;
         self.change_index(|index| {
-            images.into_iter().for_each(|image| index.add(image));
+            index.add(images);
             Ok(())
         })
     }
@@ -167,7 +169,7 @@ impl ImageStore {
         &self,
         id: &Digest,
         layers: Vec<Layer>,
-        names: &[(Reference, Option<Digest>)],
+        names: &[(Variant, Option<Digest>)],
     ) -> Result<()> {
         let image = NewImage {
             id: id.clone(),
@@ -175,7 +177,7 @@ impl ImageStore {
             names: names.to_vec(),
         };
         self.change_index(|index| {
-            index.add(image);
+            index.add(vec![image]);
             Ok(())
         })
     }

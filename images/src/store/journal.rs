@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use super::ImageStore;
 use super::index::{Index, Layer, Name, Record};
 use super::locks::locked;
-use super::{ImageStore, now_ms};
+use crate::clock::now_ms;
 use crate::{Digest, Error, Reference, Result, limits};
 
 /// The kernel creates a new id each time the machine starts.

@@ -40,7 +40,8 @@ impl ImageStore {
     /// Returns the id for a name or an id, without reading a file.
     #[must_use]
     pub fn id_of(&self, reference: &str) -> Option<String> {
-        let (id, _) = find(&locked(&self.inner.index), reference).ok()??;
+        let text = self.stored_as(reference);
+        let (id, _) = find(&locked(&self.inner.index), text).ok()??;
         Some(id.to_string())
     }
 

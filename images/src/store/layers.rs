@@ -152,7 +152,15 @@ impl Layers {
     /// Syncs all unpacked layers. Must be called before they are added to the index.
     pub(crate) fn sync(&self) -> Result<()> {
         let dir = fs::File::open(&self.dir).map_err(Error::file("cannot open", &self.dir))?;
-        rustix::fs::syncfs(&dir).map_err(Error::file("cannot sync", &self.dir))
+        let began = std::time::Instant::now();
+        let result = rustix::fs::syncfs(&dir);
+        if began.elapsed() > crate::limits::SLOW_SYNC {
+            tracing::warn!(
+                "waited {} s for the disk to store images; that includes what other programs have written to it",
+                began.elapsed().as_secs()
+            );
+        }
+        result.map_err(Error::file("cannot sync", &self.dir))
     }
 }
 

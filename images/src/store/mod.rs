@@ -19,6 +19,7 @@ mod journal;
 mod keep;
 mod layers;
 mod locks;
+mod names;
 mod prune;
 #[cfg(test)]
 mod tests;
@@ -32,8 +33,6 @@ use std::sync::{Arc, Mutex};
 use super::config::{self, Parsed};
 use super::{DEMO_REFERENCE, Digest, Error, Image, ImageSummary, Reference, Result, limits};
 
-use crate::clock::now_ms;
-
 use blobs::Blobs;
 pub(super) use blobs::PartialBlob;
 use gc::Activity;
@@ -46,6 +45,7 @@ use layers::Layers;
 pub(super) use layers::chain_ids;
 pub(super) use locks::KeyedLocks;
 pub(super) use locks::locked;
+use names::{find, find_named, parse_new_name};
 pub use prune::{CacheLimit, Trimmed};
 
 /// The images of an engine, in `<data_dir>/images`. Cheap to clone. Only one process can open it.
@@ -131,9 +131,10 @@ impl ImageStore {
     /// # Errors
     /// [`Error::Ambiguous`], or an I/O error. Text that is neither a name nor an id is not an error.
     pub fn get(&self, reference_or_id: &str) -> Result<Option<Image>> {
+        let text = self.stored_as(reference_or_id);
         let index = locked(&self.inner.index);
-        let found = find(&index, reference_or_id)?
-            .and_then(|(id, reference)| Found::in_index(&index, id, reference));
+        let found =
+            find(&index, text)?.and_then(|(id, reference)| Found::in_index(&index, id, reference));
         drop(index);
         found.map_or(Ok(None), |found| self.image(found))
     }
@@ -196,29 +197,6 @@ impl ImageStore {
         Ok(list)
     }
 
-    /// Gives an image another name. If another image has this name, it loses it.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`]. [`Error::Reference`] if the name is invalid, or contains a digest.
-    pub fn tag(&self, reference_or_id: &str, name: &str) -> Result<Reference> {
-        let reference = parse_new_name(name)?;
-        self.change_index(|index| {
-            let (id, _) = find(index, reference_or_id)?.ok_or_else(|| Error::NotFound {
-                reference: reference_or_id.to_owned(),
-            })?;
-            index.set_name(
-                reference.to_string(),
-                Name {
-                    id,
-                    digest: None,
-                    at_ms: now_ms(),
-                },
-            );
-            Ok(())
-        })?;
-        Ok(reference)
-    }
-
     pub(crate) fn data_dir(&self) -> &Path {
         &self.inner.data_dir
     }
@@ -240,6 +218,7 @@ impl ImageStore {
             digest: found.digest.as_ref().map(Digest::to_string),
             reference: found.reference,
             config: parsed.config,
+            processor: parsed.processor,
             layers,
             size: found.record.layers.iter().map(|layer| layer.bytes).sum(),
             created: parsed.created,
@@ -297,61 +276,6 @@ impl Found {
             record,
         })
     }
-}
-
-/// Finds an image by name, or else by id: `cafe` is a valid name.
-fn find(index: &Index, text: &str) -> Result<Option<(Digest, Option<String>)>> {
-    let named = text
-        .parse()
-        .ok()
-        .and_then(|reference| find_named(index, &reference));
-    if let Some((id, name)) = named {
-        return Ok(Some((id, Some(name))));
-    }
-    let hex = text.strip_prefix("sha256:").unwrap_or(text);
-    if hex.len() < 4 || hex.len() > 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Ok(None);
-    }
-    if let Ok(id) = text.parse::<Digest>() {
-        return Ok(index.images.contains_key(&id).then_some((id, None)));
-    }
-    let mut ids = index.ids_with_prefix(hex);
-    match (ids.next(), ids.next()) {
-        (Some(id), None) => Ok(Some((id.clone(), None))),
-        (Some(_), Some(_)) => Err(Error::Ambiguous {
-            reference: text.to_owned(),
-        }),
-        (None, _) => Ok(None),
-    }
-}
-
-/// Finds an image by name. `name:tag@digest` and `name@digest` match an image that was pulled with this digest from
-/// the same repository, under any tag.
-fn find_named(index: &Index, reference: &Reference) -> Option<(Digest, String)> {
-    let exact = reference.to_string();
-    if let Some(name) = index.names.get(&exact) {
-        return Some((name.id.clone(), exact));
-    }
-    let digest = reference.digest()?;
-    let is_same_repository = |text: &str| {
-        text.parse::<Reference>()
-            .is_ok_and(|known| known.is_same_repository(reference))
-    };
-    let mut names = index.names.iter();
-    let (text, name) = names
-        .find(|(text, name)| name.digest.as_ref() == Some(digest) && is_same_repository(text))?;
-    Some((name.id.clone(), text.clone()))
-}
-
-fn parse_new_name(name: &str) -> Result<Reference> {
-    let reference: Reference = name.parse()?;
-    if reference.digest().is_some() {
-        return Err(Error::Reference {
-            reference: name.to_owned(),
-            reason: "a new name cannot contain a digest",
-        });
-    }
-    Ok(reference)
 }
 
 /// Returns whether the reference names the built-in image.

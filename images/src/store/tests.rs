@@ -123,10 +123,7 @@ fn images_are_removed_with_their_last_name() {
     let test = TestDir::new();
     let store = test.store();
     let image = demo(&store);
-    assert_eq!(
-        store.tag("orc/demo", "other").unwrap().to_string(),
-        "docker.io/library/other:latest"
-    );
+    store.tag("orc/demo", "other").unwrap();
     assert_eq!(store.get("other").unwrap().unwrap().id, image.id);
     assert_eq!(store.get(&image.id).unwrap().unwrap().id, image.id);
     assert_eq!(

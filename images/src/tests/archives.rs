@@ -106,7 +106,9 @@ fn a_single_image_gets_only_the_requested_name() {
     let test = TestStore::new();
     let pinned = format!("host.io/mine:1@{}", Digest::of(b"manifest"));
     let name: Reference = pinned.parse().unwrap();
-    test.store.load_one(&archive[..], &id, Some(&name)).unwrap();
+    test.store
+        .load_one(&archive[..], &id, Some(&name.into()))
+        .unwrap();
     assert_eq!(test.store.get(&pinned).unwrap().unwrap().id, id);
     assert!(test.store.get("app:1").unwrap().is_none());
     let other = Digest::of(b"other").to_string();

@@ -119,7 +119,7 @@ pub(crate) struct ImageArgs {
     /// Limit the memory of each step, such as `2GB`
     #[arg(short, long, value_name = "SIZE", value_parser = units::parse_size)]
     memory: Option<u64>,
-    /// Platform of the image [default: that of this host]
+    /// Platforms of the image, such as `linux/amd64,linux/arm64` [default: that of this host]
     #[arg(long, value_delimiter = ',')]
     platform: Vec<String>,
     /// Network of the steps: `host`, `none`, or the name of a network

@@ -1,6 +1,6 @@
 //! `orc config --check`: lists what a file needs and what `up` would reject. Docker compose has no such flag.
 
-use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
+use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
 use serde_json::json;
 
 use super::config::Format;
@@ -51,8 +51,7 @@ pub(crate) fn run(
         output.diagnostics(&loaded.diagnostics, &loaded);
         return Err(Failure::Exit(1));
     }
-    let mut findings = site.findings(&loaded);
-    findings.extend(several_platforms(&loaded));
+    let findings = site.findings(&loaded);
     let errors = Vec::from_iter(findings.iter().filter(|found| found.is_error()));
     // A back end can accept more than the table of the loader.
     let applies = |needed: &&Requirement| {
@@ -78,18 +77,6 @@ pub(crate) fn run(
         output.diagnostics(&others, &loaded);
     }
     verdict
-}
-
-/// Returns the errors that builds for several platforms would have. `up` reports them only if it must build.
-fn several_platforms(loaded: &Loaded) -> impl Iterator<Item = Diagnostic> {
-    let services = loaded.project.iter().flat_map(|project| &project.services);
-    services.filter_map(|(name, service)| {
-        let is_several = service.build.as_ref()?.platforms.len() > 1 && service.platform.is_none();
-        let place = loaded.place_of(&["services", name, "build", "platforms"]);
-        let message = format!("cannot build service `{name}`: an image can have only one platform");
-        let hint = "keep one entry, or choose one with the service's `platform`";
-        is_several.then(|| Diagnostic::error(Code::Unsupported, place, message).hint(hint))
-    })
 }
 
 /// Creates the request of `up`, which reads secrets and configs, and checks it.

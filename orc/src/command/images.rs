@@ -60,6 +60,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                 container: &task.container_name,
                 id: &container.image,
                 name,
+                platform: task.task.spec.compose.platform.as_deref(),
                 image,
             });
         }
@@ -103,6 +104,7 @@ struct Use<'a> {
     id: &'a str,
     /// The name in the Compose file.
     name: &'a str,
+    platform: Option<&'a str>,
     /// `None` if the image was removed.
     image: Option<&'a Image>,
 }
@@ -124,7 +126,7 @@ impl Use<'_> {
             "ContainerName": self.container,
             "Repository": repository,
             "Tag": tag,
-            "Platform": format!("linux/{}", client::architecture()),
+            "Platform": self.platform.map_or(format!("linux/{}", client::architecture()), str::to_owned),
             "Size": self.size(),
             "Created": created.map(|at| ps::time(Timestamp(at))),
         })

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let loaded = project::load_briefly(&project::request(global, &args.services)?, output)?;
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
-    let mut images = BTreeMap::new();
+    let (mut client, mut images) = (global.connect().await?, BTreeMap::new());
     for (name, service) in &project::project(&loaded)?.services {
         let named = args.services.is_empty() || args.include_deps || args.services.contains(name);
         let buildable = args.ignore_buildable && service.build.is_some();
@@ -53,11 +53,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .unwrap_or("always");
         let wanted = policy != "never";
         if wanted {
-            let always = images.entry(image.clone()).or_insert(false);
+            let always = images
+                .entry(client.name_for_platform(image, service).await?)
+                .or_insert(false);
             *always |= !matches!(policy, "missing" | "if_not_present");
         }
     }
-    let mut client = global.connect().await?;
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
     let mut failed = Vec::new();

@@ -330,7 +330,7 @@ fn exec_failure(program: &str, error: io::Error, caps: Caps) -> Failure {
         Some(libc::ENOEXEC) => Failure::command(
             126,
             format!(
-                "`{program}` is neither a program for the host's architecture nor a script that begins with `#!`"
+                "`{program}` is neither a program for the host's architecture nor a script that begins with `#!`; the package `qemu-user-static` runs programs of other processors"
             ),
         ),
         Some(libc::EPERM) => {

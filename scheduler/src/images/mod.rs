@@ -11,8 +11,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    Availability, ImageOrders, Need, Node, NodeId, NodeState, Presence, Role, ServiceSpec,
-    StackName, State, Timestamp, stable_hash,
+    Availability, HostNeed, ImageOrders, Need, Node, NodeId, NodeState, Presence, Role,
+    ServiceSpec, StackName, State, Timestamp, stable_hash,
 };
 
 use self::needed::{Use, Wanted};
@@ -208,7 +208,10 @@ fn raise(needs: &mut BTreeMap<String, Need>, image: &str, need: Need) {
 
 /// Returns the id of a service's exact image, if the nodes have several kinds of processors.
 fn id_among_processors<'a>(state: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
-    let id = spec.image_id.as_deref().filter(|id| !id.contains('@'))?;
+    let id = spec
+        .image_id
+        .as_deref()
+        .filter(|id| id.starts_with("sha256:"))?;
     let mut processors = state
         .nodes
         .values()
@@ -229,6 +232,22 @@ pub(crate) fn processor_of<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&
         })?;
     let mut nodes = state.nodes.values();
     (nodes.any(|node| node.description.architecture == *found)).then_some(found.as_str())
+}
+
+/// Returns what a node with this processor needs to run the `platform` of a service.
+#[must_use]
+pub fn emulator_need(spec: &ServiceSpec, host: &str) -> Option<HostNeed> {
+    let processor = units::processor(spec.compose.platform.as_deref()?);
+    units::emulator(&processor, units::architecture(host)).map(HostNeed::Path)
+}
+
+/// Returns the emulator that a service needs. While the cluster has a node of its own kind, the service waits for that.
+pub(crate) fn needed_emulator(state: &State, spec: &ServiceSpec) -> Option<HostNeed> {
+    let needs = state
+        .nodes
+        .values()
+        .map(|node| emulator_need(spec, &node.description.architecture));
+    needs.reduce(|first, next| first.and(next))?
 }
 
 /// Returns whether a manager has yet to report the processor of a service's image.

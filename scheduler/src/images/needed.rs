@@ -113,12 +113,17 @@ pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
             };
             for (service, spec, image) in history.services(revision) {
                 let image = image.filter(|image| seen.insert((service, *image, reason as u8)));
-                all.extend(image.map(|image| Wanted {
-                    key: ServiceKey::new(stack, service),
-                    spec,
-                    image,
-                    reason,
-                }));
+                all.extend(
+                    image
+                        .into_iter()
+                        .flat_map(cluster::pinned::images)
+                        .map(|image| Wanted {
+                            key: ServiceKey::new(stack, service),
+                            spec,
+                            image,
+                            reason,
+                        }),
+                );
             }
         }
     }
@@ -140,5 +145,7 @@ fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let own = spec.image_id.as_ref().or(compose.image.as_ref());
     let others = spec.images().skip(compose.image.iter().len());
     let others = others.filter(|image| *image != DEMO);
-    own.map(String::as_str).into_iter().chain(others)
+    own.into_iter()
+        .flat_map(|own| cluster::pinned::images(own))
+        .chain(others)
 }

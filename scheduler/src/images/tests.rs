@@ -148,6 +148,53 @@ fn a_built_image_runs_only_on_its_kind_of_processor() {
 }
 
 #[test]
+fn an_image_for_several_processors_runs_on_each_of_them() {
+    let mut bench = cluster(3);
+    bench.node(2, |node| node.architecture = "s390x".to_owned());
+    bench.node(3, |node| node.architecture = "arm64".to_owned());
+    change_store(&mut bench, 1, |store| {
+        store.images.extend([1, 2].map(|own| (id(own), present())))
+    });
+    let mut put: ApplyStack = one(json!({"image": "x", "deploy": {"replicas": 3}}));
+    let ids = cluster::pinned::join(&[("amd64", id(1)), ("arm64", id(2))].into());
+    std::sync::Arc::make_mut(put.spec.services.get_mut("web").unwrap()).image_id = Some(ids);
+    bench.up(put).unwrap();
+    settle(&mut bench);
+    assert_eq!(places(&bench), ["web-1 on a", "web-2 on c", "web-3 on a"]);
+    for image in [id(1), id(2)] {
+        let holders = (1..=3).filter(|node| bench.state.has_image(NodeId(*node), &image));
+        assert_eq!(holders.count(), 2);
+    }
+}
+
+#[test]
+fn an_emulator_serves_only_a_platform_that_no_node_has() {
+    let service = json!({"image": "x", "platform": "linux/arm64", "deploy": {"replicas": 2}});
+    let need = cluster::HostNeed::Path("/proc/sys/fs/binfmt_misc/qemu-aarch64".to_owned());
+    for (third, emulating, expect) in [
+        ("amd64", 2, "web-1 on b, web-2 on b"),
+        ("arm64", 2, "web-1 on c, web-2 on c"),
+        (
+            "amd64",
+            0,
+            "emulator `qemu-aarch64` of the package `qemu-user-static`",
+        ),
+    ] {
+        let mut bench = cluster(3);
+        bench.node(3, |node| node.architecture = third.to_owned());
+        for number in 1..=3 {
+            bench.node(number, |node| {
+                node.provides = vec![(need.clone(), number == emulating)]
+            });
+        }
+        bench.up(one(service.clone())).unwrap();
+        settle(&mut bench);
+        let found = places(&bench).join(", ") + &bench.waits();
+        assert!(found.contains(expect), "{found}");
+    }
+}
+
+#[test]
 fn a_full_node_keeps_its_tasks_and_gets_no_new_ones() {
     let mut bench = cluster(2);
     release(&mut bench, 1, &json!({"replicas": 2}));

@@ -78,7 +78,8 @@ pub(crate) struct Requirements {
 
 /// The properties that a node must have, whatever runs there.
 pub(crate) struct Selector {
-    platform: Option<Platform>,
+    /// The node must run one of them, if there are any.
+    platforms: Vec<Platform>,
     constraints: Vec<Constraint>,
     addresses: Vec<IpAddr>,
 }
@@ -143,9 +144,7 @@ impl Selector {
             });
         let addresses = ports.filter_map(|port| port.host_ip.as_deref()?.parse::<IpAddr>().ok());
         Self {
-            platform: (spec.compose.platform.as_deref())
-                .or_else(|| crate::images::processor_of(round.state, spec))
-                .map(platform),
+            platforms: platforms(round.state, spec),
             // Specs with invalid constraints are refused.
             constraints: spec.constraints().unwrap_or_default(),
             addresses: addresses
@@ -163,9 +162,7 @@ impl Selector {
 
     /// Checks whether a node has these properties.
     pub(crate) fn check(&self, node: &Node) -> Result<(), Reason> {
-        if let Some(platform) = &self.platform
-            && !runs(node, platform)
-        {
+        if !self.platforms.is_empty() && !self.platforms.iter().any(|own| runs(node, own)) {
             let machine = architecture(&node.description.architecture);
             let found = format!("{}/{machine}", node.description.os);
             return Err(Reason::Platform(found));
@@ -179,6 +176,25 @@ impl Selector {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the `platform` of a service, or else those of its images.
+fn platforms(state: &cluster::State, spec: &ServiceSpec) -> Vec<Platform> {
+    let Some(mut own) = spec.compose.platform.as_deref().map(platform) else {
+        let several = spec
+            .image_id
+            .iter()
+            .flat_map(|ids| cluster::pinned::processors(ids));
+        return several
+            .chain(crate::images::processor_of(state, spec))
+            .map(platform)
+            .collect();
+    };
+    // The emulator is one of the service's needs.
+    if crate::images::needed_emulator(state, spec).is_some() {
+        (own.architecture, own.variant) = (None, None);
+    }
+    vec![own]
 }
 
 /// Parses a platform such as `linux/arm64/v8`. A single word is an operating system or a processor.
@@ -260,8 +276,10 @@ fn runs(node: &Node, platform: &Platform) -> bool {
         && platform
             .architecture
             .as_ref()
-            .is_none_or(|required| *required == machine)
-        && is_baseline(&machine, variant)
+            .is_none_or(|required| match *required == machine {
+                true => is_baseline(&machine, variant),
+                false => units::emulator(required, &machine).is_none(),
+            })
 }
 
 /// Compares as Swarm does, without regard to case.

@@ -163,10 +163,13 @@ fn standbys<'a>(
         Predecessor::Stops(task) if !state.is_up(task.node) => task.spec.image_id.as_deref(),
         _ => None,
     };
-    image.into_iter().flat_map(move |image| {
-        let nodes = [first].into_iter().chain(state.stores.keys().copied());
-        nodes.filter(move |node| state.has_image(*node, image))
-    })
+    image
+        .into_iter()
+        .flat_map(cluster::pinned::images)
+        .flat_map(move |image| {
+            let nodes = [first].into_iter().chain(state.stores.keys().copied());
+            nodes.filter(move |node| state.has_image(*node, image))
+        })
 }
 
 /// Returns the emptiest node that could run a service if it had the service's data.

@@ -23,7 +23,8 @@ impl Needs {
         if crate::images::awaits_processor(state, &service.spec) {
             self.unanswered = Some("the processor of its image".to_owned());
         }
-        for need in service.spec.host_needs() {
+        let emulator = crate::images::needed_emulator(state, &service.spec);
+        for need in service.spec.host_needs().into_iter().chain(emulator) {
             let nodes = || state.nodes.values();
             let exists = nodes().any(|node| node.provides(&need) == Some(true));
             if nodes().any(|node| node.state == NodeState::Ready && node.provides(&need).is_none())

@@ -110,7 +110,7 @@ fn down_removes_dependents_first() {
 #[test]
 fn services_that_fit_no_node_say_so() {
     let project = json!({"name": "hello", "services": {
-        "web": {"image": "x", "platform": "linux/s390x"},
+        "web": {"image": "x", "platform": "windows/amd64"},
         "log": {"image": "x", "depends_on": {"web": {"condition": "service_started"}}}
     }});
     check(

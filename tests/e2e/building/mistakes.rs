@@ -15,8 +15,6 @@ fn each_mistake_is_shown_with_its_location_and_a_hint() {
         .file("api/dist", "")
         .file("api/.dockerignore", "a\nb\ndist\n");
     machine.file("other/Containerfile", DOCKERFILE);
-    // The message about other platforms must not depend on the emulators of this host.
-    machine.shell("mount -t tmpfs none /proc/sys/fs/binfmt_misc");
     let mut found = String::new();
     for case in CASES.split("=== ").skip(1) {
         let (input, _) = case.split_once("---\n").expect("a case has a message");
@@ -26,7 +24,7 @@ fn each_mistake_is_shown_with_its_location_and_a_hint() {
             .file("api/Dockerfile", DOCKERFILE)
             .file(file, content);
         let build = machine.orc(&["build", "--memory", "32MB"]);
-        let message = message(&build).replace("`linux/arm64`", "`linux/amd64`, `linux/386`");
+        let message = message(&build);
         build.exits(message.contains("error:").into());
         found += &format!("=== {input}---\n{message}");
     }

@@ -176,3 +176,19 @@ fn answer(
         Ok(())
     }
 }
+
+impl Machine {
+    /// Starts a real registry at 127.0.0.1:5000, which also accepts pushes.
+    pub(crate) fn start_registry(&self) {
+        self.install_packages(&["crane"]);
+        let serve = "crane registry serve --address 127.0.0.1:5000 >registry.log 2>&1 & echo $! >registry.pid";
+        self.shell(serve).ok();
+        super::eventually("the registry answers", || {
+            self.get("127.0.0.1:5000", "/v2/").is_ok()
+        });
+    }
+
+    pub(crate) fn stop_registry(&self) {
+        self.shell("kill $(cat registry.pid)").ok();
+    }
+}

@@ -117,7 +117,11 @@ impl Export {
         let (parts, archive) = mpsc::channel(STREAM_PARTS);
         let mut exported = self.api.export_image(&self.reference.to_string());
         let load = blocking(move || {
-            store.load_first(ChunkReader::new(archive), None, Some(&self.reference))
+            store.load_first(
+                ChunkReader::new(archive),
+                None,
+                Some(&self.reference.into()),
+            )
         });
         let export = async move {
             while let Some(part) = exported.next().await {

@@ -66,7 +66,7 @@ impl NodeView<'_> {
         let is_here = self.networks.contains(claim.network);
         RemoteTask {
             node: claim.node,
-            network: is_here.then(|| crate::core::translate::network_id(&claim.network)),
+            network: is_here.then(|| crate::core::translate::network_id(claim.network)),
         }
     }
 

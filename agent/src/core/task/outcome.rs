@@ -118,6 +118,7 @@ impl LocalTask {
     fn failed(&mut self, step: Step, mut failure: Failure, now: Timestamp) {
         if let Some(task) = self.task.as_ref().filter(|_| matches!(step, Step::Pull)) {
             let id = task.spec.image_id.as_ref().filter(|id| !id.contains('@'));
+            let id = id.map(|ids| cluster::pinned::for_processor(ids, images::ARCHITECTURE));
             if failure.kind == FailureKind::Gone
                 && id.is_some_and(|id| failure.message.contains(id))
             {

@@ -61,20 +61,24 @@ pub(super) struct Parts<'a> {
 /// Fails if the service has no image or an invalid pull policy.
 pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), String> {
     let compose = &task.spec.compose;
-    if let Some(id) = &task.spec.image_id {
+    let processor = units::processor(compose.platform.as_deref().unwrap_or_default());
+    let variant = |name: &str| match processor.as_str() {
+        "" | images::ARCHITECTURE => name.to_owned(),
+        other => format!("{name}#{other}"),
+    };
+    if let Some(pinned) = &task.spec.image_id {
+        let id = cluster::pinned::for_processor(pinned, images::ARCHITECTURE);
         // A registry knows its own digests, but not the ids of images.
-        let policy = if id.contains('@') {
-            images::PullPolicy::Missing
-        } else {
-            images::PullPolicy::Never
-        };
-        return Ok((id.clone(), policy));
+        return Ok(match id.contains('@') {
+            true => (variant(id), images::PullPolicy::Missing),
+            false => (id.to_owned(), images::PullPolicy::Never),
+        });
     }
     let reference = compose
         .image
         .clone()
         .ok_or_else(|| format!("service `{}` has no image", task.service.service))?;
-    Ok((reference, pull_policy(task)?))
+    Ok((variant(&reference), pull_policy(task)?))
 }
 
 /// Returns the pull policy of a task's images.

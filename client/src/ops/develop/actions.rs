@@ -95,12 +95,16 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         .unwrap_or(project::project(&loaded)?)
         .clone();
     link_builds(&loaded, &mut project, &DiskFiles::default());
-    let builds = Vec::from_iter(BuildOptions::of_service(
+    let mut builds = Vec::from_iter(BuildOptions::of_service(
         &loaded,
         &project,
         service,
         &DiskFiles::default(),
     )?);
+    for build in &mut builds {
+        let own = project.services[service].platform.as_deref();
+        build.keep_needed_platforms(own, &mut client).await?;
+    }
     let name = builds
         .first()
         .and_then(|build| build.names.first())

@@ -17,7 +17,7 @@ use crate::bundle::{Content, append};
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::{DiskFiles, relative};
 use crate::nodes::Nodes;
-use crate::ops::images::{BuildPolicy, ImageOptions, NeededImages};
+use crate::ops::images::{BuildPolicy, ImageOptions, NeededImages, Platforms};
 use crate::ops::transfer;
 use crate::progress::{Board, Status};
 use crate::report::Report;
@@ -135,7 +135,7 @@ async fn get_images(
         },
         dry_run: false,
     };
-    needed.ensure(client, output).await?;
+    needed.ensure_for(Platforms::All, client, output).await?;
     let (mut names, mut others, mut pulls) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
     for (name, service) in services
         .iter()
@@ -145,6 +145,7 @@ async fn get_images(
             .image
             .clone()
             .unwrap_or_else(|| crate::build::image_name(stack, name));
+        let image = client.name_for_platform(&image, service).await?;
         let policy = service.pull_policy.as_deref();
         if service.build.is_none() && policy != Some("never") {
             *pulls.entry(image.clone()).or_default() |= policy == Some("always");
@@ -243,7 +244,7 @@ fn settings(
         text += &format!(
             "  {}: {{image: {}, pull_policy: never, build: !reset null}}\n",
             json!(service),
-            json!(image)
+            json!(image.split('#').next())
         );
     }
     text

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::ApplyStack;
 use cluster::view::StackView;
+use cluster::{ApplyStack, ServiceSpec, pinned};
 
 use crate::Client;
 use crate::failure::Outcome;
@@ -26,7 +26,7 @@ pub(super) async fn refresh(
         };
         let always = spec.compose.pull_policy.as_deref() == Some("always");
         if always && !put.force_recreate.contains(&name) && !used(before, &name).is_empty() {
-            images.extend(spec.compose.image.clone());
+            images.extend(name_of(client, spec).await?);
         }
     }
     let images: Vec<String> = images.into_iter().collect();
@@ -61,17 +61,23 @@ pub(super) async fn outdated_services(
         if used.is_empty() {
             used.extend(old.map(String::as_str));
         }
-        let image = put
-            .spec
-            .services
-            .get(&name)
-            .and_then(|spec| spec.compose.image.clone());
-        let Some(image) = image.filter(|_| !used.is_empty()) else {
+        let Some(spec) = put.spec.services.get(&name).filter(|_| !used.is_empty()) else {
             continue;
         };
-        if old.is_some_and(|old| old.contains('@'))
-            && old == put.spec.services[&name].image_id.as_ref()
+        let used = Vec::from_iter(used.into_iter().flat_map(pinned::images));
+        if let Some(now) = spec
+            .image_id
+            .as_ref()
+            .filter(|ids| pinned::has_several(ids))
         {
+            let is_old = |id: &&str| pinned::images(now).all(|own| own != *id);
+            newer.extend(used.iter().any(is_old).then_some(name));
+            continue;
+        }
+        let Some(image) = name_of(client, spec).await? else {
+            continue;
+        };
+        if old.is_some_and(|old| old.contains('@')) && old == spec.image_id.as_ref() {
             // The nodes run the images of different processors behind one digest.
             continue;
         }
@@ -88,6 +94,17 @@ pub(super) async fn outdated_services(
         }
     }
     Ok(newer)
+}
+
+/// Returns the name of a service's image, for its platform.
+pub(super) async fn name_of(client: &mut Client, spec: &ServiceSpec) -> Outcome<Option<String>> {
+    match &spec.compose.image {
+        Some(image) => client
+            .name_for_platform(image, &spec.compose)
+            .await
+            .map(Some),
+        None => Ok(None),
+    }
 }
 
 /// Returns the ids of the images that a service's containers were created from.

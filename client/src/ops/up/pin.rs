@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::node::Image;
 use cluster::view::StackView;
-use cluster::{ApplyStack, ServiceSpec};
+use cluster::{ApplyStack, ServiceSpec, pinned};
 use compose_spec::PullPolicy;
 
 use super::MovedTags;
@@ -43,7 +43,11 @@ pub(super) async fn pin(
         {
             Arc::make_mut(spec).image_id = Some(id.to_owned());
         } else {
-            specs.push((name, tag, spec));
+            specs.push((
+                name,
+                client.name_for_platform(&tag, &spec.compose).await?,
+                spec,
+            ));
         }
     }
     let mut pulls = BTreeMap::<String, bool>::new();
@@ -61,7 +65,12 @@ pub(super) async fn pin(
     let mut checked = BTreeSet::new();
     for (name, tag, spec) in specs {
         let image = find_anywhere(client, &tag).await?;
-        let mut id = image.map(|image| exact_name(&tag, image, is_mixed));
+        let mut id = match image {
+            Some(image) if is_mixed && spec.compose.platform.is_none() => {
+                Some(for_processors(client, (spec, &tag), image, &processors).await?)
+            }
+            image => image.map(|image| image.id),
+        };
         // The only node that knew the name may be lost. Others have the image by its id.
         let running = current_image(before, name, spec, is_mixed);
         if let Some(running) = running.filter(|_| id.is_none() && pulls.get(&tag) != Some(&true))
@@ -69,7 +78,7 @@ pub(super) async fn pin(
         {
             id = Some(running.to_owned());
         // An image may exist only for the processors of other nodes.
-        } else if !is_mixed
+        } else if (!is_mixed || spec.compose.platform.is_some())
             && tags != MovedTags::Ignore
             && let Some(failure) = failures.remove(&tag)
         {
@@ -94,15 +103,17 @@ async fn exists(
     let services = before
         .into_iter()
         .filter_map(|view| view.services.get(name));
-    let mut tasks = services.flat_map(|service| service.tasks.values());
-    let is_used = tasks.any(|view| {
-        !view.is_node_down
-            && view
-                .task
-                .container()
-                .is_some_and(|container| container.image == id)
-    });
-    Ok(is_used || id.contains('@') || find_anywhere(client, id).await?.is_some())
+    let tasks = services.flat_map(|service| service.tasks.values());
+    let containers = tasks
+        .filter(|view| !view.is_node_down)
+        .filter_map(|view| view.task.container());
+    let used = BTreeSet::from_iter(containers.map(|container| container.image.as_str()));
+    for id in pinned::images(id).filter(|id| !used.contains(id) && !id.contains('@')) {
+        if find_anywhere(client, id).await?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the services that have got another image although nothing else has changed, because theirs was lost.
@@ -154,7 +165,7 @@ fn tag_of(spec: &ServiceSpec) -> Option<String> {
 }
 
 async fn find(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
-    Ok(client.images(Some(tag.to_owned())).await?.pop())
+    client.image_details(tag).await
 }
 
 /// Returns the image of this node, or else the newest one of the other nodes.
@@ -181,10 +192,35 @@ fn must_pull(spec: &ServiceSpec, present: Option<&Image>) -> Option<bool> {
     }
 }
 
-/// Returns the id of an image. That belongs to one kind of processor, so a mixed cluster gets the registry's digest.
-fn exact_name(tag: &str, image: Image, is_mixed: bool) -> String {
-    match image.digests.first().filter(|_| is_mixed) {
-        Some(digest) => format!("{}@{digest}", tag.split('@').next().unwrap_or(tag)),
-        None => image.id,
+/// Returns what a mixed cluster runs, where an id belongs to one kind of processor: the registry's digest, or else the id of each
+/// variant.
+async fn for_processors(
+    client: &mut Client,
+    (spec, tag): (&ServiceSpec, &str),
+    image: Image,
+    processors: &BTreeSet<&String>,
+) -> Outcome<String> {
+    if let Some(digest) = image.digests.first() {
+        return Ok(format!("{}@{digest}", tag.split('@').next().unwrap_or(tag)));
     }
+    let built = spec.compose.build.iter().flat_map(|build| &build.platforms);
+    let (built, mut ids) = (
+        Vec::from_iter(built.map(|own| units::processor(own))),
+        BTreeMap::new(),
+    );
+    for processor in processors {
+        // Another node may have an old image of a platform that is no longer built.
+        let variant = match built.contains(processor) {
+            true => find_anywhere(client, &format!("{tag}#{processor}")).await?,
+            false => find(client, &format!("{tag}#{processor}")).await?,
+        };
+        let variant = variant
+            .filter(|own| crate::docker::image::document(own)["architecture"] == **processor);
+        ids.extend(variant.map(|own| (processor.as_str(), own.id)));
+    }
+    Ok(if ids.len() > 1 {
+        pinned::join(&ids)
+    } else {
+        image.id
+    })
 }

@@ -110,6 +110,7 @@ impl super::Up {
                 .image
                 .clone()
                 .filter(|_| is_replaced && spec.image_id.is_none())
+                && let image = self.client.name_for_platform(&image, new).await?
                 && self.client.images(Some(image.clone())).await?.is_empty()
             {
                 if new.pull_policy.as_deref() == Some("never") {

@@ -60,7 +60,10 @@ impl Step<'_> {
         let Some(image) = new.spec.image_id.as_ref().filter(|_| is_for_image) else {
             return;
         };
-        let has_image = |task: &Task| task.container().is_some_and(|own| own.image == *image);
+        let has_image = |task: &Task| {
+            task.container()
+                .is_some_and(|own| crate::pinned::images(image).any(|id| id == own.image))
+        };
         let tasks = || {
             let all = self.state.tasks_of(key);
             all.filter(|task| task.is_wanted() && task.spec.hash == new.spec.hash)

@@ -23,7 +23,22 @@ impl Liveness {
     pub(in crate::core) fn ask_for_needs(&mut self, state: &State, touched: &BTreeSet<ServiceKey>) {
         let mut has_changed = false;
         for key in touched {
-            let needs = state.service(key).map(|service| service.spec.host_needs());
+            let needs = state.service(key).map(|service| {
+                let mut needs = service.spec.host_needs();
+                // A service needs no emulator while one node, such as this one, is of its kind.
+                needs.extend(scheduler::emulator_need(
+                    &service.spec,
+                    scheduler::PROCESSOR,
+                ));
+                needs.extend(
+                    service
+                        .spec
+                        .counted_gpus()
+                        .into_iter()
+                        .flat_map(|(_, cards)| cards),
+                );
+                needs
+            });
             let needs = needs.filter(|needs| !needs.is_empty());
             has_changed |= self.needs.0.remove(key) != needs;
             self.needs.0.extend(needs.map(|needs| (key.clone(), needs)));

@@ -1,0 +1,52 @@
+//! Reads and writes [`crate::ServiceSpec::image_id`]. It names one image, or one for each kind of processor:
+//! `amd64=sha256:…,arm64=sha256:…`.
+
+use std::collections::BTreeMap;
+
+/// Returns the text for these ids of processors.
+#[must_use]
+pub fn join(ids: &BTreeMap<&str, String>) -> String {
+    Vec::from_iter(
+        ids.iter()
+            .map(|(processor, id)| format!("{processor}={id}")),
+    )
+    .join(",")
+}
+
+/// Returns whether the text has an image for each of several processors.
+#[must_use]
+pub fn has_several(text: &str) -> bool {
+    processors(text).next().is_some()
+}
+
+/// Returns these processors.
+pub fn processors(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',')
+        .filter_map(|part| Some(part.split_once('=')?.0))
+}
+
+/// Returns all images.
+pub fn images(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').filter_map(|part| part.rsplit('=').next())
+}
+
+/// Returns the image for a processor, or else the first.
+#[must_use]
+pub fn for_processor<'a>(text: &'a str, processor: &str) -> &'a str {
+    let position = processors(text).position(|own| own == processor);
+    images(text).nth(position.unwrap_or(0)).unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_processor_finds_its_image() {
+        let both = join(&[("amd64", "sha256:a".into()), ("arm64", "sha256:b".into())].into());
+        assert!(has_several(&both) && !has_several("app@sha256:a"));
+        assert_eq!(for_processor(&both, "arm64"), "sha256:b");
+        assert_eq!(for_processor(&both, "s390x"), "sha256:a");
+        assert_eq!(for_processor("app@sha256:c", "arm64"), "app@sha256:c");
+    }
+}
