@@ -1,9 +1,11 @@
 //! Ranks the nodes that can run a task. The tasks of a service are spread over the values of its placement preferences,
-//! then over nodes. Nodes with fewer tasks come first.
+//! then over nodes. Nodes with a GPU that the service does not use yet come first, and then those with fewer tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Bundle, Demand, Node, NodeId, Place, Service, ServiceKey, State, Task, TaskId};
+use cluster::{
+    Bundle, Demand, HostNeed, Node, NodeId, Place, Service, ServiceKey, State, Task, TaskId,
+};
 
 use super::filter::{self, Reason, Requirements, label};
 use super::load::{Load, Position};
@@ -22,6 +24,8 @@ pub(super) struct Ranking<'a> {
     alike: Vec<(String, BTreeMap<Option<&'a str>, usize>)>,
     /// The node that comes first if it fits.
     preferred: Option<NodeId>,
+    /// See `ServiceSpec::counted_gpus`.
+    gpus: Option<(usize, Vec<HostNeed>)>,
     /// The candidates, grouped by their values for the preferences.
     groups: BTreeMap<Vec<Option<&'a str>>, BTreeSet<Rank>>,
     /// The last node that has entered the list.
@@ -32,6 +36,7 @@ pub(super) struct Ranking<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_second_choice: bool,
+    shares_gpu: bool,
     replicas: usize,
     position: Position,
 }
@@ -56,6 +61,7 @@ impl<'a> Ranking<'a> {
             preferred: origin
                 .filter(|_| state.keeps_paths(&service.spec))
                 .or_else(|| unclaimed_directory(state, service)),
+            gpus: service.spec.counted_gpus(),
             groups: BTreeMap::new(),
             last: None,
         };
@@ -82,6 +88,18 @@ impl<'a> Ranking<'a> {
         self.staying.get(&node).copied().unwrap_or(0)
     }
 
+    /// Returns whether one more task on a node would share a GPU with another task of the service.
+    pub(super) fn shares_gpu(&self, node: NodeId) -> bool {
+        let (Some((each, cards)), Some(found)) = (&self.gpus, self.state.nodes.get(&node)) else {
+            return false;
+        };
+        let cards = cards
+            .iter()
+            .filter(|card| found.provides(card) == Some(true));
+        let replicas = self.replicas_on(node);
+        replicas > 0 && (replicas + 1) * each > cards.count()
+    }
+
     /// Leaves a task out of the spread, or counts it again. It keeps its resources. Returns whether that is a change.
     pub(super) fn set_going(&mut self, load: &Load<'_>, task: &Task, is_going: bool) -> bool {
         let has_changed = match is_going {
@@ -101,7 +119,9 @@ impl<'a> Ranking<'a> {
     pub(super) fn spreads_like(&self, node: NodeId, other: NodeId) -> bool {
         let spread = |node| {
             let alike = self.tasks_alike(&self.values(node));
-            (alike, self.preferred != Some(node), self.replicas_on(node))
+            let (is_second_choice, shares_gpu) =
+                (self.preferred != Some(node), self.shares_gpu(node));
+            (alike, is_second_choice, shares_gpu, self.replicas_on(node))
         };
         spread(node) <= spread(other)
     }
@@ -246,6 +266,7 @@ impl<'a> Ranking<'a> {
     fn rank(&self, position: Position) -> Rank {
         Rank {
             is_second_choice: self.preferred != Some(position.1),
+            shares_gpu: self.shares_gpu(position.1),
             replicas: self.replicas_on(position.1),
             position,
         }

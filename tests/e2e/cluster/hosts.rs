@@ -46,6 +46,31 @@ fn tasks_run_where_their_devices_and_paths_are() {
 }
 
 #[test]
+fn replicas_go_where_a_gpu_is_unused() {
+    let cluster = Cluster::new("uneven-gpus", 1);
+    for (node, cards) in [
+        (1, "{name: '0'}"),
+        (2, "{name: '0'}, {name: '1'}, {name: '2'}"),
+    ] {
+        let file = format!("{{cdiVersion: 0.6.0, kind: nvidia.com/gpu, devices: [{cards}]}}");
+        let write = "mkdir /run/cdi && cp gpu.yaml /run/cdi";
+        cluster.on(node).file("gpu.yaml", &file).shell(write).ok();
+    }
+    let service =
+        "image: orc/demo, command: demo sleep, stop_grace_period: 0s, gpus: [{count: 1}], scale: 4";
+    cluster
+        .on(1)
+        .compose(&format!("services: {{model: {{{service}}}}}"));
+    for line in ["up -d --wait", "up -d --wait --force-recreate", "rebalance"] {
+        cluster.on(1).run(line).ok();
+        eventually("each card has one replica", || {
+            [1, 2].map(|node| cluster.on(node).pids_of("demo sleep").len()) == [1, 3]
+        });
+    }
+    cluster.leaves_nothing();
+}
+
+#[test]
 fn init_and_join_install_the_engine_as_a_service() {
     let cluster = Cluster::machines("node-service", 3);
     for machine in (1..=3).map(|number| cluster.on(number)) {

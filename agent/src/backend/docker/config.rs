@@ -188,3 +188,23 @@ fn tmpfs(mount: &Mount) -> Option<(String, Value)> {
             .into(),
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_for_gpus_reach_docker_as_the_file_has_them() {
+        let gpus = json!([{}, {"vendor": "nvidia", "count": 2, "capabilities": ["compute"]}, {"ids": ["1"]}]);
+        let config = json!({"gpus": gpus, "device_names": ["a.com/x=y"]});
+        assert_eq!(
+            json!(device_requests(&serde_json::from_value(config).unwrap())),
+            json!([
+                {"Driver": null, "DeviceIDs": [], "Count": -1, "Capabilities": [["gpu"]]},
+                {"Driver": "nvidia", "DeviceIDs": [], "Count": 2, "Capabilities": [["compute"]]},
+                {"Driver": null, "DeviceIDs": ["1"], "Count": 0, "Capabilities": [["gpu"]]},
+                {"Driver": "cdi", "DeviceIDs": ["a.com/x=y"]},
+            ])
+        );
+    }
+}
