@@ -12,6 +12,7 @@ mod compose_file;
 mod connection;
 mod container;
 mod create;
+mod direct;
 mod error;
 mod events;
 mod exec;
@@ -44,6 +45,7 @@ use cluster::TaskId;
 use tokio::net::UnixListener;
 use tokio::sync::{Notify, watch};
 
+pub use direct::describe_containers;
 use state::Api;
 pub use state::Config;
 

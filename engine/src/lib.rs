@@ -16,9 +16,12 @@ mod membership;
 mod migrate;
 pub mod namespaces;
 mod node_file;
+pub mod published;
 pub mod serve;
 mod services;
 pub mod shutdown;
 mod uplink;
 mod wireguard_key;
 mod worker;
+
+pub use docker_api::describe_containers;

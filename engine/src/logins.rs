@@ -7,7 +7,10 @@ use agent::Credentials;
 use api::node::{LoginReply, LoginRequest};
 use client::failure::Outcome;
 
-fn of_user() -> Credentials {
+/// The certificates of registries.
+pub(crate) const DOCKER_CERTS: &str = "/etc/docker/certs.d";
+
+pub(crate) fn of_user() -> Credentials {
     Credentials {
         docker_config: client::project::docker_config(),
         environment: client::project::environment(),

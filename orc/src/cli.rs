@@ -7,10 +7,10 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     attach, audit, build, bundle, cluster, commit, completion, config, context, cp, df, diff,
-    docker, down, engine, events, exec, export, git, graph, history, image, images, import, join,
-    kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps, pull, push,
-    rollback, run, scale, secret, stats, top, trust, ui, unshare, up, version, volume, volumes,
-    wait, watch, why,
+    docker, down, engine, events, exec, export, git, graph, history, image, images, import,
+    inspect, join, kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps,
+    publish, pull, push, rollback, run, scale, secret, stats, top, trust, ui, unshare, up, version,
+    volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -142,12 +142,16 @@ pub(crate) enum Command {
     Pull(Lazy<pull::Args>),
     /// Push the stack's images
     Push(Lazy<push::Args>),
+    /// Put the Compose file into a registry, for `-f oci://NAME`
+    Publish(Lazy<publish::Args>),
     /// Store the credentials for a registry
     Login(Lazy<login::Args>),
     /// Remove the credentials for a registry
     Logout(Lazy<login::LogoutArgs>),
     /// Show CPU, memory, network and disk usage
     Stats(Lazy<stats::Args>),
+    /// Show the details of containers as JSON
+    Inspect(Lazy<inspect::Args>),
     /// List running processes
     Top(Lazy<top::Args>),
     /// Show what takes the space on the disk of each node

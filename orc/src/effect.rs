@@ -109,11 +109,11 @@ macro_rules! describe {
 describe! {
     Command {
         [Up, Create, Down, Scale, Stop, Kill, Rm] => Manual;
-        [Start, Restart, Pause, Unpause, Build, Rebalance, Rollback, Watch] => Plans;
+        [Start, Restart, Pause, Unpause, Build, Rebalance, Rollback, Watch, Publish] => Plans;
         [Attach, Bundle, Commit, Cp, Exec, Join, Leave, Pull, Push, Run, Ui] => Changes;
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
-        [Df, Stats, Top, Version, Volumes, Wait, Why] => Reads;
+        [Df, Inspect, Stats, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
             Notify(notify::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);

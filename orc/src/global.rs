@@ -18,7 +18,7 @@ use crate::output::{Ansi, ProgressMode};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Compose file; repeat to merge several
+    /// Compose file, `oci://NAME` or git URL; repeat to merge several
     #[arg(short, long = "file", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     /// Stack name [default: `name:` or the directory]
@@ -33,6 +33,9 @@ pub(crate) struct Global {
     /// Read variables from FILE instead of `.env`
     #[arg(long = "env-file", value_name = "FILE", global = true)]
     pub(crate) env_files: Vec<PathBuf>,
+    /// Agree to what `publish` shows, or to the access that a file from a registry or a git URL asks for
+    #[arg(short, long, global = true, hide_short_help = true)]
+    pub(crate) yes: bool,
     /// How to show progress
     #[arg(
         long,
@@ -157,6 +160,15 @@ impl Global {
         Ok(contexts
             .address(&name)?
             .map(|address| (Some(name), address)))
+    }
+
+    /// Fails unless the user says yes, now or with `--yes`.
+    pub(crate) fn confirm(&self, question: &str) -> Outcome {
+        let with_hint = |failure: Failure| failure.hint("add `--yes` to agree");
+        match self.yes || crate::command::lifecycle::confirmed(question).map_err(with_hint)? {
+            true => Ok(()),
+            false => Err(Failure::new("cancelled; nothing has changed")),
+        }
     }
 
     /// Returns the directories of this host's engine, for a command that cannot work elsewhere.

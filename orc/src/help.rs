@@ -30,10 +30,13 @@ const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Work in containers",
         &[
-            "exec", "run", "attach", "cp", "top", "stats", "port", "events",
+            "exec", "run", "attach", "cp", "top", "inspect", "stats", "port", "events",
         ],
     ),
-    ("Compose file", &["config", "graph", "audit", "bundle"]),
+    (
+        "Compose file",
+        &["config", "graph", "audit", "bundle", "publish"],
+    ),
     (
         "Images, volumes and networks",
         &[

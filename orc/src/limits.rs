@@ -15,3 +15,9 @@ pub(crate) const ENGINE_GREETING: std::time::Duration = std::time::Duration::fro
 pub(crate) const ENGINE_RETURN: std::time::Duration = std::time::Duration::from_secs(10);
 /// How often it looks for that engine.
 pub(crate) const ENGINE_LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+/// Total size of the files of a commit that `-f` names.
+pub(crate) const REPOSITORY_BYTES: u64 = 1 << 30;
+/// How long one call of `git` for it may take.
+pub(crate) const REPOSITORY_WAIT: Duration = Duration::from_secs(300);
+/// Size of an environment file that `publish` includes.
+pub(crate) const PUBLISHED_FILE_BYTES: usize = 1 << 20;

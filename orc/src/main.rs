@@ -18,6 +18,7 @@ mod limits;
 mod manual;
 mod output;
 mod project;
+mod remote_file;
 mod terminal;
 
 use std::ffi::{OsStr, OsString};

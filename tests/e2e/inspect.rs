@@ -395,3 +395,27 @@ fn attach_joins_a_running_process() {
         .says("is not a key");
     machine.leaves_nothing();
 }
+
+#[test]
+fn inspect_describes_containers_as_docker_does() {
+    let machine = start_stack("inspect");
+    let name = machine.container("web")["Name"].clone();
+    let name = name.as_str().expect("a name");
+    let format = "{{.Name}} {{.State.Status}} {{.Config.Image}} {{(index .Mounts 0).Destination}}";
+    let expect = format!("/{name} running orc/demo /data");
+    let id = machine.run("ps -q web").ok().to_owned();
+    for argument in ["web", "web-1", name, &id] {
+        assert_eq!(
+            machine.orc(&["inspect", "-f", format, argument]).ok(),
+            expect
+        );
+    }
+    let all: serde_json::Value = serde_json::from_str(machine.run("inspect").ok()).expect("JSON");
+    assert_eq!(all.as_array().map(Vec::len), Some(3));
+    let partly = machine.orc(&["inspect", "-f", format, "wbe", "web"]);
+    partly.exits(1).says(&expect).says("`wbe`");
+    machine.shell("mv compose.yaml other.yaml").ok();
+    assert_eq!(machine.orc(&["inspect", "-f", format, name]).ok(), expect);
+    machine.shell("mv other.yaml compose.yaml").ok();
+    machine.leaves_nothing();
+}

@@ -132,7 +132,7 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
 }
 
 /// Asks a question; only `y` and `yes` count as consent.
-pub(super) fn confirmed(question: &str) -> Outcome<bool> {
+pub(crate) fn confirmed(question: &str) -> Outcome<bool> {
     if !std::io::stdin().is_terminal() {
         return Err(
             Failure::new("cannot ask for confirmation without a terminal").hint("use `--force`"),

@@ -27,6 +27,7 @@ pub(crate) mod history;
 pub(crate) mod image;
 pub(crate) mod images;
 pub(crate) mod import;
+pub(crate) mod inspect;
 pub(crate) mod join;
 pub(crate) mod kill;
 pub(crate) mod leave;
@@ -41,6 +42,7 @@ pub(crate) mod notify;
 pub(crate) mod pause;
 pub(crate) mod port;
 pub(crate) mod ps;
+pub(crate) mod publish;
 pub(crate) mod pull;
 pub(crate) mod push;
 mod resource;
@@ -65,13 +67,18 @@ use crate::cli::{Cli, Command};
 use crate::effect::{Description, Effect};
 use crate::global::Global;
 use crate::output::Output;
+use crate::remote_file;
 use client::failure::{Context, Failure, Outcome};
 
 /// Runs a command.
-pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
-    let global = &cli.global;
+pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
     let Description { name, effect } = Description::of(&cli.command);
-    check_flags(effect, global)?;
+    check_flags(effect, &cli.global)?;
+    if remote_file::is_any(&cli.global) {
+        let command = (&cli.command, effect);
+        run_async(remote_file::localize(&mut cli.global, command, output))?;
+    }
+    let global = &cli.global;
     warn_of_flags(global, output);
     if effect.changes_engine()
         && let Some((context, _)) = global.remote()?
@@ -89,6 +96,7 @@ pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one line for each command")]
 fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
     match command {
         Command::Config(args) => config::run(&args, global, output),
@@ -131,6 +139,8 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Build(args) => run_async(build::run(&args, global, output)),
         Command::Pull(args) => run_async(pull::run(&args, global, output)),
         Command::Push(args) => run_async(push::run(&args, global, output)),
+        Command::Publish(args) => run_async(publish::run(&args, global, output)),
+        Command::Inspect(args) => run_async(inspect::run(&args, global, output)),
         Command::Login(args) => run_async(login::log_in(&args, global, output)),
         Command::Logout(args) => run_async(login::log_out(&args, global, output)),
         Command::Stats(args) => run_async(stats::run(&args, global, output)),
@@ -224,7 +234,10 @@ mod tests {
             ("--dry-run audit", ""),
             ("node inspect --dry-run n1", ""),
             ("--dry-run git add .", ""),
-            ("--dry-run volume rm a", "`watch`, `git add`, `image build`"),
+            (
+                "--dry-run volume rm a",
+                "`publish`, `git add`, `image build`",
+            ),
             ("--dry-run volume export a", "it works with `up`"),
             ("--dry-run wait --down-project a", "it works with `up`"),
             ("--override stop", ""),

@@ -95,7 +95,7 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
         .as_user("cd; mv reader key; mv reader.pub key.pub")
         .ok();
     let lines = "ls, -p shop ps -a, -p shop why, -p shop history, -p job history, -p shop images, image ls, volume ls, \
-        volume inspect shop_share, secret ls, notify ls, git ls, git ls infra, df";
+        volume inspect shop_share, -p shop inspect, secret ls, notify ls, git ls, git ls infra, df";
     for line in lines.split(", ") {
         laptop
             .run(&format!("-H ssh://git@n1 {line}"))

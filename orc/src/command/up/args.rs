@@ -125,9 +125,6 @@ pub(super) struct RareFlags {
     #[arg(long, hide_short_help = true)]
     quiet_pull: bool,
     /// Accepted for compatibility; has no effect
-    #[arg(short, long, hide_short_help = true)]
-    yes: bool,
-    /// Accepted for compatibility; has no effect
     #[arg(long, hide_short_help = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     menu: Option<bool>,
 }
