@@ -1,0 +1,183 @@
+//! Serves one connection from a client, and closes it when nothing happens.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::rc::Rc;
+
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use crate::headers::Peer;
+use crate::limits::{BUFFER_BYTES, HEADER_BYTES, STREAMS, expiry};
+use crate::server::{Accepted, Slot};
+use crate::worker::{LocalExecutor, Site, Worker};
+use crate::{access_log, request};
+
+/// The status that logs and counters give to a request whose client has left before the response, as those of nginx do.
+const ABANDONED: u16 = 499;
+
+/// The state of a connection, which its requests share.
+pub(crate) struct Client {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) peer: Peer,
+    /// Is `None` before the first request.
+    open_requests: Cell<Option<u32>>,
+    /// The last time at which a request began, ended or moved a part of a body. Pings and parts of headers do not count.
+    last_progress: Cell<Instant>,
+    _slot: Slot,
+}
+
+impl Client {
+    pub(crate) fn note_progress(&self) {
+        self.last_progress.set(Instant::now());
+    }
+
+    pub(crate) fn last_progress(&self) -> Instant {
+        self.last_progress.get()
+    }
+
+    async fn expired(&self) {
+        let limits = &self.worker.limits;
+        let limit = || match self.open_requests.get() {
+            None => limits.first_request,
+            Some(0) => limits.idle,
+            Some(_) => limits.silence,
+        };
+        let step = limits.idle.min(limits.silence);
+        expiry(step, || self.last_progress() + limit()).await;
+    }
+}
+
+/// Creates the settings for connections. They lack the extended CONNECT of HTTP/2, so browsers open WebSockets over HTTP/1.1.
+pub(crate) fn builder() -> auto::Builder<LocalExecutor> {
+    let mut builder = auto::Builder::new(LocalExecutor);
+    // The headers must fit into the buffer.
+    builder.http1().max_buf_size(HEADER_BYTES as usize);
+    builder
+        .http2()
+        .max_header_list_size(HEADER_BYTES)
+        .max_concurrent_streams(STREAMS)
+        .max_send_buf_size(BUFFER_BYTES);
+    builder
+}
+
+/// Starts the task of a new connection.
+pub(crate) fn spawn(worker: &Rc<Worker>, accepted: Accepted) -> std::io::Result<()> {
+    accepted.stream.set_nodelay(true)?;
+    let stream = TcpStream::from_std(accepted.stream)?;
+    let client = Rc::new(Client {
+        worker: worker.clone(),
+        peer: Peer::new(accepted.address, accepted.is_tls),
+        open_requests: Cell::new(None),
+        last_progress: Cell::new(Instant::now()),
+        _slot: accepted.slot,
+    });
+    if !accepted.is_tls {
+        tokio::task::spawn_local(async move { serve(&client, stream).await });
+        return Ok(());
+    }
+    tokio::task::spawn_local(async move {
+        let worker = &client.worker;
+        let handshake = timeout(worker.limits.first_request, worker.tls.accept(stream));
+        // The state of TLS is large. In a box, the futures below do not each reserve room for it.
+        let Ok(Ok(stream)) = Box::pin(handshake).await.map(|done| done.map(Box::new)) else {
+            return;
+        };
+        serve(&client, stream).await;
+    });
+    Ok(())
+}
+
+async fn serve(client: &Rc<Client>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    let worker = &client.worker;
+    let service = service_fn(|request| {
+        let exchange = Exchange::new(client.clone());
+        async move { Ok::<_, Infallible>(request::answer(exchange, request).await) }
+    });
+    let stream = TokioIo::new(stream);
+    let mut connection = pin!(worker.http.serve_connection_with_upgrades(stream, service));
+    let (mut closing, mut is_closing) = (worker.closing.subscribe(), false);
+    loop {
+        let has_expired = tokio::select! {
+            biased;
+            _ = &mut connection => return,
+            () = client.expired() => true,
+            _ = closing.wait_for(|closing| *closing), if !is_closing => false,
+        };
+        connection.as_mut().graceful_shutdown();
+        is_closing = true;
+        if has_expired {
+            // A last response may be on its way out, and with HTTP/2 a last request on its way in.
+            let before = client.last_progress();
+            let has_closed = timeout(worker.limits.linger, &mut connection).await.is_ok();
+            if has_closed || client.last_progress() == before {
+                return;
+            }
+        }
+    }
+}
+
+/// A request, from its headers to the end of its response. It counts and logs the request, however that ends.
+pub(crate) struct Exchange {
+    pub(crate) client: Rc<Client>,
+    pub(crate) site: Option<Rc<Site>>,
+    /// The first part of the line for the access log, if that is on.
+    pub(crate) line: Option<String>,
+    started: Instant,
+    status: Option<u16>,
+    bytes: u64,
+}
+
+impl Exchange {
+    fn new(client: Rc<Client>) -> Self {
+        let open = &client.open_requests;
+        open.update(|open| Some(open.unwrap_or(0) + 1));
+        client.note_progress();
+        Self {
+            started: client.last_progress(),
+            client,
+            site: None,
+            line: None,
+            status: None,
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn note_status(&mut self, status: u16) {
+        self.status = Some(status);
+        self.client.note_progress();
+        if let Some(site) = &self.site {
+            let latency = self.client.last_progress() - self.started;
+            site.state.counters.borrow_mut().record(status, latency);
+        }
+    }
+
+    pub(crate) fn note_sent(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+        self.client.note_progress();
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        if self.status.is_none() {
+            self.note_status(ABANDONED);
+        }
+        let client = &self.client;
+        client
+            .open_requests
+            .update(|open| open.map(|open| open - 1));
+        client.note_progress();
+        if let (Some(mut line), Some(status)) = (self.line.take(), self.status) {
+            let route = self.site.as_ref().map_or("", |site| &site.rule.id);
+            let took = client.last_progress() - self.started;
+            access_log::finish(&mut line, route, status, self.bytes, took);
+            client.worker.access_log.write(line);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Counts the requests of a route.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The inclusive upper bounds of the buckets of [`Counters::latency`]. They are part of the link's version.
+pub const LATENCY_BOUNDS: [Duration; 14] = {
+    const fn ms(milliseconds: u64) -> Duration {
+        Duration::from_millis(milliseconds)
+    }
+    [
+        ms(1),
+        ms(2),
+        ms(5),
+        ms(10),
+        ms(25),
+        ms(50),
+        ms(100),
+        ms(250),
+        ms(500),
+        ms(1_000),
+        ms(2_500),
+        ms(5_000),
+        ms(10_000),
+        ms(30_000),
+    ]
+};
+
+/// The counters of a route. Latency is the time to the headers of the response, so that streams do not distort it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counters {
+    /// The requests that have arrived, including those that wait.
+    pub requests: u64,
+    /// The responses with a status 1xx to 5xx. A request that its client has abandoned counts as 4xx.
+    pub statuses: [u64; 5],
+    /// The responses in each bucket, not cumulative. The last bucket has no upper bound.
+    pub latency: [u64; LATENCY_BOUNDS.len() + 1],
+    pub latency_sum: Duration,
+}
+
+impl Counters {
+    pub(crate) fn record(&mut self, status: u16, latency: Duration) {
+        self.statuses[usize::from(status / 100).clamp(1, 5) - 1] += 1;
+        self.latency[LATENCY_BOUNDS.partition_point(|bound| *bound < latency)] += 1;
+        self.latency_sum += latency;
+    }
+
+    /// Adds the counters of another thread or proxy.
+    pub fn add(&mut self, other: &Self) {
+        self.requests += other.requests;
+        self.latency_sum += other.latency_sum;
+        let own = self.statuses.iter_mut().chain(&mut self.latency);
+        for (own, other) in own.zip(other.statuses.iter().chain(&other.latency)) {
+            *own += other;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_counts_in_one_class_and_one_bucket() {
+        for (status, micros, class, bucket) in [
+            (101, 0, 0, 0),
+            (200, 1_000, 1, 0),
+            (404, 1_001, 3, 1),
+            (999, 31_000_000, 4, 14),
+        ] {
+            let (mut counters, mut sum) = <(Counters, Counters)>::default();
+            counters.record(status, Duration::from_micros(micros));
+            assert_eq!((counters.statuses[class], counters.latency[bucket]), (1, 1));
+            sum.add(&counters);
+            assert_eq!(sum, counters);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Gets a response from a backend. A request waits while there is none, and is repeated only if that is safe.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use http::{Request, Response, StatusCode, header};
+use hyper::body::Body;
+use tokio::time::{Instant, timeout_at};
+
+use crate::balance::Balancer;
+use crate::body::{Content, Upload};
+use crate::connection::Client;
+use crate::limits::{CONNECT_PAUSE, RETRIES, expiry};
+use crate::pool::Pool;
+use crate::request::{NO_ROUTE, Refusal};
+use crate::table::Protocol;
+use crate::worker::RouteState;
+
+const NOT_READY: Refusal = Refusal(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "the service has no ready replica\n",
+);
+const TOO_MANY: Refusal = Refusal(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "too many requests are waiting for the service\n",
+);
+const UNREACHABLE: Refusal = Refusal(
+    StatusCode::BAD_GATEWAY,
+    "the service does not accept connections on the route's port\n",
+);
+pub(crate) const BROKEN: Refusal = Refusal(
+    StatusCode::BAD_GATEWAY,
+    "the service has not sent a valid response\n",
+);
+const SILENT: Refusal = Refusal(
+    StatusCode::GATEWAY_TIMEOUT,
+    "the service has not answered in time\n",
+);
+const INCOMPLETE: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is incomplete\n");
+
+/// Sends a request to one of the balancer's backends, and returns when the headers of the response have arrived.
+pub(crate) async fn forward(
+    client: &Client,
+    route: &RouteState,
+    balancer: &Balancer,
+    mut request: Request<Upload>,
+) -> Result<Response<Content>, Refusal> {
+    let has_body = !request.body().is_end_stream();
+    let is_repeatable = request.method().is_idempotent() && !has_body;
+    let is_upgrade = request.headers().contains_key(header::UPGRADE);
+    let (mut retries, mut failed) = (0, None::<Rc<Pool>>);
+    let mut now = Instant::now();
+    let mut deadline = now + client.worker.limits.hold;
+    loop {
+        let is_other = |pool: &Rc<Pool>| failed.as_ref().is_none_or(|f| !Rc::ptr_eq(f, pool));
+        let choice = balancer.choose(|pool| !pool.is_paused(now) && is_other(pool));
+        let choice = choice.or_else(|| balancer.choose(|pool| !pool.is_paused(now)));
+        let Some(choice) = choice.filter(|_| now < deadline) else {
+            Box::pin(hold(client, route, balancer, deadline)).await?;
+            now = Instant::now();
+            continue;
+        };
+        let pool = choice.pool;
+        let protocol = if is_upgrade {
+            Protocol::Http1
+        } else {
+            choice.protocol
+        };
+        // If the backend has closed one unused connection, it may be closing all.
+        let reused = is_other(&pool).then(|| pool.reuse(protocol)).flatten();
+        let is_new = reused.is_none();
+        let lease = match reused {
+            // Boxing the rare steps keeps the future of every request small.
+            None => Box::pin(pool.connect(protocol)).await,
+            lease => lease,
+        };
+        if let Some(mut lease) = lease {
+            let copy = (is_repeatable && retries < RETRIES).then(|| without_body(&request));
+            let result = tokio::select! {
+                biased;
+                result = lease.send(request) => result,
+                () = silence(client, &pool, now, has_body) => return Err(SILENT),
+            };
+            request = match result {
+                Ok(response) => {
+                    return Ok(response.map(|body| Content::Backend {
+                        body,
+                        _lease: lease,
+                    }));
+                }
+                Err((error, Some(unsent))) => {
+                    if is_new {
+                        pool.pause(now, &error);
+                    }
+                    unsent
+                }
+                Err((error, None)) if error.is_user() && has_body => return Err(INCOMPLETE),
+                Err((_, None)) => {
+                    retries += 1;
+                    deadline = Instant::now() + client.worker.limits.hold;
+                    copy.ok_or(BROKEN)?
+                }
+            };
+        }
+        (now, failed) = (Instant::now(), Some(pool));
+    }
+}
+
+fn without_body(request: &Request<Upload>) -> Request<Upload> {
+    let mut copy = Request::new(Upload::default());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
+    copy
+}
+
+/// Waits until another attempt makes sense. A replica without a health check is ready before it listens, so a request also waits
+/// while all backends refuse connections.
+async fn hold(
+    client: &Client,
+    route: &RouteState,
+    balancer: &Balancer,
+    deadline: Instant,
+) -> Result<(), Refusal> {
+    /// Counts a request for as long as it waits, even if its client leaves.
+    struct Held<'a>(&'a Cell<usize>);
+    impl Drop for Held<'_> {
+        fn drop(&mut self) {
+            self.0.update(|held| held - 1);
+        }
+    }
+
+    let (worker, now) = (&client.worker, Instant::now());
+    let (wake_at, refusal) = match balancer.is_empty() {
+        true => (deadline, NOT_READY),
+        false => (deadline.min(now + CONNECT_PAUSE), UNREACHABLE),
+    };
+    if route.is_removed.get() {
+        return Err(NO_ROUTE);
+    } else if deadline <= now {
+        return Err(refusal);
+    } else if route.held.get() >= worker.limits.held_requests {
+        return Err(TOO_MANY);
+    }
+    route.held.update(|held| held + 1);
+    let _held = Held(&route.held);
+    let _ = timeout_at(wake_at, worker.table_changed.notified()).await;
+    Ok(())
+}
+
+/// Waits until a backend has been silent for too long. The time does not run while the body of the request is arriving.
+async fn silence(client: &Client, pool: &Pool, sent_at: Instant, has_body: bool) {
+    let limits = &client.worker.limits;
+    let deadline = || {
+        let since = match has_body {
+            true => sent_at.max(client.last_progress()),
+            false => sent_at,
+        };
+        let usual = since + limits.silence;
+        let left_at = pool.left_at.get();
+        left_at.map_or(usual, |at| {
+            usual.min(since.max(at) + limits.leaving_silence)
+        })
+    };
+    expiry(limits.leaving_silence, deadline).await;
+}

@@ -1,0 +1,90 @@
+//! An HTTP and HTTPS proxy that chooses a service by host name and path.
+//!
+//! ```text
+//! engine ── link ──► table ──► routing ──┬─► worker ─┐
+//!                      │                 └─► worker ─┴─ connection ─► request ─► forward ─► pool ─► service
+//!                    store                     ▲
+//! clients ─────────────────────────────► server (accepts)
+//! ```
+//!
+//! The engine describes all routes in a [`Table`], and sends it through a [`Link`]. The proxy's process calls [`run`].
+//!
+//! Invariant: a connection stays on one thread, which has its own counters and its own connections to services. Workers share
+//! only the compiled table, which they read without a lock.
+//! Invariant: a new table closes no connection that is in use.
+//! Invariant: a route with an invalid setting refuses its requests. They do not reach a route with a shorter path.
+
+mod access_log;
+mod auth;
+mod balance;
+mod body;
+mod connection;
+mod counters;
+mod forward;
+#[cfg(test)]
+#[path = "../../tests/fuzz/inputs.rs"]
+mod fuzz;
+mod headers;
+mod host;
+mod limits;
+mod link;
+mod path;
+mod pool;
+mod request;
+mod routing;
+mod rule;
+mod server;
+mod store;
+pub mod table;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod tunnel;
+mod worker;
+
+use std::io::{self, Write};
+use std::net::TcpListener;
+use std::path::PathBuf;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+pub use counters::{Counters, LATENCY_BOUNDS};
+pub use link::Link;
+pub use routing::Problem;
+pub use table::Table;
+
+/// The sockets and files of a proxy.
+pub struct Config {
+    /// Receives plain HTTP. A listener at `[::]` serves both IP versions.
+    pub http: TcpListener,
+    /// Receives HTTPS.
+    pub https: TcpListener,
+    /// The unix socket at which the engine listens.
+    pub engine_socket: PathBuf,
+    /// An existing directory that holds the last table, with its private keys.
+    pub directory: PathBuf,
+    /// Receives one line for each request while the table turns the access log on.
+    pub access_log: Box<dyn Write + Send>,
+}
+
+/// Runs the proxy until SIGTERM or SIGINT, and then until the open requests have finished. Creates its own threads and runtimes.
+///
+/// # Errors
+/// Fails only during the start. A missing engine and an unreadable stored table are not errors.
+pub fn run(config: Config) -> io::Result<()> {
+    let limits = limits::Limits::of_this_process();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let stop = async {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+        };
+        server::serve(config, limits, stop).await
+    })
+}

@@ -1,0 +1,250 @@
+//! Keeps a worker's connections to one backend.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::uri::{Authority, Scheme};
+use http::{HeaderValue, Request, Response, Uri, Version, header};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout};
+
+use crate::body::Upload;
+use crate::limits::{BUFFER_BYTES, CONNECT, CONNECT_PAUSE, STREAM_WINDOW, STREAMS};
+use crate::table::Protocol;
+use crate::worker::LocalExecutor;
+
+pub(crate) struct Pool {
+    address: SocketAddr,
+    max_idle: Duration,
+    /// The unused HTTP/1.1 connections with their last use. Requests take the newest, so that spare ones expire.
+    idle: RefCell<Vec<(http1::SendRequest<Upload>, Instant)>>,
+    /// All HTTP/2 connections. Each open request holds one more reference.
+    shared: RefCell<Vec<Rc<Shared>>>,
+    has_reaper: Cell<bool>,
+    paused_until: Cell<Option<Instant>>,
+    /// The time at which the backend left the table.
+    pub(crate) left_at: Cell<Option<Instant>>,
+}
+
+struct Shared {
+    sender: RefCell<http2::SendRequest<Upload>>,
+    last_use: Cell<Instant>,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Upload>),
+    H2c(Rc<Shared>),
+}
+
+/// The use of a connection for one request. Dropping it returns the connection to the pool.
+pub(crate) struct Lease {
+    pub(crate) pool: Rc<Pool>,
+    /// Is `None` only during the drop.
+    sender: Option<Sender>,
+}
+
+impl Pool {
+    pub(crate) fn new(address: SocketAddr, max_idle: Duration) -> Rc<Self> {
+        Rc::new(Self {
+            address,
+            max_idle,
+            idle: RefCell::default(),
+            shared: RefCell::default(),
+            has_reaper: Cell::new(false),
+            paused_until: Cell::new(None),
+            left_at: Cell::new(None),
+        })
+    }
+
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.get().is_some_and(|until| now < until)
+    }
+
+    /// Closes the unused connections now, and the others when their requests end. The backend's agent waits for that.
+    pub(crate) fn retire(&self) {
+        self.left_at.set(Some(Instant::now()));
+        self.idle.take();
+        self.shared.take();
+    }
+
+    /// Returns an open connection that has room for a request.
+    pub(crate) fn reuse(self: &Rc<Self>, protocol: Protocol) -> Option<Lease> {
+        let sender = match protocol {
+            Protocol::Http1 => {
+                let mut idle = self.idle.borrow_mut();
+                let mut newest = std::iter::from_fn(|| idle.pop());
+                Sender::Http1(newest.find(|(sender, _)| sender.is_ready())?.0)
+            }
+            Protocol::H2c => {
+                let mut all = self.shared.borrow_mut();
+                all.retain(|shared| !shared.sender.borrow().is_closed());
+                let has_room = |shared: &&Rc<_>| Rc::strong_count(shared) <= STREAMS as usize;
+                Sender::H2c(all.iter().find(has_room)?.clone())
+            }
+        };
+        Some(self.lease(sender))
+    }
+
+    /// Opens a connection. A failure pauses the backend.
+    pub(crate) async fn connect(self: &Rc<Self>, protocol: Protocol) -> Option<Lease> {
+        let started = Instant::now();
+        let opened = timeout(CONNECT, self.open(protocol)).await;
+        match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(sender) => {
+                self.paused_until.set(None);
+                Some(self.lease(sender))
+            }
+            Err(error) => {
+                self.pause(started, &error);
+                None
+            }
+        }
+    }
+
+    /// Keeps requests away after a failed attempt. The pause grows with the time that the attempt has cost its request.
+    pub(crate) fn pause(&self, started: Instant, error: &dyn std::fmt::Display) {
+        let until = Instant::now() + CONNECT_PAUSE.max(started.elapsed() * 2);
+        if self.paused_until.replace(Some(until)).is_none() {
+            tracing::warn!("cannot connect to {}: {error}", self.address);
+        }
+    }
+
+    async fn open(self: &Rc<Self>, protocol: Protocol) -> io::Result<Sender> {
+        let stream = TcpStream::connect(self.address).await?;
+        stream.set_nodelay(true)?;
+        let stream = TokioIo::new(stream);
+        if protocol == Protocol::Http1 {
+            let handshake = http1::Builder::new()
+                .max_buf_size(BUFFER_BYTES)
+                .handshake(stream);
+            let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+            spawn_local(connection.with_upgrades());
+            return Ok(Sender::Http1(sender));
+        }
+        let handshake = http2::Builder::new(LocalExecutor)
+            .max_send_buf_size(BUFFER_BYTES)
+            .initial_stream_window_size(STREAM_WINDOW)
+            // Clients share the connection. With a smaller window, those that do not read would block the others.
+            .initial_connection_window_size(STREAM_WINDOW * STREAMS)
+            .handshake(stream);
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        spawn_local(connection);
+        let shared = Rc::new(Shared {
+            sender: RefCell::new(sender),
+            last_use: Cell::new(Instant::now()),
+        });
+        if self.left_at.get().is_none() {
+            self.shared.borrow_mut().push(shared.clone());
+        }
+        Ok(Sender::H2c(shared))
+    }
+
+    fn lease(self: &Rc<Self>, sender: Sender) -> Lease {
+        Lease {
+            pool: self.clone(),
+            sender: Some(sender),
+        }
+    }
+
+    /// Closes connections as they expire, until no unused one is left.
+    async fn reap(self: Rc<Self>) {
+        while let Some(next) = self.close_expired() {
+            // Only time makes a connection expire.
+            tokio::time::sleep_until(next).await;
+        }
+        self.has_reaper.set(false);
+    }
+
+    /// Returns when the next connection will expire.
+    fn close_expired(&self) -> Option<Instant> {
+        let (mut idle, mut all) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+        let now = Instant::now();
+        let is_fresh = |last_use: Instant| now < last_use + self.max_idle;
+        let idle_since =
+            |one: &Rc<Shared>| (Rc::strong_count(one) == 1).then(|| one.last_use.get());
+        idle.retain(|(_, last_use)| is_fresh(*last_use));
+        all.retain(|shared| idle_since(shared).is_none_or(is_fresh));
+        let oldest = idle.first().map(|(_, last_use)| *last_use);
+        let oldest = all.iter().filter_map(idle_since).chain(oldest).min()?;
+        Some(oldest + self.max_idle)
+    }
+}
+
+impl Lease {
+    /// Sends a request that has a path and a `Host`. An error returns the request if no byte of it was sent.
+    pub(crate) async fn send(
+        &mut self,
+        mut request: Request<Upload>,
+    ) -> Result<Response<Incoming>, (hyper::Error, Option<Request<Upload>>)> {
+        let split = |mut error: TrySendError<_>| {
+            let unsent = error.take_message();
+            (error.into_error(), unsent)
+        };
+        match self.sender.as_mut().expect("the lease is alive") {
+            Sender::Http1(sender) => {
+                to_http1(&mut request);
+                sender.try_send_request(request).await.map_err(split)
+            }
+            Sender::H2c(shared) => {
+                to_http2(&mut request);
+                let response = shared.sender.borrow_mut().try_send_request(request);
+                response.await.map_err(split)
+            }
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let pool = &self.pool;
+        match self.sender.take() {
+            _ if pool.left_at.get().is_some() => return,
+            // The connection's task runs on this thread, so it is ready as soon as both messages are complete.
+            Some(Sender::Http1(sender)) if sender.is_ready() => {
+                pool.idle.borrow_mut().push((sender, Instant::now()));
+            }
+            Some(Sender::H2c(shared)) => shared.last_use.set(Instant::now()),
+            _ => return,
+        }
+        if !pool.has_reaper.replace(true) {
+            spawn_local(pool.clone().reap());
+        }
+    }
+}
+
+/// Prepares a request for HTTP/1.1. After a failed attempt it may have the form of HTTP/2.
+fn to_http1(request: &mut Request<Upload>) {
+    *request.version_mut() = Version::HTTP_11;
+    let uri = request.uri();
+    if let (Some(authority), Some(path)) = (uri.authority(), uri.path_and_query())
+        && let Ok(host) = HeaderValue::from_str(authority.as_str())
+    {
+        *request.uri_mut() = path.clone().into();
+        request.headers_mut().insert(header::HOST, host);
+    }
+    // Otherwise hyper would omit the body of a GET.
+    if request.body().size_hint().exact().is_none() {
+        let chunked = HeaderValue::from_static("chunked");
+        let headers = request.headers_mut();
+        headers.insert(header::TRANSFER_ENCODING, chunked);
+    }
+}
+
+/// Moves `Host` into the URI, from which hyper takes `:authority`.
+fn to_http2(request: &mut Request<Upload>) {
+    *request.version_mut() = Version::HTTP_2;
+    if let Some(host) = request.headers_mut().remove(header::HOST) {
+        let mut parts = request.uri().clone().into_parts();
+        parts.scheme = Some(Scheme::HTTP);
+        parts.authority = Authority::try_from(host.as_bytes()).ok();
+        // hyper refuses the default URI.
+        *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
+    }
+}

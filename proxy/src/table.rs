@@ -1,0 +1,209 @@
+//! Everything that the engine tells a proxy. These types travel on the link and are stored, so their JSON has a version.
+//!
+//! Unknown fields are errors, because an ignored field could be a restriction. Values are in `Arc`s, so that tables share their
+//! unchanged parts and compare them by address.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// The whole configuration of a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Table {
+    pub settings: Settings,
+    /// The routes, by an id of the engine's choice. Counters and waiting requests follow the id from table to table.
+    pub routes: BTreeMap<String, Arc<Route>>,
+    /// The ready addresses of each service. A missing service has none.
+    pub services: BTreeMap<String, Arc<[Backend]>>,
+    /// The certificates, by a host name or a wildcard such as `*.example.org`.
+    pub certificates: BTreeMap<String, Arc<Certificate>>,
+    /// The answers to HTTP-01 challenges, by their token.
+    pub challenges: BTreeMap<String, Arc<str>>,
+}
+
+/// The settings for all routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Settings {
+    /// The peers whose `X-Forwarded-*` and `Forwarded` headers count.
+    pub trusted_proxies: Vec<IpNet>,
+    pub access_log: bool,
+    /// The port at which clients reach HTTPS, if it is not 443.
+    pub https_port: Option<u16>,
+}
+
+/// The treatment of the requests for a host and a path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Route {
+    /// A host name, or a wildcard for one label. The routes of a name hide those of its wildcard.
+    pub host: String,
+    /// The leading segments of the path. The longest match wins, and an empty path matches all.
+    pub path: String,
+    /// Whether those segments are removed before the action.
+    pub strip_path: bool,
+    pub action: Action,
+    /// The clients that may use the route. `None` allows all.
+    pub allow: Option<Vec<IpNet>>,
+    pub auth: Option<Auth>,
+    /// Headers to set on requests. An empty value removes the header.
+    pub request_headers: BTreeMap<String, String>,
+    /// The same for responses.
+    pub response_headers: BTreeMap<String, String>,
+}
+
+/// The source of a route's responses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Shares the requests between services. The share of a service without a ready address goes to the other services.
+    Forward(Vec<Target>),
+    /// Redirects to a URL, followed by the request's path and query. Without a scheme, the request's scheme and port stay.
+    Redirect(String),
+}
+
+impl Default for Action {
+    fn default() -> Self {
+        Self::Forward(Vec::new())
+    }
+}
+
+/// A port of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Target {
+    /// A key of [`Table::services`].
+    pub service: String,
+    pub port: u16,
+    pub protocol: Protocol,
+    /// The share of requests, relative to the route's other targets. With 0, the target gets none.
+    pub share: u32,
+}
+
+/// The protocol that a service speaks. WebSockets always use HTTP/1.1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    Http1,
+    /// HTTP/2 without TLS.
+    H2c,
+}
+
+/// A ready address of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Backend {
+    pub address: IpAddr,
+    /// The share of requests, relative to the service's other addresses. With 0, the address gets none.
+    pub weight: u32,
+}
+
+/// The way in which a route authenticates its clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Auth {
+    /// Holds the bcrypt hash of each user's password. The service gets `X-Forwarded-User` instead of `Authorization`.
+    Basic(BTreeMap<String, String>),
+    /// Asks a login service about each request. A status 2xx admits the request, and any other response goes to the client.
+    Forward {
+        service: String,
+        port: u16,
+        /// The path and query of the question.
+        path: String,
+        /// The headers of the answer that are copied to the request. Clients cannot send them to any route of the host.
+        headers: Vec<String>,
+    },
+}
+
+/// A certificate chain and its private key, both as PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Certificate {
+    pub chain: String,
+    pub key: String,
+}
+
+impl fmt::Debug for Certificate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The key must not reach a log.
+        formatter.write_str("Certificate { .. }")
+    }
+}
+
+/// The new value of each changed entry, or `None` for a removed entry.
+type Entries<T> = BTreeMap<String, Option<T>>;
+
+/// The difference between two tables.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Change {
+    settings: Settings,
+    routes: Entries<Arc<Route>>,
+    services: Entries<Arc<[Backend]>>,
+    certificates: Entries<Arc<Certificate>>,
+    challenges: Entries<Arc<str>>,
+}
+
+impl Change {
+    pub(crate) fn between(old: &Table, new: &Table) -> Self {
+        Self {
+            settings: new.settings.clone(),
+            routes: difference(&old.routes, &new.routes),
+            services: difference(&old.services, &new.services),
+            certificates: difference(&old.certificates, &new.certificates),
+            challenges: difference(&old.challenges, &new.challenges),
+        }
+    }
+
+    pub(crate) fn apply(self, old: &Table) -> Table {
+        Table {
+            settings: self.settings,
+            routes: patched(&old.routes, self.routes),
+            services: patched(&old.services, self.services),
+            certificates: patched(&old.certificates, self.certificates),
+            challenges: patched(&old.challenges, self.challenges),
+        }
+    }
+}
+
+fn difference<T: Clone + Eq>(old: &BTreeMap<String, T>, new: &BTreeMap<String, T>) -> Entries<T> {
+    let removed = old.keys().filter(|key| !new.contains_key(*key));
+    let changed = new.keys().filter(|key| old.get(*key) != new.get(*key));
+    let entry = |key: &String| (key.clone(), new.get(key).cloned());
+    removed.chain(changed).map(entry).collect()
+}
+
+fn patched<T: Clone>(old: &BTreeMap<String, T>, entries: Entries<T>) -> BTreeMap<String, T> {
+    let mut new = old.clone();
+    for (key, value) in entries {
+        match value {
+            Some(value) => new.insert(key, value),
+            None => new.remove(&key),
+        };
+    }
+    new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_holds_only_the_difference_and_restores_the_table() {
+        let table = |entries: &[(&str, &str)]| Table {
+            challenges: BTreeMap::from_iter(entries.iter().map(|&(k, v)| (k.into(), v.into()))),
+            ..Table::default()
+        };
+        let old = table(&[("kept", "1"), ("changed", "1"), ("removed", "1")]);
+        let new = table(&[("kept", "1"), ("changed", "2"), ("added", "1")]);
+        let change = Change::between(&old, &new);
+        let keys = Vec::from_iter(change.challenges.keys());
+        assert_eq!(keys, ["added", "changed", "removed"]);
+        assert_eq!(change.apply(&old), new);
+    }
+}

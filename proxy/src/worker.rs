@@ -1,0 +1,196 @@
+//! A thread that serves connections. It owns all state that requests change, so they need no lock.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use hyper_util::server::conn::auto;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio_rustls::TlsAcceptor;
+
+use crate::access_log::AccessLog;
+use crate::balance::Balancer;
+use crate::limits::{Limits, PASSWORD_THREADS};
+use crate::pool::Pool;
+use crate::routing::Routing;
+use crate::rule::Rule;
+use crate::server::Accepted;
+use crate::table::{Action, Auth, Protocol, Target};
+use crate::{Counters, connection};
+
+pub(crate) enum Command {
+    Serve(Accepted),
+    Use(Arc<Routing>, oneshot::Sender<()>),
+    Count(oneshot::Sender<Vec<(String, Counters)>>),
+    /// Makes each response the last of its HTTP/1.1 connection.
+    Stop,
+    /// Closes each connection as soon as it has no request.
+    Close,
+}
+
+pub(crate) struct Worker {
+    pub(crate) limits: Limits,
+    pub(crate) tls: TlsAcceptor,
+    pub(crate) http: auto::Builder<LocalExecutor>,
+    pub(crate) access_log: AccessLog,
+    pub(crate) view: RefCell<View>,
+    pub(crate) table_changed: Notify,
+    pub(crate) is_stopping: Cell<bool>,
+    pub(crate) closing: watch::Sender<bool>,
+}
+
+/// The current table, with the worker's state for it.
+#[derive(Default)]
+pub(crate) struct View {
+    pub(crate) routing: Arc<Routing>,
+    /// One site for each of [`Routing::rules`].
+    pub(crate) sites: Vec<Rc<Site>>,
+    pools: HashMap<SocketAddr, Rc<Pool>>,
+}
+
+/// A rule in one worker. Requests hold this instead of the rule, whose reference count all processors would compete for.
+pub(crate) struct Site {
+    pub(crate) rule: Arc<Rule>,
+    pub(crate) state: Rc<RouteState>,
+}
+
+/// The state of a route that passes from table to table.
+#[derive(Default)]
+pub(crate) struct RouteState {
+    pub(crate) backends: Balancer,
+    pub(crate) logins: Balancer,
+    pub(crate) counters: RefCell<Counters>,
+    /// The number of requests that wait for a backend.
+    pub(crate) held: Cell<usize>,
+    pub(crate) is_removed: Cell<bool>,
+}
+
+/// Runs hyper's tasks on the worker's thread.
+#[derive(Clone)]
+pub(crate) struct LocalExecutor;
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
+    fn execute(&self, future: F) {
+        tokio::task::spawn_local(future);
+    }
+}
+
+/// Starts a worker. It closes its connections and exits when the sender is dropped.
+pub(crate) async fn start(
+    limits: Limits,
+    tls: TlsAcceptor,
+    access_log: AccessLog,
+) -> io::Result<(mpsc::UnboundedSender<Command>, JoinHandle<()>)> {
+    // The limit of connections bounds the queue.
+    let (sender, commands) = mpsc::unbounded_channel();
+    let (report, started) = oneshot::channel();
+    let run = move || {
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(PASSWORD_THREADS)
+            .build_local(LocalOptions::default());
+        let runtime = match runtime {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(report.send(Err(error))),
+        };
+        let _ = report.send(Ok(()));
+        let worker = Rc::new(Worker {
+            limits,
+            tls,
+            http: connection::builder(),
+            access_log,
+            view: RefCell::default(),
+            table_changed: Notify::new(),
+            is_stopping: Cell::new(false),
+            closing: watch::Sender::new(false),
+        });
+        runtime.block_on(worker.obey(commands));
+    };
+    let thread = std::thread::Builder::new().name("worker".into());
+    let thread = thread.spawn(run)?;
+    started.await.map_err(io::Error::other)??;
+    Ok((sender, thread))
+}
+
+impl Worker {
+    async fn obey(self: Rc<Self>, mut commands: mpsc::UnboundedReceiver<Command>) {
+        while let Some(command) = commands.recv().await {
+            match command {
+                // An error means that the client has already left.
+                Command::Serve(accepted) => drop(connection::spawn(&self, accepted)),
+                Command::Use(routing, done) => {
+                    self.view.replace(self.next_view(routing));
+                    self.table_changed.notify_waiters();
+                    let _ = done.send(());
+                }
+                Command::Count(reply) => drop(reply.send(self.counters())),
+                Command::Stop => self.is_stopping.set(true),
+                Command::Close => drop(self.closing.send_replace(true)),
+            }
+        }
+    }
+
+    fn counters(&self) -> Vec<(String, Counters)> {
+        let used = |site: &Rc<Site>| {
+            let counters = site.state.counters.borrow();
+            (counters.requests > 0).then(|| (site.rule.id.clone(), counters.clone()))
+        };
+        self.view.borrow().sites.iter().filter_map(used).collect()
+    }
+
+    /// Moves the state of remaining routes and backends into a new view, and retires the rest.
+    fn next_view(&self, routing: Arc<Routing>) -> View {
+        let mut old = self.view.take();
+        let states = old.sites.iter().map(|site| (&site.rule.id, &site.state));
+        let mut states = HashMap::<_, _>::from_iter(states);
+        let mut pools = HashMap::with_capacity(old.pools.len());
+        let mut pool = |address| {
+            let create = || Pool::new(address, self.limits.backend_idle);
+            let take = || old.pools.remove(&address).unwrap_or_else(create);
+            pools.entry(address).or_insert_with(take).clone()
+        };
+        let site = |rule: &Arc<Rule>| {
+            let state = states.remove(&rule.id).cloned().unwrap_or_default();
+            let targets = match &rule.route.action {
+                Action::Forward(targets) => targets.as_slice(),
+                Action::Redirect(_) => &[],
+            };
+            let login = rule.route.auth.as_ref().and_then(login_target);
+            state.backends.set(targets, &routing.table, &mut pool);
+            state
+                .logins
+                .set(login.as_slice(), &routing.table, &mut pool);
+            let rule = rule.clone();
+            Rc::new(Site { rule, state })
+        };
+        let sites = routing.rules.iter().map(site).collect();
+        for state in states.into_values() {
+            state.is_removed.set(true);
+            state.backends.set(&[], &routing.table, &mut pool);
+            state.logins.set(&[], &routing.table, &mut pool);
+        }
+        old.pools.values().for_each(|pool| pool.retire());
+        View {
+            routing,
+            sites,
+            pools,
+        }
+    }
+}
+
+fn login_target(auth: &Auth) -> Option<Target> {
+    let Auth::Forward { service, port, .. } = auth else {
+        return None;
+    };
+    Some(Target {
+        service: service.clone(),
+        port: *port,
+        protocol: Protocol::Http1,
+        share: 1,
+    })
+}
