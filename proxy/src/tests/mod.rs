@@ -1,4 +1,9 @@
 //! Tests of a whole proxy, with real sockets. They are inside the crate, so that they can lower its limits.
 
-#[allow(dead_code)]
+mod access;
+mod backends;
+mod lifecycle;
+mod limits;
+mod protocols;
+mod routes;
 pub(crate) mod support;

@@ -1,0 +1,153 @@
+//! Tests what a service learns about its clients, and which clients reach it.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::json;
+
+use super::support::*;
+
+const CLAIMS: &str = "GET /|x-forwarded-for: 192.0.2.7|x-forwarded-host: claimed|x-real-ip: claimed\
+    |forwarded: for=claimed|x_forwarded_for: variant";
+
+async fn trust_the_test(proxy: &mut Proxy) {
+    proxy.table.settings.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+    proxy.apply().await;
+}
+
+#[tokio::test]
+async fn only_a_trusted_proxy_can_speak_for_a_client() {
+    let mut proxy = Proxy::to(echo("app"), LIMITS).await;
+    let expect = [
+        "> x-forwarded-for: 127.0.0.1\n",
+        "> x-real-ip: 127.0.0.1\n",
+        "> x-forwarded-host: app.localhost\n",
+        "> x-forwarded-proto: http\n",
+        "!claimed",
+        "!variant",
+    ];
+    assert_has(&proxy.ask(CLAIMS).await, &expect);
+    let hiding = "GET /|connection: x-forwarded-for, x-real-ip, host";
+    assert_has(&proxy.ask(hiding).await, &expect);
+    trust_the_test(&mut proxy).await;
+    let expect = [
+        "> x-forwarded-for: 192.0.2.7, 127.0.0.1\n",
+        "> x-real-ip: 192.0.2.7\n",
+        "> x-forwarded-host: claimed\n",
+        "> forwarded: for=claimed\n",
+        "!variant",
+    ];
+    assert_has(&proxy.ask(CLAIMS).await, &expect);
+}
+
+#[tokio::test]
+async fn an_address_list_holds_for_every_spelling_of_its_path() {
+    let port = echo("app");
+    let mut proxy = Proxy::to(port, LIMITS).await;
+    let admin = json!({"path": "/admin", "allow": ["192.0.2.0/24"], "action": to(port, "http1")});
+    proxy.route("admin", admin).await;
+    let listed = "GET /admin|x-forwarded-for: 192.0.2.7";
+    for (request, status) in [
+        (listed, " 403 "),
+        ("GET //admin/", " 403 "),
+        ("GET /a/../%61dmin", " 403 "),
+        ("GET /Admin", " 400 "),
+        ("GET /admin;a", " 400 "),
+        ("GET /admin%2Fa", " 400 "),
+        ("GET /a/..;/admin", " 400 "),
+        ("GET /administer", " 200 "),
+    ] {
+        assert_has(&proxy.ask(request).await, &[status]);
+    }
+    trust_the_test(&mut proxy).await;
+    assert_has(&proxy.ask(listed).await, &[" 200 "]);
+}
+
+#[tokio::test]
+async fn a_password_works_until_the_table_changes_it() {
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let port = echo("app");
+    let route = |password| {
+        let hash = bcrypt::hash(password, 4).unwrap();
+        json!({"auth": {"basic": {"ann": hash}}, "action": to(port, "http1")})
+    };
+    let with = |text| {
+        format!(
+            "GET /|authorization: Basic {}",
+            BASE64_STANDARD.encode(text)
+        )
+    };
+    let refused = [" 401 ", "www-authenticate: Basic"];
+    proxy.route("app", route("old")).await;
+    assert_has(&proxy.ask("GET /").await, &refused);
+    assert_has(&proxy.ask(&with("ann:new")).await, &refused);
+    let admitted = ["> x-forwarded-user: ann", "!authorization"];
+    assert_has(&proxy.ask(&with("ann:old")).await, &admitted);
+    proxy.route("app", route("new")).await;
+    assert_has(&proxy.ask(&with("ann:old")).await, &refused);
+    assert_has(&proxy.ask(&with("ann:new")).await, &admitted);
+}
+
+#[tokio::test]
+async fn the_login_service_decides_and_names_the_user() {
+    let (login, app) = (Service::new(), Service::new());
+    let mut proxy = Proxy::to(echo("open"), LIMITS).await;
+    let headers = ["Remote-User", "Remote-Groups"];
+    let auth = json!({"forward": {"service": "web", "port": login.port, "path": "/verify", "headers": headers}});
+    let route =
+        json!({"path": "/in", "strip_path": true, "auth": auth, "action": to(app.port, "http1")});
+    proxy.route("in", route).await;
+    let forged =
+        "remote-groups: forged|remote_user: forged|remote.user: forged|x-forwarded-uri: forged";
+    assert_has(
+        &proxy.ask(&format!("GET /|{forged}")).await,
+        &["open got", "!forged"],
+    );
+
+    let text =
+        format!("POST /in/./a?b|cookie: c|content-length: 4|connection: remote-user|{forged}");
+    let (mut client, mut login) = (proxy.send(&text).await, login.accept().await);
+    client.write("body").await;
+    let question = [
+        "GET /verify ",
+        "method: POST",
+        "uri: /in/a?b",
+        "cookie: c",
+        "!forged",
+        "!length",
+    ];
+    assert_has(&login.head().await, &question);
+    login
+        .write("HTTP/1.1 204 \r\nremote-user: ann\r\nother: a\r\n\r\n")
+        .await;
+    let admitted = [
+        "POST /a?b ",
+        "remote-user: ann",
+        "\nbody",
+        "!forged",
+        "!other",
+    ];
+    assert_has(&app.accept().await.answer().await, &admitted);
+    assert_has(&client.message().await, &[" 200 "]);
+
+    client.write(&request("GET /in")).await;
+    login.head().await;
+    login
+        .write("HTTP/1.1 302 \r\nlocation: /login\r\ncontent-length: 2\r\n\r\nno")
+        .await;
+    assert_has(
+        &client.message().await,
+        &[" 302 ", "location: /login", "\nno"],
+    );
+}
+
+#[tokio::test]
+async fn a_route_without_its_login_service_admits_no_request() {
+    let mut proxy = Proxy::start(limited(crate::limits::Limits {
+        hold: SHORT,
+        ..LIMITS
+    }))
+    .await;
+    let auth = json!({"forward": {"service": "missing", "port": 1, "path": "/", "headers": []}});
+    let route = json!({"auth": auth, "action": to(echo("app"), "http1")});
+    proxy.route("app", route).await;
+    assert_has(&proxy.ask("GET /").await, &[" 503 "]);
+}
