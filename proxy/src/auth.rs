@@ -26,6 +26,7 @@ struct User {
     name: HeaderValue,
     hash: String,
     /// The digest of the password, once bcrypt has accepted it. Browsers send the password with each request.
+    /// From then on, a quick answer reveals a correct guess: bcrypt protects the stored hash, but does not slow down guessing.
     verified: OnceLock<hmac::Tag>,
 }
 

@@ -70,7 +70,7 @@ pub struct Config {
 /// Runs the proxy until SIGTERM or SIGINT, and then until the open requests have finished. Creates its own threads and runtimes.
 ///
 /// # Errors
-/// Fails only during the start. A missing engine and an unreadable stored table are not errors.
+/// Fails if it cannot start. A missing engine and an unreadable stored table are not errors.
 pub fn run(config: Config) -> io::Result<()> {
     let limits = limits::Limits::of_this_process();
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::pin::pin;
 use std::sync::{Arc, Once};
+use std::thread::JoinHandle;
 
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -95,9 +96,9 @@ pub(crate) async fn serve(config: Config, limits: Limits, stop: impl Future) -> 
         () = serve => {}
     }
     drop(server);
-    let join = || threads.into_iter().for_each(|thread| drop(thread.join()));
-    tokio::try_join!(saver, spawn_blocking(join))?;
-    Ok(())
+    let join = || threads.into_iter().try_for_each(JoinHandle::join);
+    let ((), joined) = tokio::try_join!(saver, spawn_blocking(join))?;
+    joined.map_err(|_| io::Error::other("a thread has panicked"))
 }
 
 impl Server {
