@@ -228,7 +228,9 @@ impl Proxy {
 
     /// Opens an HTTP/2 connection without TLS.
     pub(crate) async fn h2c(&self) -> Http2 {
-        Http2::open(TcpStream::connect(self.process.http).await.unwrap()).await
+        let stream = TcpStream::connect(self.process.http).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        Http2::open(stream).await
     }
 }
 
@@ -365,6 +367,8 @@ impl Service {
     }
 
     pub(crate) fn at((socket, port): (TcpSocket, u16)) -> Self {
+        // Connections inherit this. Without it, each echo would wait 40 ms for an acknowledgement.
+        socket.set_nodelay(true).unwrap();
         let listener = socket.listen(128).unwrap();
         Self { listener, port }
     }
