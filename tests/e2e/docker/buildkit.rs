@@ -61,6 +61,16 @@ RUN ["demo", "exit", "3"]
         .says("CACHED")
         .never_says(" spoken")
         .ok();
+    let recent = r#"docker builder prune -f --filter until=1h
+        curl -sf --unix-socket ${DOCKER_HOST#unix://} -X POST -G --data-urlencode 'filters={"until":["1h"]}' http://d/build/prune"#;
+    machine.docker(recent).ok();
+    build("--target base").never_says(" spoken").ok();
+    let prune = |filter| machine.docker(&format!("docker builder prune -f --filter {filter}"));
+    prune("type=regular")
+        .exits(1)
+        .says("only the filter `until`");
+    prune("until=1ms").ok();
+    build("--target base").says(" spoken").ok();
     build("--target base --no-cache").says(" spoken").ok();
     build("")
         .exits(1)
@@ -81,7 +91,7 @@ fn only_changed_and_needed_files_of_a_context_are_sent() {
         .file("Dockerfile", "FROM scratch\nCOPY src /\n")
         .file(".dockerignore", "**/*.log\n");
     let create = "mkdir -p src/kind src/many; cd src; head -c 6000000 /dev/urandom > big; cp big ../unused; cp big big.log
-        ln big same; ln -s /etc//passwd link; touch empty kind/a gone 'ü x' $(printf %0200d 0); chmod 4751 empty
+        ln big same; ln -s /etc//passwd link; ln -s $(printf %0150d 0) far; touch empty kind/a gone 'ü x' $(printf %0200d 0); chmod 4751 empty
         for n in $(seq 300); do head -c 2000 big > many/$n; done";
     machine.shell(create).ok();
     let build = || {
@@ -91,6 +101,8 @@ fn only_changed_and_needed_files_of_a_context_are_sent() {
         )
     };
     assert!(transferred(&build()).starts_with("6.6"));
+    let archive = "mkdir tar; docker build -o - . | tar -C tar -x; diff -r --no-dereference src tar; test tar/big -ef tar/same";
+    machine.docker(archive).ok();
     assert!(transferred(&build()).ends_with("kB"));
     machine.shell("cd src; rm -r gone kind link; echo new > kind; mkdir link; echo new > link/a; echo new > many/7; chmod 600 empty; ln big third").ok();
     machine.run("engine restart").ok();
@@ -165,7 +177,8 @@ services:
         .docker("docker rmi shop-web shop-base shop-inline")
         .ok();
     machine.file("note", "changed");
-    let bake = "docker buildx bake web --set web.tags=shop-web --set web.output=type=docker --set web.output=type=tar,dest=web.tar";
+    // Compose 2 gives its output the options `load` and `push`.
+    let bake = "docker buildx bake web --set web.tags=shop-web --set web.output=type=docker,load=true,push=false --set web.output=type=tar,dest=web.tar";
     machine
         .docker(&format!("{bake}; {read}"))
         .says("changedkept")

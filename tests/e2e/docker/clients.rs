@@ -96,6 +96,13 @@ fn images_are_pulled_and_pushed_with_the_login_of_the_client() {
     machine
         .docker("docker pull 127.0.0.1:5080/hello:missing")
         .exits(1);
+    let pull = "curl -si --unix-socket ${DOCKER_HOST#unix://} -X POST";
+    let repository = image.rsplit_once(':').expect("a tag").0;
+    machine
+        .docker(&format!(
+            "{pull} 'http://d/images/create?fromImage={repository}&tag=missing'"
+        ))
+        .says("404 Not Found");
     let push = "docker push 127.0.0.1:5081/shop/web:1";
     machine.docker(push).exits(1).says("denied");
     let login = |password| {

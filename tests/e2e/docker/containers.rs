@@ -30,6 +30,15 @@ fn a_network_with_a_long_name_works_and_survives_the_engine() {
     machine.kill_engine();
     let ask = format!("docker run --rm --network {name} orc/demo demo get http://db/healthz");
     eventually("the store answers", || machine.docker(&ask).code == 0);
+    machine.file(
+        "Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"get\", \"http://db/healthz\"]\n",
+    );
+    machine
+        .docker(&format!(
+            "DOCKER_BUILDKIT=0 docker build --network {name} ."
+        ))
+        .ok();
     machine
         .docker(&format!(
             "docker rm -f db; docker network rm {name}; orc engine stop"
@@ -173,6 +182,13 @@ fn answers_have_the_shapes_and_codes_of_docker() {
     let mac = machine.docker("docker exec box demo cat /sys/class/net/eth0/address");
     machine.docker("docker inspect box").says(mac.ok());
     machine.docker("test -e $(docker inspect -f {{.LogPath}} box)/.; docker rm -f box; docker network rm back").ok();
+    let ports = r#"{"Image":"orc/demo","Cmd":["demo","sleep"],"ExposedPorts":{"80":{}},"HostConfig":{"PortBindings":{"80":[{"HostPort":"8080"}]}}}"#;
+    machine
+        .docker(&format!("{CURL} --json '{ports}' http://d/containers/create?name=web; docker start web
+            docker inspect -f '{{{{json .Config.ExposedPorts}}}}' web; docker port web; docker rm -f web"))
+        .says(r#"{"80/tcp":{}}"#)
+        .says("80/tcp -> 0.0.0.0:8080")
+        .ok();
     machine.file("profile.json", r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["unlink", "unlinkat"], "action": "SCMP_ACT_ERRNO"}]}"#);
     machine
         .docker("docker run --rm --security-opt seccomp=profile.json orc/demo demo rm /.dockerenv")
