@@ -207,7 +207,7 @@ impl Peers {
 fn is_for(image: &Image, processor: &str) -> bool {
     let config: serde_json::Value = serde_json::from_slice(&image.config_json).unwrap_or_default();
     let needed = units::architecture(config["architecture"].as_str().unwrap_or_default());
-    units::emulator(needed, processor.split('/').next().unwrap_or_default()).is_none()
+    units::emulator(needed, processor).is_none()
 }
 
 async fn copy(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use images::{Credentials, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Variant};
+use images::{Credentials, Error, Image, ImageStore, PullPolicy, PullProgress, Reference};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
@@ -62,19 +62,19 @@ pub(crate) async fn pull(
         let image = images
             .ensure(&reference, policy, &credentials, progress)
             .await?;
-        let (name, wanted) = Variant::split(&reference);
-        let kind = |processor: &str| processor.split('/').next().map(str::to_owned);
-        match wanted
-            .filter(|wanted| !image.processor.is_empty() && kind(wanted) != kind(&image.processor))
-        {
-            None => Ok(image),
-            Some(wanted) => Err(Error::Malformed {
-                what: format!("image `{name}`"),
-                reason: format!(
-                    "it is for `linux/{}`, and not for `linux/{wanted}`",
-                    image.processor
-                ),
-            }),
+        match reference.split_once('#') {
+            Some((name, wanted))
+                if units::emulator(&image.processor, &units::processor(wanted)).is_some() =>
+            {
+                Err(Error::Malformed {
+                    what: format!("image `{name}`"),
+                    reason: format!(
+                        "it is for `linux/{}`, and not for `linux/{wanted}`",
+                        image.processor
+                    ),
+                })
+            }
+            _ => Ok(image),
         }
     })
     .await

@@ -141,8 +141,6 @@ impl BuildOptions {
         let host = node.or(client.site.host().map(str::to_owned));
         let mut request = local.request(host.is_none(), shown, text, &file, &fetched.or(files()));
         if let Some(host) = host {
-            // Logins of this machine stay here.
-            request.docker_config.clear();
             client
                 .send_directories(&host, &mut request, &mut held)
                 .await?;

@@ -46,15 +46,16 @@ impl Client {
         image: &str,
         service: &compose_spec::Service,
     ) -> Outcome<String> {
-        let processor = units::processor(service.platform.as_deref().unwrap_or_default());
-        // An earlier release names no processor. It runs only the images of its own, and does not know these names.
-        let is_plain =
-            processor.is_empty() || ["", &processor].contains(&&*self.version().await?.processor);
-        Ok(if is_plain {
-            image.to_owned()
-        } else {
-            format!("{image}#{processor}")
-        })
+        self.known_name(units::variant(image, service.platform.as_deref()))
+            .await
+    }
+
+    /// Removes the processor from a name for an earlier release, which runs only the images of its own.
+    pub(crate) async fn known_name(&mut self, variant: String) -> Outcome<String> {
+        match variant.split_once('#') {
+            Some((plain, _)) if self.version().await?.processor.is_empty() => Ok(plain.to_owned()),
+            _ => Ok(variant),
+        }
     }
 
     /// Gives an image a further name. Another image with that name loses it.

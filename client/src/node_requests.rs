@@ -173,13 +173,14 @@ impl Client {
             .chain(request.contexts.values())
             .chain([&request.dockerfile]);
         let text = Vec::from_iter(values.map(String::as_str)).join("\n");
-        remote::send_logins(
-            &self.site,
-            &text,
-            &mut request.docker_config,
-            &mut request.environment,
-        )
-        .await;
+        match self.target {
+            // Another node uses its own logins.
+            Some(_) => request.docker_config.clear(),
+            None => {
+                let (config, variables) = (&mut request.docker_config, &mut request.environment);
+                remote::send_logins(&self.site, &text, config, variables).await;
+            }
+        }
         let reply = match self.restriction.clone() {
             None => self.node.image_build(self.request(request)).await,
             restriction => {

@@ -31,7 +31,9 @@ impl From<RunningPulls> for Pulls {
                 total_bytes: pull.total_bytes,
             };
             // If two pulls have the same image, only one downloads it, and the other waits.
-            let known = by_reference.entry(pull.reference).or_default();
+            let known = by_reference
+                .entry(pull.reference.split('#').take(1).collect())
+                .or_default();
             if transfer.total_bytes >= known.total_bytes {
                 *known = transfer;
             }

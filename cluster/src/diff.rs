@@ -87,9 +87,10 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
 /// Returns the difference between two images with the same name.
 #[must_use]
 pub fn image_difference(name: &str, old: &str, new: &str) -> Difference {
-    let short = |id: &str| -> String {
-        let digits = id.strip_prefix("sha256:").unwrap_or(id);
-        digits.chars().take(ID_DIGITS).collect()
+    let short = |ids: &str| {
+        let digits = crate::pinned::images(ids).filter_map(|id| id.rsplit(':').next());
+        Vec::from_iter(digits.map(|digits| String::from_iter(digits.chars().take(ID_DIGITS))))
+            .join("+")
     };
     Difference {
         attribute: "image".to_owned(),

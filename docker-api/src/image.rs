@@ -25,13 +25,9 @@ impl Call {
             reference: reference.map(str::to_owned),
             with_config: true,
         };
-        Ok(self
-            .client()
-            .node
-            .image_list(request)
-            .await?
-            .into_inner()
-            .images)
+        let mut client = self.client();
+        let request = client.request(request);
+        Ok(client.node.image_list(request).await?.into_inner().images)
     }
 
     pub(crate) async fn image(&self, name: &str) -> Result<Image> {

@@ -21,10 +21,7 @@ pub(crate) fn for_platform(call: &Call, name: &str) -> Result<String> {
     if platform.contains('/') && !platform.starts_with("linux/") || platform == "windows" {
         return Err(Error::unsupported(&format!("the platform `{platform}`")));
     }
-    Ok(match units::processor(platform).as_str() {
-        "" | units::ARCHITECTURE => name.to_owned(),
-        other => format!("{name}#{other}"),
-    })
+    Ok(units::variant(name, Some(platform)))
 }
 
 fn progress(status: &str, id: &str, message: &ImageProgress) -> Value {
@@ -42,7 +39,7 @@ pub(crate) async fn pull(call: Call) -> Answer {
         call.image(&variant).await.ok().map(|image| image.id),
     );
     let request = ImagePullRequest {
-        reference: variant,
+        reference: variant.clone(),
         always: true,
         docker_config: logins.path(),
         ..Default::default()
@@ -74,8 +71,9 @@ pub(crate) async fn pull(call: Call) -> Answer {
         while let Some(message) = next {
             if let Some(image) = &message.image {
                 // Docker's clients do not name the platform again when they use the image.
-                if !name.contains('@') && call.images(Some(&name)).await?.is_empty() {
-                    let tagged = call.client().tag_image(&image.id, &name).await;
+                let plain = call.image(&name).await.ok().map(|image| image.id);
+                if variant != name && !name.contains('@') && (plain.is_none() || plain == before) {
+                    let tagged = call.client().tag_image(&variant, &name).await;
                     tagged.map_err(|failure| Error::failed(failure.in_one_line()))?;
                 }
                 call.record_image("pull", &name, repository);

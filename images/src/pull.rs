@@ -55,7 +55,12 @@ impl ImageStore {
             };
             return self.get(&id.to_string())?.ok_or_else(missing);
         }
-        let reference: Variant = reference.parse()?;
+        let (text, reference): (_, Variant) = (reference, reference.parse()?);
+        // The plain name may belong to an image for another processor than the one that the text asks for.
+        let stored = |reference: &Variant| match text.contains('#') && self.id_of(text).is_none() {
+            true => Ok(None),
+            false => self.named(reference),
+        };
         if is_demo(&reference.reference) && self.demo_executable().is_some() {
             let lock = self.downloads().get(super::DEMO_REFERENCE);
             let _guard = lock.lock().await;
@@ -63,7 +68,7 @@ impl ImageStore {
             return blocking(move || demo::ensure(&store)).await;
         }
         if self.is_recent_enough(&reference, policy)
-            && let Some(image) = self.named(&reference)?
+            && let Some(image) = stored(&reference)?
         {
             return Ok(image);
         }
@@ -77,7 +82,7 @@ impl ImageStore {
         // Another task may have pulled the image while this one waited for the lock.
         if policy != PullPolicy::Always
             && self.is_recent_enough(&reference, policy)
-            && let Some(image) = self.named(&reference)?
+            && let Some(image) = stored(&reference)?
         {
             return Ok(image);
         }
@@ -128,13 +133,14 @@ impl ImageStore {
         progress: Progress<'_>,
     ) -> Result<()> {
         let registry = Registry::of_source(source, credentials, progress).await?;
+        let processor = name.processor.as_deref().unwrap_or(crate::ARCHITECTURE);
         if let Some(known) = self.named(name)?.filter(|known| known.digest.is_some())
+            && units::emulator(&known.processor, processor).is_none()
             && let Some(digest) = registry.announced_digest().await
             && known.digest == Some(digest.to_string())
         {
             return self.name_stored(&known.id, name, digest).await;
         }
-        let processor = name.processor.as_deref().unwrap_or(crate::ARCHITECTURE);
         let resolved = registry.resolve(processor).await?;
         let id = resolved.manifest.config.digest.clone();
         if self.get(&id.to_string())?.is_some() {

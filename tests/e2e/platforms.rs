@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::{Cluster, Machine, eventually, program};
+use crate::support::{Cluster, GitServer, Machine, eventually, program};
 
 const APP: &str = "127.0.0.1:5000/team/app:1";
 const BOTH: &str = "platforms: [linux/amd64, linux/arm64]";
@@ -79,6 +79,10 @@ fn without_an_emulator_a_cross_build_works_and_the_rest_names_the_package() {
     ));
     assert_eq!(machine.run("run --rm -T app").ok(), "x86_64");
     assert_eq!(tags(&machine), "1", "`run` builds only what it needs");
+    machine
+        .run("push")
+        .exits(1)
+        .says("not built for `linux/arm64`");
     machine.run("build").exits(0).says("arm64 choose");
     assert_eq!(tags(&machine), "1 1#arm64");
 
@@ -139,15 +143,29 @@ fn an_image_for_two_platforms_is_pushed_and_both_run() {
     machine.compose(&file.replace(&format!("arm: {{image: '{APP}'"), "arm: {image: orc/demo"));
     machine.run("up -d").exits(1).says("not for `linux/arm64`");
     assert_eq!(machine.run("ps -q").ok(), containers);
-    machine.run("down").ok();
+    machine.compose(&file).run("rm -sf arm").ok();
+    machine.run(&format!("image rm {APP}")).exits(1);
+    assert_eq!(tags(&machine), "1 1#arm64", "a refusal removes nothing");
+    machine.run("down --rmi all").ok();
+    assert_eq!(tags(&machine), "");
 
-    machine.run(&format!("image rm {APP}")).ok();
     assert_eq!(
         machine
             .docker(&format!("docker run --rm --platform arm64 {APP}"))
             .ok(),
         "aarch64"
     );
+    let refused = machine.docker(&format!("docker run --network nope {APP}"));
+    refused
+        .exits(125)
+        .says("network nope not found")
+        .never_says("Unable to find image");
+    // The first run has given the plain name to the image for arm64.
+    machine.compose(&format!(
+        "services: {{own: {{{service}, platform: linux/amd64}}}}"
+    ));
+    machine.run("up -d --wait").ok();
+    assert_eq!(machine.run("exec -T own /app").ok(), "x86_64");
     machine.run("docker env --unset").ok();
     machine.stop_registry();
     machine.leaves_nothing();
@@ -172,15 +190,21 @@ fn a_mixed_cluster_builds_each_platform_on_a_node_of_its_kind() {
     let mut cluster = Cluster::machines("platforms-mixed", 3);
     disguise_as_arm64(cluster.on(3));
     cluster.create_with_managers(3, 0);
-    let release = |machine: &Machine, version: &str| {
+    let write = |machine: &Machine, directory: &str, version: &str| {
         let dockerfile = format!(
             "FROM orc/demo\nARG TARGETARCH BUILDARCH\nENV BUILT={version}-$TARGETARCH-on-$BUILDARCH\nRUN [\"demo\", \"write\", \"/a\", \"b\"]"
         );
         let service = "command: demo sleep, stop_grace_period: 0s, deploy: {mode: global}";
-        machine.file("app/Dockerfile", &dockerfile);
-        machine.compose(&format!(
-            "name: shop\nservices: {{app: {{build: {{context: app, {BOTH}}}, {service}}}}}"
-        ));
+        machine.file(&format!("{directory}/app/Dockerfile"), &dockerfile);
+        machine.file(
+            &format!("{directory}/compose.yaml"),
+            &format!(
+                "name: shop\nservices: {{app: {{build: {{context: app, {BOTH}}}, {service}}}}}"
+            ),
+        );
+    };
+    let release = |machine: &Machine, version: &str| {
+        write(machine, ".", version);
         machine.run("up -d --build --wait").ok();
     };
     let has = |machine: &Machine, version: &str| {
@@ -207,6 +231,18 @@ fn a_mixed_cluster_builds_each_platform_on_a_node_of_its_kind() {
     assert!(has(follower, "two"), "{}", follower.run("ps"));
     follower.run("rollback -y").ok();
     eventually("each node runs its first image", || has(follower, "one"));
+
+    follower.run("history").exits(0).never_says("sha256");
+
+    follower.run("down -v").ok();
+    let server = GitServer::new(cluster.on(1), "10.0.0.11:9419");
+    write(cluster.on(1), "source", "three");
+    server.commit("three");
+    follower
+        .run(&format!("git add --insecure {}", server.url))
+        .ok();
+    eventually("a source has built both images", || has(follower, "three"));
+    drop(server);
 
     cluster.power_off(3);
     let (follower, platforms) = (cluster.on(2), "--platform linux/amd64,linux/arm64");

@@ -121,6 +121,7 @@ fn publish_lists_values_and_paths_and_sends_nothing_without_a_yes() {
             &format!("services: {{job: {{build: ., image: '{image}'}}}}"),
         )
         .file("own/Dockerfile", "FROM scratch\nCOPY base /");
+    publish("-y ").exits(1).says("run `orc build`");
     machine.run("--project-directory own build").ok();
     publish("-y ").exits(0).says(&format!("{image}: sha256:"));
     config().exits(0).says(image).never_says("build");
@@ -149,7 +150,7 @@ fn each_kind_of_access_is_shown_and_needs_a_yes() {
     let machine = Machine::new("remote-access");
     let server = GitServer::new(&machine, "127.0.0.1:9419");
     machine
-        .shell("ln -s /etc source/link; ln -s /srv/missing source/dangling; echo A=1 >private.env")
+        .shell("ln -s /etc source/link; ln -s /srv/missing source/dangling; echo A=1 >private.env; echo 'A=${HOME}' >source/own.env")
         .ok();
     machine.compose(
         "name: own\nservices: {web: {image: orc/demo, command: demo sleep, stop_grace_period: 0s}}",
@@ -178,6 +179,12 @@ fn each_kind_of_access_is_shown_and_needs_a_yes() {
             "it reads /etc/passwd",
         ),
         ("build: link", "", "it reads /etc"),
+        (
+            "build: {dockerfile: /etc/passwd}",
+            "",
+            "it reads /etc/passwd",
+        ),
+        ("env_file: own.env", "", "the variable `HOME`"),
         ("environment: [HOME]", "", "the variable `HOME`"),
         ("command: 'demo echo $PATH'", "", "the variable `PATH`"),
         (
@@ -231,6 +238,7 @@ fn a_new_commit_keeps_the_data_and_changes_nothing_before_the_yes() {
     machine.file("source/site/page", "two");
     server.commit("two");
     orc("config").ok();
+    orc("up --dry-run").exits(0).never_says("takes it over");
     orc("up -d").exits(1).says("writes to");
     assert_eq!(orc("exec -T web demo cat /site/page").ok(), "one");
     orc("up -d --wait -y").ok();
@@ -278,4 +286,18 @@ fn a_published_stack_runs_on_a_cluster_and_any_manager_inspects_it() {
     let inspected = cluster.on(3).orc(&["-p", "shop", "inspect", "-f", format]);
     assert_eq!(inspected.ok(), ["true-true"; 3].join("\n"));
     machine.run(&format!("-f oci://{SHOP} down")).ok();
+
+    // With its spare copy, this image is on two of the three nodes.
+    machine.file("Dockerfile", "FROM orc/demo\nENV OF_IMAGE=1");
+    machine.compose(
+        "name: own\nservices: {db: {build: ., command: demo sleep, stop_grace_period: 0s}}",
+    );
+    machine.run("up -d --wait").ok();
+    for number in 1..=3 {
+        cluster
+            .on(number)
+            .run("-p own inspect db")
+            .exits(0)
+            .says("OF_IMAGE=1");
+    }
 }

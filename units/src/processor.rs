@@ -29,10 +29,19 @@ pub fn processor(platform: &str) -> String {
     }
 }
 
+/// Returns the name of an image for a platform, such as `redis:7#arm64`. An id names one image, and stays as it is.
+#[must_use]
+pub fn variant(image: &str, platform: Option<&str>) -> String {
+    match processor(platform.unwrap_or_default()) {
+        own if own.is_empty() || image.starts_with("sha256:") => image.to_owned(),
+        own => format!("{image}#{own}"),
+    }
+}
+
 /// Returns the path of the kernel's entry for the emulator that a host needs for a processor, if it needs one.
 #[must_use]
 pub fn emulator(processor: &str, host: &str) -> Option<String> {
-    let name = match (processor.split('/').next()?, host) {
+    let name = match (processor.split('/').next()?, host.split('/').next()?) {
         ("", _) | ("386", "amd64") | ("arm", "arm64") => return None,
         (name, _) if name == host => return None,
         ("amd64", _) => "x86_64",

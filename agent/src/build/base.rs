@@ -26,7 +26,8 @@ impl Build {
                     let own = platform::parse(&text, location).map_err(|problem| vec![problem])?;
                     processor = platform::processor(&own);
                 }
-                if let Some(unknown) = self.unknown_image(&format!("{name}#{processor}")) {
+                if let Some(unknown) = self.unknown_image(&units::variant(&name, Some(&processor)))
+                {
                     return Ok(unknown);
                 }
                 let files = self
@@ -178,15 +179,14 @@ impl Build {
         location: Location,
     ) -> Result<String, Diagnostic> {
         self.check_base(name, location).await?;
-        let (images, variant) = (self.builder.images.clone(), format!("{name}#{processor}"));
-        let variant = match Variant::split(&variant) {
-            (_, Some(_)) => variant,
-            (_, None) => name.to_owned(),
-        };
+        let (images, variant) = (
+            self.builder.images.clone(),
+            units::variant(name, Some(processor)),
+        );
         if !pull {
             self.copy_from_managers(&variant, location).await?;
         }
-        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(&variant));
+        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(name));
         let policy = if pull {
             PullPolicy::Always
         } else {
@@ -220,7 +220,7 @@ impl Build {
         if !peers.exist() || is_demo || images.id_of(name).is_some() {
             return Ok(());
         }
-        let report = self.pull_reporter(name);
+        let report = self.pull_reporter(Variant::split(name).0);
         let copied = peers.copy(images, name, From::Managers, &report).await;
         copied
             .map(drop)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::Need;
-use images::{Digest, PullPolicy, Reference};
+use images::{Digest, PullPolicy, Reference, Variant};
 
 use super::Shared;
 use crate::chain;
@@ -76,14 +76,16 @@ impl Shared {
             });
         };
         // A pull by digest leaves the tag of this node alone.
-        let pinned = match source.parse::<Reference>() {
-            Ok(name) if name.digest().is_some() => name.to_string(),
+        let (name, processor) = Variant::split(source);
+        let pinned = match name.parse::<Reference>() {
+            Ok(name) if name.digest().is_some() => name,
             _ => {
                 let credentials = self.node.credentials.clone();
-                let resolved = crate::pull::resolve(images.clone(), source.to_owned(), credentials);
-                resolved.await.map_err(|error| chain(&error))?.to_string()
+                let resolved = crate::pull::resolve(images.clone(), name.to_owned(), credentials);
+                resolved.await.map_err(|error| chain(&error))?
             }
         };
+        let pinned = units::variant(&pinned.to_string(), processor.as_deref());
         let attempt = (image.to_owned(), pinned.clone());
         if !moved.contains(&attempt) {
             let pulled = self.tools.obtain_image(pinned, PullPolicy::Missing).await;

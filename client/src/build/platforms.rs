@@ -130,23 +130,26 @@ impl BuildOptions {
             return Ok(Vec::new());
         }
         let (mut nodes, mut builders) = (nodes(client).await?, Vec::new());
-        if nodes.is_empty() {
+        let own = client.version().await?.processor;
+        nodes.retain(|node| node.description.architecture != own);
+        if nodes.is_empty() || own.is_empty() {
             return Ok(builders);
         }
-        let own = client.version().await?.processor;
-        // A worker gets only the secrets of its own tasks.
+        // A worker gets only the secrets of its own tasks, and cannot check the signatures of base images.
+        let is_for_workers =
+            self.secrets.is_empty() && client.rules().await?.trusted_keys.is_empty();
         nodes.retain(|node| {
             node.state == NodeState::Ready
                 && node.member.availability != Availability::Drained
                 && node.release() >= ClusterVersion::PLATFORMS
-                && (node.member.role == Role::Manager || self.secrets.is_empty())
+                && (node.member.role == Role::Manager || is_for_workers)
         });
         nodes.sort_by_key(|node| node.member.role != Role::Manager);
         for platform in &self.platforms {
             let kind = units::processor(platform);
             for node in nodes
                 .iter()
-                .filter(|node| node.description.architecture == kind && kind != own)
+                .filter(|node| node.description.architecture == kind)
             {
                 if let Ok(there) = client.on_answering(node.id, node.name()).await {
                     builders.push((platform.clone(), node.name().to_owned(), there));

@@ -287,6 +287,7 @@ async fn plan(
 /// Removes images, except those that are still in use.
 async fn remove_images(client: &mut Client, names: BTreeSet<String>, output: &dyn Report) {
     for name in names {
+        let name = client.known_name(name.clone()).await.unwrap_or(name);
         match client.remove_images(vec![name.clone()], false).await {
             Ok(_) => output.note(&format!("image `{name}` removed")),
             Err(Failure::Problem(problem)) => {
@@ -317,7 +318,14 @@ fn images(view: Option<&StackView>, which: Option<Images>) -> BTreeSet<String> {
                 spec.compose.build.is_some() && **image == image_name(&view.name.0, name)
             }
         };
-        images.extend(spec.compose.image.iter().filter(is_selected).cloned());
+        // A built image goes with all its platforms.
+        let platform = spec
+            .compose
+            .platform
+            .as_deref()
+            .filter(|_| spec.compose.build.is_none());
+        let selected = spec.compose.image.iter().filter(is_selected);
+        images.extend(selected.map(|image| units::variant(image, platform)));
     }
     images
 }

@@ -258,8 +258,18 @@ fn running_images(state: &State, name: &StackName) -> BTreeMap<(String, String),
         .get(name)
         .into_iter()
         .flat_map(|stack| stack.services.keys());
+    let newest = state
+        .histories
+        .get(name)
+        .and_then(|history| history.newest());
+    // In a mixed cluster, a container has only one of the images that its revision names.
+    let is_for_several = |service: &String| {
+        let image = newest.and_then(|newest| newest.services.get(service)?.image.as_ref());
+        state.cluster_version >= crate::ClusterVersion::PLATFORMS
+            && image.is_some_and(|image| image.contains('@') || crate::pinned::has_several(image))
+    };
     let mut images = BTreeMap::new();
-    for service in services {
+    for service in services.filter(|service| !is_for_several(service)) {
         let mut tasks: Vec<_> = state.tasks_of(&ServiceKey::new(name, service)).collect();
         tasks.sort_by_key(|task| (task.created_at, task.id));
         for task in tasks {
@@ -278,14 +288,6 @@ fn record_images(history: &mut History, images: BTreeMap<(String, String), Strin
         return;
     };
     for (name, service) in &mut newest.services {
-        // A container has only one of these images.
-        if service
-            .image
-            .as_deref()
-            .is_some_and(crate::pinned::has_several)
-        {
-            continue;
-        }
         let hash = history
             .specs
             .get(&service.spec)

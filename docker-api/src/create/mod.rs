@@ -47,7 +47,9 @@ impl Existing for Call {
     }
 
     fn network(&self, text: &str) -> Result<String> {
+        // After a 404, Docker's command line would pull the image, and hide this error.
         crate::model::networks::find(&self.view(), text)
+            .map_err(|error| Error::invalid(error.message))
     }
 
     fn has_volume(&self, name: &str) -> bool {

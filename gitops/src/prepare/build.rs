@@ -295,7 +295,8 @@ impl Build {
             .into_iter()
             .flat_map(|image| image.references);
         for name in names.collect::<Vec<_>>() {
-            if name.starts_with(prefix) && !needed.contains(&&name) {
+            let is_needed = needed.iter().any(|own| name.split('#').next() == Some(own));
+            if name.starts_with(prefix) && !is_needed {
                 // An image that a container uses stays until the next build.
                 let _ = client.remove_images(vec![name], false).await;
             }

@@ -74,12 +74,7 @@ impl ImageStore {
             if id.is_some_and(|id| id != own) {
                 continue;
             }
-            let names = name.map(|name| (name.clone(), name.reference.digest().cloned()));
-            let image = NewImage {
-                names: names.into_iter().collect(),
-                ..self.install(&spool, &image)?
-            };
-            return self.commit_all(vec![image]);
+            return self.commit_copy(self.install(&spool, &image)?, name);
         }
         Err(Error::NotFound {
             reference: id.unwrap_or_default().to_owned(),

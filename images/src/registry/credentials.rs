@@ -60,8 +60,8 @@ pub async fn export_logins(text: &str, settings: &Credentials) -> Option<String>
     let listed = ["auths", "credHelpers"]
         .into_iter()
         .filter_map(|name| file.fields.get(name)?.as_object());
-    let registries = match text.parse::<crate::Reference>() {
-        Ok(image) => vec![image.registry().to_owned()],
+    let registries = match text.parse::<crate::Variant>() {
+        Ok(image) => vec![image.reference.registry().to_owned()],
         Err(_) => {
             let named = listed
                 .flat_map(Map::keys)

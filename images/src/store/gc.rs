@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use super::index::Index;
 use super::locks::locked;
 use super::{ImageStore, find};
 use crate::snapshot;
@@ -45,55 +46,60 @@ impl Drop for IngestGuard {
 }
 
 impl ImageStore {
-    /// Removes a name, also from its variants. Removes the image and its layers as well if this was its last name, or if it was selected by
+    /// Removes a name, also from its unused variants. Removes the image and its layers as well if this was its last name, or if it was selected by
     /// id.
     ///
     /// # Errors
     /// [`Error::NotFound`]. [`Error::InUse`] if a container uses the image and `force` is not set. With `force`,
     /// the layers are removed by the first sweep after the container was removed.
     pub fn remove(&self, reference_or_id: &str, force: bool) -> Result<Removed> {
-        let (text, mut of_variants) = (self.stored_as(reference_or_id), Vec::new());
-        for (variant, _) in self.variants(text) {
-            of_variants.extend(self.remove(&variant.to_string(), force)?.untagged);
-        }
+        let text = self.stored_as(reference_or_id);
         let used = snapshot::layers_in_use(&self.inner.data_dir)?;
-        let removed = self.change_index(|index| {
+        let (removed, count) = self.change_index(|index| {
             let (id, name) = find(index, text)?.ok_or_else(|| Error::NotFound {
                 reference: reference_or_id.to_owned(),
             })?;
             let names = index.names_of(&id);
-            let untagged = match name {
+            let mut untagged = match name {
                 Some(name) if names.len() > 1 => vec![name],
                 _ => names.clone(),
             };
             let is_last = untagged.len() == names.len();
-            if is_last && !force {
-                let top = index
-                    .images
-                    .get(&id)
-                    .and_then(|record| record.layers.last());
-                let user =
-                    top.and_then(|top| used.iter().find(|(chain, _)| chain == top.chain.hex()));
-                if let Some((_, container)) = user {
-                    let reference = familiar_name(reference_or_id);
-                    return Err(Error::InUse {
-                        reference,
-                        container: container.clone(),
-                    });
-                }
+            let user = |index: &Index, id: &Digest| {
+                let top = index.images.get(id)?.layers.last().filter(|_| !force)?;
+                let (_, container) = used.iter().find(|(chain, _)| chain == top.chain.hex())?;
+                Some(container.clone())
+            };
+            if is_last && let Some(container) = user(index, &id) {
+                let reference = familiar_name(reference_or_id);
+                return Err(Error::InUse {
+                    reference,
+                    container,
+                });
             }
+            let (kept, variants) = (
+                self.kept_in(index),
+                untagged.iter().flat_map(|name| index.variants(name)),
+            );
+            let is_unused = |other: &Digest| {
+                *other == id || !kept.contains(other) && user(index, other).is_none()
+            };
+            let variants = variants.filter(|(_, name)| is_unused(&name.id));
+            let (texts, mut ids): (Vec<_>, Vec<_>) = variants
+                .map(|(text, name)| (text.clone(), name.id.clone()))
+                .unzip();
+            untagged.extend(texts);
+            untagged.dedup();
             for name in &untagged {
                 index.names.remove(name);
             }
-            if is_last {
-                index.images.remove(&id);
-            }
-            Ok(Removed {
-                untagged: [untagged, of_variants].concat(),
-                deleted: is_last.then(|| id.to_string()),
-            })
+            ids.push(id.clone());
+            ids.retain(|id| index.names_of(id).is_empty());
+            index.images.retain(|id, _| !ids.contains(id));
+            let deleted = ids.contains(&id).then(|| id.to_string());
+            Ok((Removed { untagged, deleted }, ids.len()))
         })?;
-        if removed.deleted.is_some() {
+        if count > 0 {
             self.sweep()?;
         }
         Ok(removed)

@@ -113,14 +113,18 @@ impl Index {
         replace(path, &text)
     }
 
-    /// Sets a name. Its variants lose their names, unless a registry has them in the same index.
+    /// Sets a name. Unless its image comes from a registry, it replaces all variants, too.
     pub(super) fn set_name(&mut self, text: String, name: Name) {
-        let is_stale = |own: &Name| own.digest.is_none() || own.digest != name.digest;
-        let stale = self.variants(&text).filter(|(_, own)| is_stale(own));
+        let stale = self.variants(&text).filter(|_| name.digest.is_none());
         for variant in Vec::from_iter(stale.map(|(variant, _)| variant.clone())) {
             let old = self.names.remove(&variant);
             self.replaced.extend(old.map(|old| (old.id, old.at_ms)));
         }
+        self.set_one_name(text, name);
+    }
+
+    /// Sets a name, and leaves its variants alone.
+    pub(super) fn set_one_name(&mut self, text: String, name: Name) {
         let id = name.id.clone();
         if let Some(old) = self.names.insert(text, name).filter(|old| old.id != id) {
             self.replaced.insert(old.id, old.at_ms);

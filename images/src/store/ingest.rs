@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::blobs::Blobs;
-use super::index::{Blob, Layer, NewImage, Record};
+use super::index::{Blob, Layer, Name, NewImage, Record};
 use super::layers::Layers;
 use super::locks::{KeyedLocks, locked};
 use super::{Found, ImageStore, find, find_named};
@@ -160,6 +160,23 @@ impl ImageStore {
         self.inner.layers.sync()?;
         self.change_index(|index| {
             index.add(images);
+            Ok(())
+        })
+    }
+
+    /// Adds the copy of an image that another store has under this name. Its variants may arrive before or after it.
+    pub(crate) fn commit_copy(&self, image: NewImage, name: Option<&Variant>) -> Result<()> {
+        self.inner.layers.sync()?;
+        self.change_index(|index| {
+            if let Some(name) = name {
+                let (id, digest, at_ms) =
+                    (image.id.clone(), name.reference.digest().cloned(), now_ms());
+                index.set_one_name(name.to_string(), Name { id, digest, at_ms });
+            }
+            index.add(vec![NewImage {
+                names: Vec::new(),
+                ..image
+            }]);
             Ok(())
         })
     }

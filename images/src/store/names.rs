@@ -4,7 +4,7 @@ use super::ImageStore;
 use super::index::{Index, Name};
 use super::locks::locked;
 use crate::clock::now_ms;
-use crate::{Digest, Error, Result, Variant};
+use crate::{ARCHITECTURE, Digest, Error, Result, Variant};
 
 impl ImageStore {
     /// Gives an image and its variants another name. If another image has this name, it loses it.
@@ -13,6 +13,13 @@ impl ImageStore {
     /// [`Error::NotFound`]. [`Error::Reference`] if the name is invalid, or contains a digest.
     pub fn tag(&self, reference_or_id: &str, name: &str) -> Result<()> {
         let (name, (id, _)) = (parse_new_name(name)?, self.record(reference_or_id)?);
+        // A variant that takes its plain name is still an image of its registry.
+        let source = reference_or_id
+            .parse::<Variant>()
+            .ok()
+            .filter(|own| own.reference == name.reference);
+        let digest =
+            source.and_then(|source| self.named(&source).ok()??.digest?.parse::<Digest>().ok());
         let mut names = vec![(name.to_string(), id)];
         if name.processor.is_none() {
             let others = self.variants(reference_or_id).into_iter();
@@ -24,7 +31,7 @@ impl ImageStore {
                     let reference = reference_or_id.to_owned();
                     return Err(Error::NotFound { reference });
                 }
-                let (digest, at_ms) = (None, now_ms());
+                let (digest, at_ms) = (digest.clone(), now_ms());
                 index.set_name(text, Name { id, digest, at_ms });
             }
             Ok(())
@@ -45,16 +52,26 @@ impl ImageStore {
             .collect()
     }
 
-    /// Returns the text that finds a variant in the index. The plain name or an id serves if its image is for that processor.
+    /// Returns the text that finds a variant in the index. The plain name serves only if its image is for that processor.
     pub(super) fn stored_as<'a>(&self, text: &'a str) -> &'a str {
-        let (plain, Some(processor)) = Variant::split(text) else {
-            return Variant::split(text).0;
+        let Some((plain, platform)) = text.split_once('#') else {
+            return text;
         };
         let id = |text| Some(find(&locked(&self.inner.index), text).ok()??.0);
-        let fits = |id| self.config(&id).is_ok_and(|own| own.processor == processor);
-        match id(text).is_none() && id(plain).is_some_and(fits) {
-            true => plain,
-            false => text,
+        let own = id(plain)
+            .and_then(|id| self.config(&id).ok())
+            .map(|config| config.processor);
+        match Variant::split(text).1 {
+            None if own
+                .as_ref()
+                .is_none_or(|own| units::emulator(own, ARCHITECTURE).is_none()) =>
+            {
+                plain
+            }
+            // No name is empty.
+            None => "",
+            Some(_) if id(text).is_none() && own == Some(units::processor(platform)) => plain,
+            Some(_) => text,
         }
     }
 }

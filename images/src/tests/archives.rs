@@ -100,6 +100,20 @@ fn saved_images_can_be_loaded_in_both_formats() {
 }
 
 #[test]
+fn the_copies_of_variants_may_arrive_in_any_order() {
+    let (archive, config) = docker_archive();
+    let (id, test) = (Digest::of(&config).to_string(), TestStore::new());
+    for name in ["mine#s390x", "mine"] {
+        test.store
+            .load_one(&archive[..], &id, Some(&name.parse().unwrap()))
+            .unwrap();
+    }
+    assert_eq!(test.store.id_of("mine#s390x"), Some(id.clone()));
+    test.store.tag(&id, "mine").unwrap();
+    assert_eq!(test.store.id_of("mine#s390x"), None);
+}
+
+#[test]
 fn a_single_image_gets_only_the_requested_name() {
     let (archive, config) = docker_archive();
     let id = Digest::of(&config).to_string();

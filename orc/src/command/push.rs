@@ -1,8 +1,9 @@
 //! `orc push` and `orc image push`: upload images to their registries.
 
 use client::Client;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
 use client::ops::transfer;
+use compose_spec::Project;
 
 use crate::global::Global;
 use crate::output::{Output, ProgressMode};
@@ -49,8 +50,40 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
-    let client = global.connect().await?;
+    let mut client = global.connect().await?;
+    check_platforms(&mut client, project, &images).await?;
     push_all(&client, images, args.ignore_push_failures, output).await
+}
+
+/// Refuses an image that lacks one of its `build.platforms`, because it would replace a complete one in the registry.
+pub(super) async fn check_platforms(
+    client: &mut Client,
+    project: &Project,
+    images: &[String],
+) -> Outcome {
+    for (name, service) in &project.services {
+        let platforms = service
+            .build
+            .as_ref()
+            .map_or(&[][..], |build| &build.platforms);
+        let image = service
+            .image
+            .as_ref()
+            .filter(|image| images.contains(image) && platforms.len() > 1);
+        let Some(image) = image else { continue };
+        for platform in platforms {
+            let variant = units::variant(image, Some(platform));
+            if client.images(Some(variant)).await?.is_empty() {
+                return Err(Failure::new(format!(
+                    "cannot push `{image}`: it is not built for `{platform}`"
+                ))
+                .hint(format!(
+                    "run `orc build {name}`; `up` builds only the platforms that it runs"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Pushes images at the same time, and prints their digests. Returns the first failure, unless failures are ignored.

@@ -88,14 +88,36 @@ pub(super) fn list(
         let mut named = request.files.iter().chain(&request.env_files);
         !path.starts_with(places.download) && named.any(|own| request.working_dir.join(own) == path)
     };
+    let builds = project.services.values().flat_map(|service| &service.build);
+    let dockerfiles = builds
+        .filter_map(|own| Some(Path::new(own.context.as_ref()?).join(own.dockerfile.as_ref()?)));
+    let dockerfiles = Vec::from_iter(dockerfiles.filter(|path| path.is_absolute()));
     let read = loaded
         .sources
         .paths()
         .chain(files(project))
+        .chain(dockerfiles.iter().map(PathBuf::as_path))
         .filter(|path| !is_named(path));
     let read = read.filter_map(|path| places.outside(path));
     lines.extend(read.map(|path| format!("it reads {}", path.display())));
-    let variables = variables(request, loaded, project);
+    // The values in environment files can use variables, too, and the loader does not list those.
+    let sources = &loaded.sources;
+    let others = sources
+        .paths()
+        .filter(|path| !is_named(path))
+        .filter_map(|path| sources.find(path));
+    let texts = others
+        .filter(|file| !sources.is_compose(*file))
+        .map(|file| sources.text(file));
+    let expanded = texts
+        .flat_map(|text| text.split('$').skip(1))
+        .filter_map(|rest| {
+            let mut words = rest
+                .trim_start_matches('{')
+                .split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+            Some(request.env.get_key_value(words.next()?)?.0)
+        });
+    let variables = variables(request, loaded, project).chain(expanded);
     lines.extend(
         variables.map(|name| format!("it reads the variable `{name}` of your environment")),
     );

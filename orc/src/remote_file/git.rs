@@ -21,11 +21,24 @@ pub(super) async fn fetch(address: &Address, repository: &Path) -> Outcome<Strin
     };
     let (url, version) = (address.repository.as_str(), address.version.as_str());
     run(&["init", "--quiet", "--bare"]).await?;
+    // Nobody could answer a question of ssh. `GIT_SSH_COMMAND` overrides this setting by itself.
+    let has_own_ssh =
+        variable("GIT_SSH").is_some() || run(&["config", "core.sshCommand"]).await.is_ok();
+    let settings = ["-c", "core.sshCommand=ssh -o BatchMode=yes"];
+    let fetch = async |flags: &[&str]| {
+        let settings = if has_own_ssh { &[][..] } else { &settings };
+        run(&[
+            settings,
+            &["fetch", "--quiet"],
+            flags,
+            &["--", url, version],
+        ]
+        .concat())
+        .await
+    };
     // Only git's plain protocol over HTTP cannot leave out the history.
-    match run(&["fetch", "--quiet", "--depth=1", "--", url, version]).await {
-        Err(Failure::Problem(problem)) if problem.message.contains("shallow") => {
-            run(&["fetch", "--quiet", "--", url, version]).await?
-        }
+    match fetch(&["--depth=1"]).await {
+        Err(Failure::Problem(problem)) if problem.message.contains("shallow") => fetch(&[]).await?,
         fetched => fetched?,
     };
     let id = run(&["rev-parse", "--verify", "FETCH_HEAD^{commit}"]).await?;
@@ -77,12 +90,6 @@ async fn git(
     };
     let user = client::project::environment().into_iter();
     command.envs(user.filter(|(name, _)| !is_own(name)));
-    if variable("GIT_SSH")
-        .or(variable("GIT_SSH_COMMAND"))
-        .is_none()
-    {
-        command.env("GIT_SSH_COMMAND", "ssh -o BatchMode=yes");
-    }
     command.env("GIT_DIR", repository);
     if let Some((files, index)) = tree {
         command.envs([("GIT_WORK_TREE", files), ("GIT_INDEX_FILE", index)]);

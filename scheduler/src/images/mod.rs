@@ -206,12 +206,13 @@ fn raise(needs: &mut BTreeMap<String, Need>, image: &str, need: Need) {
     *known = need.max(known.clone());
 }
 
-/// Returns the id of a service's exact image, if the nodes have several kinds of processors.
+/// Returns the id of a service's exact image, if the nodes have several kinds of processors. The node of a standalone
+/// container is fixed.
 fn id_among_processors<'a>(state: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
     let id = spec
         .image_id
         .as_deref()
-        .filter(|id| id.starts_with("sha256:"))?;
+        .filter(|id| id.starts_with("sha256:") && spec.standalone().is_none())?;
     let mut processors = state
         .nodes
         .values()

@@ -68,11 +68,12 @@ impl Wanted<'_> {
                     Presence::Present { digest, .. } => digest.as_ref(),
                     _ => None,
                 });
-        match digest.filter(|_| !name.contains('@')) {
-            Some(digest) => Some(format!("{name}@{digest}")),
+        let name = match digest.filter(|_| !name.contains('@')) {
+            Some(digest) => format!("{name}@{digest}"),
             // The name of a built image may belong to a stranger in the registry.
-            None => compose.build.is_none().then(|| name.to_owned()),
-        }
+            None => compose.build.is_none().then(|| name.to_owned())?,
+        };
+        Some(units::variant(&name, compose.platform.as_deref()))
     }
 }
 

@@ -61,11 +61,7 @@ pub(super) struct Parts<'a> {
 /// Fails if the service has no image or an invalid pull policy.
 pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), String> {
     let compose = &task.spec.compose;
-    let processor = units::processor(compose.platform.as_deref().unwrap_or_default());
-    let variant = |name: &str| match processor.as_str() {
-        "" | images::ARCHITECTURE => name.to_owned(),
-        other => format!("{name}#{other}"),
-    };
+    let variant = |name: &str| units::variant(name, compose.platform.as_deref());
     if let Some(pinned) = &task.spec.image_id {
         let id = cluster::pinned::for_processor(pinned, images::ARCHITECTURE);
         // A registry knows its own digests, but not the ids of images.

@@ -24,7 +24,7 @@ pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Re
     let old = before.and_then(|view| directory(&view.config_files));
     if let Some((old, new)) = old
         .zip(directory(&put.config_files))
-        .filter(|(old, new)| old != new)
+        .filter(|(old, new)| origin(old) != origin(new))
     {
         output.warning(&format!(
             "stack `{}` was started from {}, and {} takes it over; if these are two projects, give one of them another `name:`",
@@ -40,4 +40,13 @@ fn directory(files: &[String]) -> Option<&Path> {
     Path::new(files.first()?)
         .parent()
         .filter(|path| path.is_absolute())
+}
+
+/// Returns the directory of its repository for a downloaded project, whose versions are one project.
+fn origin(directory: &Path) -> &Path {
+    let is_repository = |path: &&Path| path.parent().is_some_and(|all| all.ends_with("orc/remote"));
+    directory
+        .ancestors()
+        .find(is_repository)
+        .unwrap_or(directory)
 }

@@ -64,6 +64,8 @@ pub(super) async fn outdated_services(
         let Some(spec) = put.spec.services.get(&name).filter(|_| !used.is_empty()) else {
             continue;
         };
+        // The history may name the same digest of a registry.
+        used.retain(|own| !own.contains('@') || spec.image_id.as_deref() != Some(own));
         let used = Vec::from_iter(used.into_iter().flat_map(pinned::images));
         if let Some(now) = spec
             .image_id

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::cluster::{FollowedView, Retry, StackName, SyncState, short_commit};
+use client::cluster::{FollowedView, Retry, StackName, SyncState, pinned, short_commit};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::source::{SourceView, Sources, SyncWatch};
@@ -89,9 +89,19 @@ async fn pull(
     output: &Output,
 ) -> Outcome<BTreeMap<StackName, BTreeMap<String, String>>> {
     let mut client = global.connect().await?;
-    let images = selected(view, only).flat_map(|(_, stack)| stack.images.values());
+    let mut images = Vec::new();
+    for (name, followed) in selected(view, only) {
+        let stack = client.stack(&name.0).await?;
+        for (service, (tag, id)) in &followed.images {
+            let tag = match stack.as_ref().and_then(|stack| stack.services.get(service)) {
+                Some(own) => client.name_for_platform(tag, &own.spec.compose).await?,
+                None => tag.clone(),
+            };
+            images.push((name, service, tag, id));
+        }
+    }
     let mut tags = Vec::new();
-    for tag in images.map(|(tag, _)| tag).collect::<BTreeSet<_>>() {
+    for tag in BTreeSet::from_iter(images.iter().map(|(_, _, tag, _)| tag)) {
         // An image without a digest was created on this node.
         let local = client.images(Some(tag.clone())).await?;
         tags.extend(
@@ -103,19 +113,20 @@ async fn pull(
     }
     transfer::pull(&Nodes::local(&client), &tags, true, output).await?;
     let mut moved: BTreeMap<StackName, BTreeMap<_, _>> = BTreeMap::new();
-    for (name, stack) in selected(view, only) {
-        for (service, (tag, id)) in &stack.images {
-            if let Some(new) = client
-                .images(Some(tag.clone()))
-                .await?
-                .pop()
-                .filter(|new| new.id != *id)
-            {
-                moved
-                    .entry(name.clone())
-                    .or_default()
-                    .insert(service.clone(), new.id);
-            }
+    for (name, service, tag, old) in images {
+        let Some(image) = client.images(Some(tag)).await?.pop() else {
+            continue;
+        };
+        // A mixed cluster runs the digest of the registry.
+        let new = match (old.split_once('@'), image.digests.first()) {
+            (Some((tag, _)), Some(digest)) => format!("{tag}@{digest}"),
+            _ => image.id,
+        };
+        if pinned::images(old).all(|id| id != new) {
+            moved
+                .entry(name.clone())
+                .or_default()
+                .insert(service.clone(), new);
         }
     }
     Ok(moved)

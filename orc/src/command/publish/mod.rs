@@ -70,7 +70,17 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         global.confirm("Publish that? [y/N] ")?;
     }
     if !built.is_empty() {
-        super::push::push_all(&global.connect().await?, built, false, output).await?;
+        let mut client = global.connect().await?;
+        for image in &built {
+            if client.images(Some(image.clone())).await?.is_empty() {
+                return Err(
+                    Failure::new(format!("cannot publish: `{image}` is not built"))
+                        .hint("run `orc build`"),
+                );
+            }
+        }
+        super::push::check_platforms(&mut client, project::project(&loaded)?, &built).await?;
+        super::push::push_all(&client, built, false, output).await?;
     }
     if args.resolve_image_digests {
         super::config_pin::pin(&mut loaded, global).await?;
