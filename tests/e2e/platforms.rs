@@ -123,6 +123,7 @@ fn an_image_for_two_platforms_is_pushed_and_both_run() {
     machine.run(&format!("{build} -t {APP} on-top")).ok();
     machine.run(&format!("image push {APP}")).ok();
     machine.run(&format!("image rm {APP} base")).ok();
+    machine.run("image prune --cache").ok();
     for (platform, expect) in [("amd64", "x86_64"), ("arm64", "aarch64")] {
         let written = format!("crane export --platform linux/{platform} {APP} | tar -xO written");
         assert_eq!(machine.shell(&written).ok(), expect);

@@ -9,11 +9,8 @@ use std::path::Path;
 
 use libcontainer::syscall::linux::{self, MountAttr};
 use libcontainer::syscall::syscall::SyscallType;
-use rustix::fs::CWD;
-use rustix::mount::{
-    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_remount, move_mount,
-    open_tree,
-};
+use rustix::fs::{CWD, Mode, OFlags};
+use rustix::mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use serde_json::Value;
 
 use crate::bundle::Failure;
@@ -48,6 +45,7 @@ struct LateMount {
 impl LateMounts {
     /// Removes the bind mounts at and below `/dev` from a container's OCI configuration, and prepares them.
     pub(super) fn take(config: &ContainerConfig, spec: &mut Value) -> Result<LateMounts, Failure> {
+        check_kernel()?;
         let all = spec["mounts"]
             .as_array_mut()
             .map(std::mem::take)
@@ -182,18 +180,35 @@ impl LateMount {
     }
 }
 
+/// Names the call that every mount needs, because libcontainer's error for it does not.
+fn check_kernel() -> Result<(), Failure> {
+    let nothing =
+        |root: File| set_attributes(&root.into(), false, 0, MountPropagationFlags::empty());
+    match File::open("/").and_then(nothing) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            Err(Failure::new(error.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Makes every cgroup hierarchy read-only, unless the service has mounted it itself.
 fn protect_cgroups(service_targets: &[String]) -> io::Result<()> {
     for (point, kind) in mount_points()? {
         let is_cgroup = kind.starts_with("cgroup") || point == CGROUPS;
         if is_cgroup && !service_targets.iter().any(|target| covers(target, &point)) {
-            // Unlike `mount_setattr`, this works before Linux 5.12. A user namespace forbids clearing the other flags.
-            let kept = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-            match mount_remount(&point, MountFlags::BIND | MountFlags::RDONLY | kept, "") {
-                // Another mount covers it.
-                Err(rustix::io::Errno::NOENT) => {}
-                result => result?,
-            }
+            let mount =
+                match rustix::fs::open(&point, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
+                    // Another mount covers it.
+                    Err(rustix::io::Errno::NOENT) => continue,
+                    mount => mount?,
+                };
+            set_attributes(
+                &mount,
+                false,
+                linux::MOUNT_ATTR_RDONLY,
+                MountPropagationFlags::empty(),
+            )?;
         }
     }
     Ok(())
@@ -230,8 +245,9 @@ fn set_attributes(
         .mount_setattr(mount.as_fd(), Path::new(""), flags, &attributes, size)
         .map_err(|error| match error {
             libcontainer::syscall::SyscallError::Nix(own) if own as i32 == libc::ENOSYS => {
-                io::Error::other(
-                    "a mount at or below `/dev` needs Linux 5.12; list the device in `devices`",
+                io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    "this kernel lacks `mount_setattr`; orc needs Linux 5.12 or later",
                 )
             }
             error => io::Error::other(error),
