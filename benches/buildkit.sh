@@ -38,3 +38,7 @@ compare() {
 for name in orc docker; do ms build "$name" >/dev/null; done
 compare "unchanged build" true
 compare "changed line" edit
+
+starts=()
+for ((i = 0; i < runs; i++)); do starts+=("$(ms on orc buildx version)"); done
+row "the client alone: docker buildx version" ms "${starts[@]}"
