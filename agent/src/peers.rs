@@ -129,6 +129,18 @@ impl Peers {
     ) -> images::Result<bool> {
         let id = reference.parse::<Digest>().ok();
         let name = id.map_or(reference.to_owned(), |id| format!("{COPY}{}", id.hex()));
+        self.copy_as(store, (reference, &name), from, progress)
+            .await
+    }
+
+    /// Does the same, and gives the copy this name.
+    pub(crate) async fn copy_as(
+        &self,
+        store: &ImageStore,
+        (reference, name): (&str, &str),
+        from: From,
+        progress: &(impl Fn(PullProgress) + Sync),
+    ) -> images::Result<bool> {
         let name: Option<Variant> = name.parse().ok();
         let mut offers = self.offers(reference, from).await;
         while let Some(offer) = offers.next().await {

@@ -247,9 +247,25 @@ pub(super) fn save(images: ImageStore, request: ImageSaveRequest) -> Answers<Ima
     Box::pin(ReceiverStream::new(stream))
 }
 
-/// Gives an image another name.
-pub(super) async fn tag(images: ImageStore, request: ImageTagRequest) -> Result<Done, Status> {
-    let tagged = blocking(move || images.tag(&request.reference, &request.name)).await;
+/// Gives an image another name. A missing id is copied from another node under that name, because the keeper may remove
+/// a copy without a name at any time.
+pub(super) async fn tag(
+    images: ImageStore,
+    peers: &Peers,
+    request: ImageTagRequest,
+) -> Result<Done, Status> {
+    let tag = || {
+        let (images, request) = (images.clone(), request.clone());
+        blocking(move || images.tag(&request.reference, &request.name))
+    };
+    let tagged = match tag().await {
+        Err(Error::NotFound { .. }) if request.reference.parse::<images::Digest>().is_ok() => {
+            let names = (request.reference.as_str(), request.name.as_str());
+            let copied = peers.copy_as(&images, names, crate::peers::From::AnyNode, &|_| {});
+            copied.and_then(|_| tag()).await
+        }
+        other => other,
+    };
     tagged.map(|()| Done {}).map_err(|error| status(&error))
 }
 

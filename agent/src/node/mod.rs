@@ -326,7 +326,7 @@ impl Node for NodeService {
     }
 
     async fn image_tag(&self, request: Request<ImageTagRequest>) -> Answer<Done> {
-        images::tag(self.images.clone(), request.into_inner())
+        images::tag(self.images.clone(), &self.peers, request.into_inner())
             .await
             .map(Response::new)
     }

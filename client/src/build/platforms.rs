@@ -1,13 +1,15 @@
 //! Chooses the platforms of a build, and in a mixed cluster the node that builds each.
 
-use api::node::{BuildStep, ImagePullRequest};
+use api::node::BuildStep;
 use cluster::{Availability, ClusterVersion, Node, NodeState, Role};
 use compose_spec::Files;
 
 use super::{BuildEvent, BuildOptions, Finished};
 use crate::Client;
 use crate::failure::Outcome;
-use crate::report::Report;
+use crate::nodes::Nodes;
+use crate::ops::transfer;
+use crate::report::{Messages, Report};
 
 impl BuildOptions {
     /// Keeps only the platforms that a service will run: its own, or those that the engine's nodes have, or else the first.
@@ -102,20 +104,11 @@ impl BuildOptions {
         if self.dry_run {
             return Ok(());
         }
-        let request = ImagePullRequest {
-            reference: id.clone(),
-            ..Default::default()
-        };
-        let (mut progress, doing) = (
-            client.pull(request).await?,
-            format!("cannot copy the image of `{}`", self.name),
-        );
-        while progress
-            .message()
-            .await
-            .map_err(|status| crate::refusal(&doing, &status))?
-            .is_some()
-        {}
+        if self.names.is_empty() {
+            let (node, hidden) = (Nodes::local(client), Messages::default());
+            return transfer::pull(&node, std::slice::from_ref(id), false, &hidden).await;
+        }
+        // The first name makes the engine copy the image.
         for name in &self.names {
             client.tag_image(id, &format!("{name}{suffix}")).await?;
         }
