@@ -16,7 +16,8 @@ clean_up() {
     kill "$daemon" && wait "$daemon"
     # The daemon leaves its directory mounted on itself.
     umount "$work/docker/data" 2>/dev/null || true
-    rmdir /sys/fs/cgroup/{,*/}orc-bench-docker 2>/dev/null || true
+    # Docker's builder leaves a cgroup of its own inside.
+    find /sys/fs/cgroup/{,*/}orc-bench-docker -depth -type d -delete 2>/dev/null || true
     rm -rf "$work"
 }
 
