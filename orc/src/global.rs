@@ -18,7 +18,7 @@ use crate::output::{Ansi, ProgressMode};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Compose file, `oci://NAME` or git URL; repeat to merge several
+    /// Compose file, `oci://NAME` or git URL; repeatable
     #[arg(short, long = "file", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
     /// Stack name [default: `name:` or the directory]

@@ -100,7 +100,8 @@ fn every_way_of_saving_arrives_in_all_replicas() {
         .ok();
     let watch = Watch::start(&machine, "watch");
     let watches = format!("cat /proc/{}/fdinfo/* | grep -c ^inotify", watch.pid());
-    assert_eq!(machine.shell(&watches).ok(), "2");
+    // The third is the directory of the Compose file.
+    assert_eq!(machine.shell(&watches).ok(), "3");
     let listing = "echo $(cd app/src && find . -mindepth 1 | sort) $(cat app/src/a)";
     let git = "git -c user.name=dev -c user.email=dev@example.org -c safe.directory=*";
     for (script, expect) in [

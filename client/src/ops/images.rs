@@ -38,7 +38,7 @@ pub struct ImageOptions {
     pub pull: Option<String>,
 }
 
-/// Which of `build.platforms` to build.
+/// The part of `build.platforms` that a command builds.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Platforms {
     Needed,

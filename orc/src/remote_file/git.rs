@@ -21,7 +21,7 @@ pub(super) async fn fetch(address: &Address, repository: &Path) -> Outcome<Strin
     };
     let (url, version) = (address.repository.as_str(), address.version.as_str());
     run(&["init", "--quiet", "--bare"]).await?;
-    // Nobody could answer a question of ssh. `GIT_SSH_COMMAND` overrides this setting by itself.
+    // Without a terminal, ssh must not ask questions. `GIT_SSH_COMMAND` overrides this setting by itself.
     let has_own_ssh =
         variable("GIT_SSH").is_some() || run(&["config", "core.sshCommand"]).await.is_ok();
     let settings = ["-c", "core.sshCommand=ssh -o BatchMode=yes"];

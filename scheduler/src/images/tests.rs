@@ -181,10 +181,10 @@ fn an_emulator_serves_only_a_platform_that_no_node_has() {
         ),
     ] {
         let mut bench = cluster(3);
-        bench.node(3, |node| node.architecture = third.to_owned());
         for number in 1..=3 {
             bench.node(number, |node| {
-                node.provides = vec![(need.clone(), number == emulating)]
+                node.provides = vec![(need.clone(), number == emulating)];
+                node.architecture = if number == 3 { third } else { "amd64" }.to_owned();
             });
         }
         bench.up(one(service.clone())).unwrap();

@@ -1,6 +1,6 @@
 //! The files of a published project, which all lie in one directory.
 //!
-//! Compose files keep their text, so their variables get the values of whoever runs them. Only the paths in `extends` change.
+//! Compose files keep their text, so their variables get their values where the stack runs. Only the paths in `extends` change.
 //! A last document renames the environment files, and removes what refers to sources.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -311,7 +311,7 @@ mod tests {
             }
             result => assert_eq!(result.is_ok(), expect.is_ok(), "{line}"),
         };
-        check("--no-build --quiet-pull -y --menu=false", Ok(()));
+        check("--no-build --quiet-pull --menu=false", Ok(()));
         check("--build", Ok(()));
         check("-w", Ok(()));
         check("-dw", Err("`--watch` needs the foreground"));
