@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use api::node::{BuildCacheRequest, ImagePruneRequest};
+use api::node::{BuildCacheRequest, CachePruneRequest};
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioExecutor;
@@ -205,14 +205,12 @@ impl Control {
             ));
         }
         let age = request.keep_nanoseconds;
-        let request = ImagePruneRequest {
-            cache: true,
-            all: false,
+        let request = CachePruneRequest {
             keep_bytes: request.keep_bytes.try_into().unwrap_or(0),
             keep_since_ms: (age != 0)
                 .then(|| api::now_ms().saturating_add_signed(-(age / 1_000_000))),
         };
-        let pruned = self.server.client.node.clone().image_prune(request).await?;
+        let pruned = self.server.client.node.clone().cache_prune(request).await?;
         Ok(cache_record(pruned.get_ref().freed_bytes))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use api::node::{BuildLimit, CommitRequest, ImagePruneRequest};
+use api::node::{BuildLimit, CachePruneRequest, CommitRequest};
 use client::build::{BuildEvent, BuildOptions};
 use client::failure::Failure;
 use client::report::Report;
@@ -330,12 +330,10 @@ pub(crate) async fn commit(mut call: Call) -> Answer {
 pub(crate) async fn prune(call: Call) -> Answer {
     let filters = call.filters(&["until", "unused-for"])?;
     let until = filters.time("until")?.or(filters.time("unused-for")?);
-    let request = ImagePruneRequest {
-        cache: true,
-        all: false,
+    let request = CachePruneRequest {
         keep_bytes: call.parsed("keep-storage")?.unwrap_or(0),
         keep_since_ms: until.map(|time| time.0),
     };
-    let pruned = call.client().node.image_prune(request).await?.into_inner();
+    let pruned = call.client().node.cache_prune(request).await?.into_inner();
     ok(json!({"CachesDeleted": [], "SpaceReclaimed": pruned.freed_bytes}))
 }

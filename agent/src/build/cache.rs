@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use api::node::{BuildCacheReply, ImagePruneReply, ImagePruneRequest};
+use api::node::{BuildCacheReply, CachePruneRequest, ImagePruneReply, ImagePruneRequest};
 use images::{CacheLimit, ImageStore, Trimmed};
 use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
@@ -128,9 +128,13 @@ impl Builder {
         Ok(BuildCacheReply { bytes, limit_bytes })
     }
 
-    /// Removes unused images and cached steps.
-    pub(crate) fn prune(&self, request: &ImagePruneRequest) -> Result<ImagePruneReply, Status> {
-        let (bytes, since) = (request.keep_bytes, request.keep_since_ms);
+    /// Removes unused images and cached steps. With `since`, it removes only the steps that were last used before that time.
+    pub(crate) fn prune(
+        &self,
+        request: &ImagePruneRequest,
+        since: Option<u64>,
+    ) -> Result<ImagePruneReply, Status> {
+        let bytes = request.keep_bytes;
         if request.cache && since.is_none() {
             self.received.trim(0);
         }
@@ -156,6 +160,15 @@ impl Builder {
             images: images.try_into().unwrap_or(u32::MAX),
             freed_bytes: before.saturating_sub(size()),
         })
+    }
+
+    pub(crate) fn prune_cache(&self, asked: &CachePruneRequest) -> Result<ImagePruneReply, Status> {
+        let request = ImagePruneRequest {
+            cache: true,
+            all: false,
+            keep_bytes: asked.keep_bytes,
+        };
+        self.prune(&request, asked.keep_since_ms)
     }
 
     /// Writes the results of builds to the disk, unless another step begins soon, whose build then does that.

@@ -22,13 +22,13 @@ use std::sync::Arc;
 use ::images::{Credentials, ImageStore};
 use api::node::node_server::Node;
 use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CheckImageRequest,
-    CheckPortsReply, CheckPortsRequest, CommitReply, CommitRequest, CopyPart, CopyRequest, Done,
-    ExecInput, ExecOutput, HostFileReply, HostFileRequest, HostFilesReply, ImageBuildRequest,
-    ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest, ImageProgress,
-    ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest, ImageRemoveRequest,
-    ImageResolveReply, ImageResolveRequest, ImageSaveRequest, ImageTagRequest, InspectReply,
-    LoadMessage, LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply,
+    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CachePruneRequest,
+    CheckImageRequest, CheckPortsReply, CheckPortsRequest, CommitReply, CommitRequest, CopyPart,
+    CopyRequest, Done, ExecInput, ExecOutput, HostFileReply, HostFileRequest, HostFilesReply,
+    ImageBuildRequest, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest,
+    ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest,
+    ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest, ImageTagRequest,
+    InspectReply, LoadMessage, LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply,
     NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest, RestrictedBuildRequest,
     RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, VolumeChunk,
     VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply, WatchPullsRequest,
@@ -291,8 +291,12 @@ impl Node for NodeService {
 
     async fn image_prune(&self, request: Request<ImagePruneRequest>) -> Answer<ImagePruneReply> {
         let request = request.into_inner();
-        let pruned = tokio::task::block_in_place(|| self.builder.prune(&request));
-        pruned.map(Response::new)
+        tokio::task::block_in_place(|| self.builder.prune(&request, None)).map(Response::new)
+    }
+
+    async fn cache_prune(&self, request: Request<CachePruneRequest>) -> Answer<ImagePruneReply> {
+        let prune = || self.builder.prune_cache(request.get_ref());
+        tokio::task::block_in_place(prune).map(Response::new)
     }
 
     async fn build_cache(&self, _: Request<BuildCacheRequest>) -> Answer<BuildCacheReply> {

@@ -740,8 +740,13 @@ pub struct ImagePruneRequest {
     /// of the cached steps that were used last
     #[prost(uint64, tag = "3")]
     pub keep_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CachePruneRequest {
+    #[prost(uint64, tag = "1")]
+    pub keep_bytes: u64,
     /// removes only steps and cache mounts that were last used before this time
-    #[prost(uint64, optional, tag = "4")]
+    #[prost(uint64, optional, tag = "2")]
     pub keep_since_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1743,6 +1748,31 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "ImagePrune"));
             self.inner.unary(req, path, codec).await
         }
+        /// The same with `cache`, and with the filter of Docker's clients.
+        pub async fn cache_prune(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CachePruneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImagePruneReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/CachePrune",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "CachePrune"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn build_cache(
             &mut self,
             request: impl tonic::IntoRequest<super::BuildCacheRequest>,
@@ -2337,6 +2367,11 @@ pub mod node_server {
         async fn image_prune(
             &self,
             request: tonic::Request<super::ImagePruneRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImagePruneReply>, tonic::Status>;
+        /// The same with `cache`, and with the filter of Docker's clients.
+        async fn cache_prune(
+            &self,
+            request: tonic::Request<super::CachePruneRequest>,
         ) -> std::result::Result<tonic::Response<super::ImagePruneReply>, tonic::Status>;
         async fn build_cache(
             &self,
@@ -3819,6 +3854,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ImagePruneSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/CachePrune" => {
+                    #[allow(non_camel_case_types)]
+                    struct CachePruneSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::CachePruneRequest>
+                    for CachePruneSvc<T> {
+                        type Response = super::ImagePruneReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CachePruneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::cache_prune(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CachePruneSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

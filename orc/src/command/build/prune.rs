@@ -56,7 +56,6 @@ async fn prune_node(args: &PruneArgs, node: &str, client: &mut Client, output: &
         cache: args.cache,
         all: args.all,
         keep_bytes: args.keep,
-        keep_since_ms: None,
     };
     let pruned = client.prune_images(request).await?;
     let count = |count: u32, name: &str| match count {
