@@ -38,3 +38,9 @@ pub(crate) const USER_ID: u32 = 2_147_483_647;
 pub(crate) const STACKS: usize = 1_000;
 /// Paths that `discover` looks at on one level. Symbolic links can multiply them.
 pub(crate) const DISCOVERED_PATHS: usize = 100_000;
+/// Bytes of a value in one of orc's own attributes. A header such as `Content-Security-Policy` can be long.
+pub(crate) const RULE_TEXT_BYTES: usize = 4_096;
+/// Routes of one service.
+pub(crate) const ROUTES: usize = 1_000;
+/// Entries of a list or a mapping in a route.
+pub(crate) const ROUTE_ENTRIES: usize = 256;

@@ -5,13 +5,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::place::Place;
 use super::{ResourceLimits, Service};
 
 pub(crate) const AUTOSCALE: &str = "x-autoscale";
 pub(crate) const BALANCE: &str = "x-balance";
 const SHRINK_AFTER_MS: u64 = 60_000;
 const LONGEST_SHRINK_AFTER_MS: u64 = 86_400_000;
-const TEXT_BYTES: usize = 256;
 
 /// A number that each replica has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +32,19 @@ pub enum Metric {
         /// The name of the series.
         name: String,
     },
+}
+
+impl Metric {
+    /// Returns `requests`: the requests per second through the service's routes. It has the form of a series without a port,
+    /// because a new variant would break programs that match on all of them.
+    #[must_use]
+    pub fn requests() -> Self {
+        Self::Own {
+            port: 0,
+            path: String::new(),
+            name: "requests".to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Metric {
@@ -90,7 +103,7 @@ impl Service {
         else {
             return Ok(None);
         };
-        let rule = Place::of(AUTOSCALE, deploy.autoscale.as_ref());
+        let rule = Place::of(&["deploy", AUTOSCALE], deploy.autoscale.as_ref());
         rule.allow(&["min", "max", "metric", "target", "shrink_after"])?;
         if let Some(mode) = deploy.mode.as_ref().filter(|mode| *mode != "replicated") {
             return Err(rule.error(format!("does not work with `mode: {mode}`")));
@@ -103,6 +116,10 @@ impl Service {
                 count(text).filter(|max| *max >= min)
             })?;
         let metric = rule.key("metric").metric()?;
+        if metric == Metric::requests() && !self.extensions.0.contains_key(super::ROUTES) {
+            let reason = "can be `requests` only for a service with `x-routes`";
+            return Err(rule.key("metric").error(reason.to_owned()));
+        }
         let (target, whole) = self.read_target(&rule.key("target"), &metric)?;
         let shrink_after_ms = rule.key("shrink_after").or(
             SHRINK_AFTER_MS,
@@ -188,86 +205,26 @@ impl Service {
         else {
             return Ok(None);
         };
-        let rule = Place::of(BALANCE, Some(value));
+        let rule = Place::of(&["deploy", BALANCE], Some(value));
         rule.allow(&["metric"])?;
-        rule.key("metric").metric().map(Some)
+        match rule.key("metric").metric()? {
+            metric if metric == Metric::requests() => Err((rule.key("metric"))
+                .error("cannot be `requests`, because the weights decide those".to_owned())),
+            metric => Ok(Some(metric)),
+        }
     }
 }
 
-/// A value in a rule, which may be missing.
-struct Place<'a> {
-    path: Vec<String>,
-    value: Option<&'a Value>,
-}
-
-impl<'a> Place<'a> {
-    fn of(rule: &str, value: Option<&'a Value>) -> Self {
-        Self {
-            path: vec!["deploy".to_owned(), rule.to_owned()],
-            value,
-        }
-    }
-
-    fn key(&self, key: &str) -> Self {
-        Self {
-            path: [&self.path[..], &[key.to_owned()]].concat(),
-            value: self.value.and_then(|value| value.get(key)),
-        }
-    }
-
-    fn error(&self, reason: String) -> RuleError {
-        RuleError {
-            path: self.path.clone(),
-            reason,
-        }
-    }
-
-    /// Checks that the value is a mapping with no other keys.
-    fn allow(&self, keys: &[&str]) -> Result<(), RuleError> {
-        let known = format!("`{}`", keys.join("`, `"));
-        let map = self.value.and_then(Value::as_object);
-        let map = map.ok_or_else(|| self.error(format!("must be a mapping with {known}")))?;
-        match map.keys().find(|key| !keys.contains(&key.as_str())) {
-            Some(key) => Err(self
-                .key(key)
-                .error(format!("is unknown; the keys are {known}"))),
-            None => Ok(()),
-        }
-    }
-
-    /// Parses a scalar. A number is text if it comes from a variable.
-    fn read<T>(
-        &self,
-        expected: &str,
-        parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<T, RuleError> {
-        let text = match self.value {
-            None => return Err(self.error(format!("is missing; it must be {expected}"))),
-            Some(Value::String(text)) => Some(text.clone()),
-            Some(Value::Number(number)) => Some(number.to_string()),
-            Some(_) => None,
-        };
-        let parsed = text
-            .filter(|text| text.len() <= TEXT_BYTES)
-            .and_then(|text| parse(&text));
-        parsed.ok_or_else(|| self.error(format!("must be {expected}")))
-    }
-
-    fn or<T>(
-        &self,
-        default: T,
-        expected: &str,
-        parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<T, RuleError> {
-        self.value
-            .map_or(Ok(default), |_| self.read(expected, parse))
-    }
-
+impl Place<'_> {
     fn metric(&self) -> Result<Metric, RuleError> {
         if !self.value.is_some_and(Value::is_object) {
-            let simple = [Metric::Cpu, Metric::Memory, Metric::Connections];
-            let expected =
-                "`cpu`, `memory`, `connections`, or `{port: PORT, path: PATH, name: NAME}`";
+            let simple = [
+                Metric::Cpu,
+                Metric::Memory,
+                Metric::Connections,
+                Metric::requests(),
+            ];
+            let expected = "`cpu`, `memory`, `connections`, `requests`, or `{port: PORT, path: PATH, name: NAME}`";
             return self.read(expected, |text| {
                 simple.into_iter().find(|metric| metric.to_string() == text)
             });

@@ -17,7 +17,9 @@ mod log_driver;
 mod logging;
 mod network;
 mod object;
+mod place;
 mod pull;
+mod routes;
 mod run;
 mod security;
 pub(crate) mod select;
@@ -49,6 +51,8 @@ pub use pull::PullPolicy;
 /// The former name of [`PullPolicy`].
 #[doc(hidden)]
 pub use pull::PullPolicy as PullWhen;
+pub(crate) use routes::ROUTES;
+pub use routes::{Login, Route, is_host_name};
 pub use run::{
     Condition, CredentialSpec, Dependency, EnvFile, Extends, Healthcheck, Logging, Provider,
 };

@@ -131,7 +131,13 @@ pub(crate) fn remove_unused(project: &mut Project) {
         models,
         ..
     } = project;
-    let mut used: BTreeSet<(&str, &str)> = BTreeSet::new();
+    let routes = Vec::from_iter(
+        services
+            .values()
+            .flat_map(|own| own.routes().unwrap_or_default()),
+    );
+    let of_routes = routes.iter().flat_map(super::Route::secrets);
+    let mut used = BTreeSet::from_iter(of_routes.map(|key| ("secret", key.as_str())));
     for service in services.values() {
         used.extend(service.networks.keys().map(|key| ("network", key.as_str())));
         used.extend(service.models.keys().map(|key| ("model", key.as_str())));

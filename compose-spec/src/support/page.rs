@@ -53,7 +53,7 @@ The last column names the end-to-end test that proves the attribute on one node 
 
 Attributes that only orc has: `x-probe` checks a container from outside (`http: PORT/PATH`, `tcp: PORT` or `grpc: PORT/SERVICE`). `x-on-unhealthy` decides what happens to an unhealthy container
 whose restart policy restarts it: `restart` restarts it, `none` does not. Without it, the container is restarted only if it was healthy since its last start.
-`deploy.x-autoscale` and `deploy.x-balance` let a service [follow its load](load.md).
+`deploy.x-autoscale` and `deploy.x-balance` let a service [follow its load](load.md). `x-routes` gives it [a host name with HTTPS](routes.md).
 ";
 
 /// Returns the heading for a path: the section of the file, and for nested attributes of services their parent.

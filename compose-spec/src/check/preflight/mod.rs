@@ -5,6 +5,7 @@ mod image;
 mod network;
 mod process;
 mod resources;
+mod routes;
 
 use std::fmt::Display;
 
@@ -18,6 +19,7 @@ pub use resources::cpu_numbers;
 /// Checks the services of a project; `tree` contains the locations.
 pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
+    let mut routes = routes::Seen::default();
     for (name, service) in project
         .services
         .iter()
@@ -46,7 +48,9 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
         checker.check_sysctls();
         checker.check_logging();
         checker.check_load_rules();
+        checker.check_routes(project, &mut routes);
     }
+    findings.extend(routes.lone_shares(project, tree));
     findings
 }
 
