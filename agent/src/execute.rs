@@ -2,6 +2,7 @@
 //! manager. Decisions and retries belong to the core, which gets every failure.
 
 mod api_socket;
+mod routes;
 mod volumes;
 
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub(crate) struct Tools {
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) run_dir: std::path::PathBuf,
     pub(crate) api_sockets: mpsc::UnboundedSender<TaskSocket>,
+    pub(crate) proxies: Arc<crate::routes::Proxies>,
 }
 
 /// Performs actions concurrently, and limits how many expensive ones run at a time.
@@ -160,7 +162,9 @@ impl Tools {
                 .await
                 .map(Outcome::Started)
                 .map_err(|e| runtime_failure(&e)),
-            Action::Watch(task) => self.watch(id, task).await,
+            Action::Watch(task) => self.watch_with_socket(id, task).await,
+            Action::WatchProxy(task) => self.watch_proxy(id, task).await,
+            Action::Drain(pid, proxies, ms) => routes::drain(pid, proxies, ms).await,
             Action::Signal(task, signal) => {
                 of_runtime(runtime.send_stop_signal(&task.to_string(), signal).await)
             }
@@ -230,7 +234,7 @@ impl Tools {
     /// Waits until a container exits. Reports the exit of its main process at once, because the
     /// exit code is known only when the shim has saved it.
     async fn watch(&self, id: ActionId, task: TaskId) -> ActionResult {
-        let (container, _socket) = (&task.to_string(), self.offer_api_socket(task).await);
+        let container = &task.to_string();
         match self.runtime.wait_main_process(container).await {
             Ok(()) => drop(self.events.send(Event::MainProcessExited(id)).await),
             Err(error) => {

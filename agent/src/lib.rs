@@ -38,6 +38,7 @@ mod probe;
 mod pull;
 mod pull_tracker;
 mod reach;
+mod routes;
 mod run;
 mod session;
 mod signatures;
@@ -59,6 +60,8 @@ pub use images::{
     Credentials, MAIN_FILE, ProjectFiles, add_document, export_logins, pull_project, push_project,
 };
 pub use node::{NodeService, log_in};
+pub use proxy::LATENCY_BOUNDS;
+pub use routes::RouteCounters;
 
 use execute::Executor;
 use heartbeat::Heartbeats;
@@ -163,6 +166,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let (tracker, outbox) = <(pull_tracker::PullTracker, Arc<Outbox>)>::default();
     let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
     let heartbeats = Heartbeats::start(&config, &containers, &runtime, (&peers, &net), &events)?;
+    let (stop, stopped) = watch::channel(false);
+    let proxies = routes::Proxies::new(config.abilities.clone(), stopped.clone());
+    let routing = (proxies.clone()).run(config.data_dir.join("routes"), manager.clone());
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
         images: containers.images().clone(),
@@ -177,8 +183,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         events: events.clone(),
         run_dir: config.run_dir.clone(),
         api_sockets: config.api_sockets.clone(),
+        proxies,
     });
-    let (tools, (stop, stopped)) = (executor.tools(), watch::channel(false));
+    let tools = executor.tools();
     let (port_problems, known_port_problems) = watch::channel(Vec::new());
     let main_loop = run::Loop {
         node: config.node,
@@ -212,6 +219,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let tasks = vec![
         tokio::spawn(main_loop.run()),
         tokio::spawn(session.run()),
+        tokio::spawn(routing),
         keeping,
     ];
     Ok(Agent {

@@ -1,5 +1,7 @@
 //! The limits of this crate. Times are in milliseconds.
 
+use std::time::Duration;
+
 /// The delay before the first restart of a container. It doubles with each restart.
 pub const RESTART_FIRST_MS: u64 = 100;
 /// The longest delay before a restart.
@@ -20,6 +22,18 @@ pub const RETRY_LONGEST_MS: u64 = 60_000;
 pub const DRAIN_MS: u64 = 100;
 /// The same for a task that moves to another node. The load balancers of all nodes must learn of that first.
 pub const MOVE_DRAIN_MS: u64 = 1_000;
+/// Milliseconds that the open requests of routes get before a replica is signalled, while other replicas are ready.
+pub const ROUTED_DRAIN_MS: u64 = 30_000;
+/// The same without such replicas. New requests wait meanwhile.
+pub const SHORT_ROUTED_DRAIN_MS: u64 = 2_000;
+/// The pause between two looks at the connections of such a replica.
+pub const DRAIN_PAUSE: Duration = Duration::from_millis(25);
+/// The time for fetching the secrets of new routes. After it, the routes are served without those that are missing.
+pub const ROUTE_SECRETS_TIME: Duration = Duration::from_secs(10);
+/// The pause before the missing ones are asked for again.
+pub const ROUTE_SECRETS_PAUSE: Duration = Duration::from_secs(2);
+/// The longest wait of a request for the proxy to have some orders.
+pub const ORDERS_WAIT: Duration = Duration::from_secs(5);
 /// The default time between the stop signal and SIGKILL, as in Docker.
 pub const STOP_GRACE_MS: u64 = 10_000;
 /// A container should exit at once after SIGKILL. After this time, the agent reports a problem and
@@ -149,7 +163,7 @@ pub const RECEIVED_CONTEXTS: usize = 32;
 /// The most bytes that such a client sends for one build.
 pub const RECEIVED_BYTES: u64 = 16 << 30;
 /// How long it may send nothing.
-pub const RECEIVED_SILENCE: std::time::Duration = std::time::Duration::from_secs(120);
+pub const RECEIVED_SILENCE: Duration = Duration::from_secs(120);
 
 /// How long a sample of a container's usage serves further requests. `orc stats` asks once per second.
 pub const SAMPLE_FRESH_MS: u64 = 900;
@@ -158,7 +172,7 @@ pub const METRICS_PAGE_BYTES: u64 = 1 << 20;
 /// The redirects that may lead to it.
 pub const METRICS_REDIRECTS: usize = 5;
 /// How long the service may take to send it.
-pub const METRICS_PAGE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+pub const METRICS_PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// Milliseconds without new assignments after which the engine releases the memory that they have needed.
 pub(crate) const QUIET_MS: u64 = 3_000;
@@ -179,13 +193,13 @@ pub(crate) const FULL_DISK: (u64, u64) = (5, 2 << 30);
 /// ... until it is above these again.
 pub(crate) const ROOMY_DISK: (u64, u64) = (7, 3 << 30);
 /// The time between two looks at the disk of a node. The kernel has no event for free space.
-pub(crate) const DISK_CHECK: std::time::Duration = std::time::Duration::from_secs(2);
+pub(crate) const DISK_CHECK: Duration = Duration::from_secs(2);
 /// The same on a single machine, which should be able to rest.
-pub(crate) const SINGLE_DISK_CHECK: std::time::Duration = std::time::Duration::from_secs(60);
+pub(crate) const SINGLE_DISK_CHECK: Duration = Duration::from_secs(60);
 /// The time between two attempts to make room. Younger images stay, because a command may be about to use them.
 pub(crate) const MAKE_ROOM_MS: u64 = 10 * 60 * 1_000;
 /// How long a registry may take to confirm that it still has an image.
-pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
+pub(crate) const REGISTRY_CHECK: Duration = Duration::from_secs(10);
 /// The pause between two checks of the paths to other nodes, while all work.
 pub(crate) const PATH_CHECK_MS: u64 = 2_000;
 /// Bytes of a secret whose lines are masked in the output of checks and hooks.

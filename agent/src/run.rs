@@ -141,8 +141,7 @@ impl Loop {
                     self.store.save_assignments(&update);
                     self.peers.update(&update);
                     // After a power cut without a manager, only tasks whose open gate was saved start again.
-                    let is_about_others =
-                        matches!(&update, Update::Delta(delta) if delta.tasks.is_empty());
+                    let is_about_others = matches!(&update, Update::Delta(delta) if delta.tasks.is_empty() && delta.routes.is_none());
                     if self.peers.exist() && !is_about_others {
                         self.store.flush();
                     }
@@ -171,6 +170,7 @@ impl Loop {
                 Output::Do(id, action) => self.executor.begin(id, action),
                 Output::Zone(network, changes) => self.executor.change_zone(&network, changes),
                 Output::View(task, view) => self.executor.set_view(task, view),
+                Output::Routes(plan) => self.executor.tools().proxies.set_plan(plan),
                 Output::Report(report) => self.outbox.report(report, self.executor.backlog()),
                 Output::WakeAt(at) => *wake = Some(at),
                 Output::Resync => self.outbox.resync(),

@@ -251,6 +251,7 @@ fn entries(delta: AssignmentsDelta) -> Vec<(String, Option<Vec<u8>>)> {
     }
     let mut list = vec![("version".to_owned(), Some(json(&delta.version)))];
     list.extend((delta.trusted).map(|prefixes| ("trusted/".to_owned(), Some(json(&prefixes)))));
+    list.extend((delta.routes).map(|orders| ("routes/".to_owned(), Some(json(&orders)))));
     list.extend(all("task", &delta.tasks));
     list.extend(all("network", &delta.networks));
     list.extend(all("volume", &delta.volumes));
@@ -276,6 +277,9 @@ fn assignments(entries: &BTreeMap<String, Vec<u8>>) -> Option<Assignments> {
     Some(Assignments {
         version,
         trusted: all(entries, "trusted/", |_| Some(()))?
+            .remove(&())
+            .unwrap_or_default(),
+        routes: all(entries, "routes/", |_| Some(()))?
             .remove(&())
             .unwrap_or_default(),
         tasks: all(entries, "task/", |name| name.parse().ok())?,

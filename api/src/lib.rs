@@ -32,6 +32,7 @@ pub mod tls;
 pub mod token;
 pub mod unix;
 pub mod views;
+pub mod x509;
 
 pub use clock::now_ms;
 pub use identity::{Identity, SharedIdentity};

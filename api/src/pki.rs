@@ -13,8 +13,6 @@ use rcgen::{
     SignatureAlgorithm, date_time_ymd,
 };
 use sha2::{Digest, Sha256};
-use yasna::BERReader;
-use yasna::tags::TAG_UTCTIME;
 
 use crate::hex;
 
@@ -129,25 +127,8 @@ impl Authority {
 
 /// Returns when the certificate of a node was issued, and when it expires.
 pub(crate) fn life_of(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
-    let field = |sequence: &[u8], position| {
-        let fields = yasna::parse_der(sequence, |reader| {
-            reader.collect_sequence_of(|field| field.read_der())
-        });
-        fields.ok()?.into_iter().nth(position)
-    };
-    let read_time = |reader: BERReader<'_, '_>| match reader.lookahead_tag()? {
-        TAG_UTCTIME => Ok(*reader.read_utctime()?.datetime()),
-        _ => Ok(*reader.read_generalized_time()?.datetime()),
-    };
-    // RFC 5280, section 4.1: the validity is the fifth field of the signed part.
-    let validity = field(&field(certificate, 0)?, 4)?;
-    let time = |position| {
-        let time = yasna::parse_der(&field(&validity, position)?, read_time).ok()?;
-        Some(Timestamp(
-            u64::try_from(time.unix_timestamp()).ok()? * 1_000,
-        ))
-    };
-    Some((time(0)?.plus_ms(BACKDATED_MS), time(1)?))
+    let (begin, end) = crate::x509::validity(certificate)?;
+    Some((begin.plus_ms(BACKDATED_MS), end))
 }
 
 impl fmt::Debug for Authority {

@@ -59,10 +59,10 @@ fn filter_of(path: &str) -> Option<Filter> {
         },
         // These answers contain no spec and no option.
         ("control.v1.Control", "Version" | "GetCluster" | "PlanMoves")
-        | ("control.v1.Monitor", "Findings" | "Outlook")
+        | ("control.v1.Monitor", "Findings" | "Outlook" | "Routes")
         | ("membership.v1.Membership", "Describe")
         | ("node.v1.Node", "Logs" | "Inspect" | "Top" | "Stats" | "WatchStats" | "WatchPulls")
-        | ("node.v1.Node", "BuildLog" | "BuildCache" | "CheckPaths" | "DiskUsage") => Ok,
+        | ("node.v1.Node", "BuildLog" | "BuildCache" | "CheckPaths" | "DiskUsage" | "Proxy") => Ok,
         _ => return None,
     })
 }

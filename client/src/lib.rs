@@ -50,6 +50,7 @@ mod released;
 mod released_tests;
 pub mod remote;
 pub mod report;
+pub mod routes;
 mod site;
 pub mod source;
 pub mod stack_request;

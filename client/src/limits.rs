@@ -140,3 +140,11 @@ pub(crate) const WRONG_CLOCK_MS: u64 = 60_000;
 pub(crate) const COPIES_NOTICE: Duration = Duration::from_secs(1);
 /// The bytes of a seccomp profile. Docker's own has a tenth of that.
 pub(crate) const SECCOMP_BYTES: usize = 128 << 10;
+/// The time for a node to report on its proxy, with its own wait for new routes.
+pub(crate) const PROXY_ANSWER: Duration = Duration::from_secs(7);
+/// The time that `up` waits for the proxy to start, and again for the first certificates.
+pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(30);
+/// The pause between two looks at those certificates.
+pub(crate) const CERTIFICATES_PAUSE: Duration = Duration::from_millis(200);
+/// The host ports of routes for an engine that may not publish 80 and 443.
+pub(crate) const UNPRIVILEGED_PORTS: (u16, u16) = (8080, 8443);

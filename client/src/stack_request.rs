@@ -1,16 +1,16 @@
 //! Converts a loaded project to a request for the engine: reads secrets and configs, and checks host ports.
 
-use std::path::Path;
+mod contents;
 
-use api::limits::MAX_BLOB_BYTES;
 use api::node::Port;
 use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
-use cluster::{ApplyStack, FileDigests, FileKind, Refusal, StackName, StackSpec};
-use compose_spec::{Files, Loaded, Project, SecurityOption, Unset};
+use cluster::{ApplyStack, Refusal, StackName, StackSpec};
+use compose_spec::{Files, Loaded, Project, Unset};
 
+use self::contents::Contents;
 use crate::Site;
 use crate::client::Client;
-use crate::failure::{Context, Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 use crate::references;
 use crate::remote::mounts::Packed;
 use crate::report::Report;
@@ -49,6 +49,7 @@ impl StackRequest {
         contents.insert_profiles(&mut project);
         let project = &project;
         let digests = contents.digests(project);
+        contents.check_route_secrets(project, &digests);
         let mut wrong = contents.missing;
         let mut spec = match StackSpec::from_project(project, &digests) {
             Ok(spec) if wrong.is_empty() => spec,
@@ -148,10 +149,7 @@ impl StackRequest {
             return Ok(());
         };
         let port = first.port.clone().unwrap_or_default();
-        let owner = match (first.command.as_str(), first.pid) {
-            ("", _) => "another program".to_owned(),
-            (command, pid) => format!("`{command}` (pid {pid})"),
-        };
+        let owner = owner_text(first);
         let publishes = |service: &&String| {
             let mut ports = self.put.spec.services[*service]
                 .compose
@@ -237,6 +235,14 @@ impl StackRequest {
     }
 }
 
+/// Names the program that uses a port.
+pub(crate) fn owner_text(owner: &api::node::PortOwner) -> String {
+    match (owner.command.as_str(), owner.pid) {
+        ("", _) => "another program".to_owned(),
+        (command, pid) => format!("`{command}` (pid {pid})"),
+    }
+}
+
 /// Returns the host port that must be free. With port 0, only the address is checked.
 fn port_to_check(port: &compose_spec::Port) -> Option<Port> {
     let number = match port_choice(port) {
@@ -249,122 +255,4 @@ fn port_to_check(port: &compose_spec::Port) -> Option<Port> {
         port: number.into(),
         protocol: port.protocol.clone().unwrap_or_else(|| "tcp".to_owned()),
     })
-}
-
-struct Contents<'a> {
-    loaded: &'a Loaded,
-    files: &'a dyn Files,
-    blobs: Vec<Vec<u8>>,
-    /// Errors for contents that cannot be read.
-    missing: Vec<String>,
-}
-
-impl Contents<'_> {
-    /// Replaces the path of each seccomp profile with its content, as Compose does. So it reaches all nodes, and is part of a revision.
-    fn insert_profiles(&mut self, project: &mut Project) {
-        for (name, service) in &mut project.services {
-            for option in &mut service.security_opt {
-                let profile = SecurityOption::seccomp_profile(option);
-                let Some(path) = profile.filter(|profile| !profile.starts_with('{')) else {
-                    continue;
-                };
-                let file = self.loaded.project_directory.join(path);
-                let read = self.files.read(&file, crate::limits::SECCOMP_BYTES);
-                match read.and_then(|text| Ok(serde_json::from_slice::<serde_json::Value>(&text)?))
-                {
-                    Ok(json) => *option = format!("seccomp={json}"),
-                    Err(error) => self.missing.push(format!(
-                        "service `{name}`: cannot read the seccomp profile `{path}`: {error}"
-                    )),
-                }
-            }
-        }
-    }
-
-    fn digests(&mut self, project: &Project) -> FileDigests {
-        let mut digests = FileDigests::default();
-        for (key, secret) in &project.secrets {
-            if secret.external {
-                let name = secret.name.as_ref().unwrap_or(key);
-                let stored = FileKind::Secret.key(name);
-                digests.secrets.insert(key.clone(), stored);
-                continue;
-            }
-            let what = format!("secret `{key}`");
-            let content = self.content(
-                &what,
-                secret.file.as_deref(),
-                secret.environment.as_deref(),
-                None,
-            );
-            digests.secrets.insert(key.clone(), self.add(content));
-        }
-        for (key, config) in &project.configs {
-            if config.external {
-                let name = config.name.as_ref().unwrap_or(key);
-                let stored = FileKind::Config.key(name);
-                digests.configs.insert(key.clone(), stored);
-                continue;
-            }
-            let (file, variable) = (config.file.as_deref(), config.environment.as_deref());
-            // An empty content is left out of a loaded project.
-            let content = config.content.as_deref().or(Some(""));
-            let content = self.content(&format!("config `{key}`"), file, variable, content);
-            digests.configs.insert(key.clone(), self.add(content));
-        }
-        digests
-    }
-
-    fn content(
-        &self,
-        what: &str,
-        file: Option<&str>,
-        variable: Option<&str>,
-        content: Option<&str>,
-    ) -> Outcome<Vec<u8>> {
-        if let Some(file) = file {
-            let path = self.loaded.project_directory.join(Path::new(file));
-            return self
-                .files
-                .read(&path, MAX_BLOB_BYTES)
-                .doing(|| format!("cannot read {what} from `{}`", path.display()));
-        }
-        let text = match (variable, content) {
-            (Some(name), _) => {
-                let value = self.loaded.environment.get(name).cloned();
-                value.ok_or_else(|| {
-                    Failure::new(format!(
-                        "{what} comes from variable `{name}`, which is not set"
-                    ))
-                })?
-            }
-            (None, Some(content)) => content.to_owned(),
-            (None, None) => {
-                return Err(Failure::new(format!(
-                    "{what} has no file, variable or content"
-                )));
-            }
-        };
-        if text.len() > MAX_BLOB_BYTES {
-            return Err(Failure::new(format!(
-                "{what} is larger than {MAX_BLOB_BYTES} bytes"
-            )));
-        }
-        Ok(text.into_bytes())
-    }
-
-    /// Returns the digest under which a content is stored. It is empty after an error, which fails the request.
-    fn add(&mut self, content: Outcome<Vec<u8>>) -> String {
-        match content {
-            Ok(content) => {
-                let digest = crate::remote::sha256(&content);
-                self.blobs.push(content);
-                digest
-            }
-            Err(failure) => {
-                self.missing.push(failure.in_one_line());
-                String::new()
-            }
-        }
-    }
 }

@@ -22,6 +22,8 @@ pub struct StackWatch {
     pull_stream: Option<Streaming<RunningPulls>>,
     /// The replicas that the view shows as services of their own, with their services and slots.
     replicas: BTreeMap<String, (String, u32)>,
+    /// The URLs that the progress shows, by service.
+    pub(crate) urls: BTreeMap<String, String>,
 }
 
 impl StackWatch {
@@ -41,6 +43,7 @@ impl StackWatch {
             pulls: Pulls::default(),
             pull_stream: None,
             replicas: BTreeMap::new(),
+            urls: BTreeMap::new(),
         })
     }
 

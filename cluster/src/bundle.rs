@@ -63,9 +63,15 @@ impl ServiceSpec {
     }
 
     /// Returns the digests of all blobs that the containers need: secrets, configs and bundles.
-    pub fn digests(&self) -> impl Iterator<Item = &str> {
+    pub fn container_digests(&self) -> impl Iterator<Item = &str> {
         let files = self.files.iter().map(|file| &file.digest);
         let parts = self.bundles.iter().flat_map(|bundle| &bundle.parts);
         files.chain(parts).map(String::as_str)
+    }
+
+    /// Returns those digests, and the secrets of the routes.
+    pub fn digests(&self) -> impl Iterator<Item = &str> {
+        let of_routes = self.route_files().filter(|file| !file.contains('/'));
+        self.container_digests().chain(of_routes)
     }
 }

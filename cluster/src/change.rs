@@ -286,6 +286,8 @@ pub enum ResourceAction {
     GrantDockerApi(ServiceKey, bool),
     /// Changes the keys for a prefix of image names, in the spelling of [`crate::trust::repository`].
     Trust(String, crate::TrustAction),
+    /// Changes the settings or the certificates of routes.
+    Routes(Box<crate::routes::Action>),
 }
 
 /// An object that is deleted from the state.

@@ -60,7 +60,10 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
             continue;
         }
         let mut texts = Vec::new();
-        if NAMED.contains(&name.as_str()) {
+        if name == crate::routes::SECRETS {
+            // It comes and goes with `x-routes`.
+            texts.extend(old.and(new).map(|_| "changed".to_owned()));
+        } else if NAMED.contains(&name.as_str()) {
             compare_keys(old, new, &mut texts);
         } else if HIDDEN.contains(&name.as_str()) || name.starts_with("x-") {
             texts.push(verb(old, new).to_owned());

@@ -89,6 +89,7 @@ impl ServiceKey {
             .filter(|_| self.stack.is_standalone())
         {
             Some((name, _)) => format!("container `{name}`"),
+            None if self.is_proxy() => "the proxy for `x-routes`".to_owned(),
             None => format!("service `{}` of stack `{}`", self.service, self.stack),
         }
     }

@@ -49,14 +49,19 @@ impl State {
                 .values_mut()
                 .for_each(|stack| stack.networks.retain(|_, spec| spec.name != shared));
         }
-        Import {
+        let mut import = Import {
             stacks,
             histories: BTreeMap::clone(&self.histories),
             tasks: BTreeMap::clone(&self.tasks),
             networks,
             volumes,
             homes: BTreeMap::clone(&self.homes),
-        }
+        };
+        // The cluster has a proxy of its own, or starts one for these routes.
+        let proxy = crate::ServiceKey::proxy().stack;
+        import.recreate(&proxy);
+        import.stacks.remove(&proxy);
+        import
     }
 }
 

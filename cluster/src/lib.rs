@@ -47,6 +47,7 @@ mod probe;
 mod readers;
 mod refusal;
 mod rollout;
+pub mod routes;
 pub mod rows;
 mod secrecy;
 mod source;

@@ -80,3 +80,9 @@ pub const TRUSTED_KEYS: usize = 100;
 pub const KEY_BYTES: usize = 4_096;
 /// Checked images that the state keeps for each key. An older one is checked again.
 pub const SIGNED_IMAGES: usize = 1_000;
+/// Routes of all stacks together.
+pub const ROUTES: usize = 10_000;
+/// Entries of a list in the settings of routes.
+pub const ROUTE_SETTINGS: usize = 256;
+/// Bytes of all settings of routes. Most are those of an authority's certificates.
+pub const ROUTE_SETTINGS_BYTES: usize = 64 << 10;

@@ -48,6 +48,10 @@ pub struct State {
     pub files: Table<String, StoredFile>,
     /// The keys for signed images, by prefix.
     pub trust: Table<String, crate::Trust>,
+    /// The settings of routes.
+    pub routing: crate::routes::Routing,
+    /// The certificates from an authority, by host.
+    pub certificates: Table<String, crate::routes::Certificate>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -93,6 +97,8 @@ impl PartialEq for State {
             && self.homes == other.homes
             && self.files == other.files
             && self.trust == other.trust
+            && self.routing == other.routing
+            && self.certificates == other.certificates
     }
 }
 

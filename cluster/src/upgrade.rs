@@ -48,6 +48,8 @@ impl ClusterVersion {
     pub const NEW_LIMITS: Self = Self(0, 3);
     /// Adds an image for each processor, see [`crate::pinned`].
     pub const PLATFORMS: Self = Self(0, 3);
+    /// Adds [`crate::routes`].
+    pub const ROUTES: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -136,6 +138,7 @@ impl crate::ServiceSpec {
         highest([
             (is_confined, ClusterVersion::BOUNDARIES),
             (has_several, ClusterVersion::PLATFORMS),
+            (self.has_routes(), ClusterVersion::ROUTES),
             (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
             (self.follows_load(), ClusterVersion::LOAD),
         ])
@@ -173,6 +176,7 @@ impl ChangeKind {
             }
             Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
+            Self::SetResource(ResourceAction::Routes(_)) => ClusterVersion::ROUTES,
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(ResourceAction::Container(

@@ -31,6 +31,7 @@ pub(crate) struct Model {
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) sources: Vec<SourceView>,
     pub(crate) load: LoadView,
+    pub(crate) routes: client::routes::Routes,
     pub(crate) usage: Usage,
 }
 

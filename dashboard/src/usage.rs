@@ -146,6 +146,11 @@ impl Ui {
             if let Some(mut client) = client {
                 let load = client.load(follows_load).await;
                 self.model.send_modify(|model| model.load = load);
+                if let Ok(Ok(routes)) =
+                    timeout(Duration::from_millis(STALE_MS), client.routes(false)).await
+                {
+                    self.model.send_modify(|model| model.routes = routes);
+                }
                 if has_details {
                     self.read_details(client).await;
                 }

@@ -278,6 +278,7 @@ pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
         .flat_map(|spec| spec.digests().map(str::to_owned).collect::<Vec<_>>())
         .chain(credentials.map(str::to_owned))
         .chain(state.files.values().map(|file| file.digest.clone()))
+        .chain(state.certificate_digests().cloned())
         .collect()
 }
 

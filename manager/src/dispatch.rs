@@ -69,8 +69,11 @@ impl DispatchService {
     async fn check_use(&self, node: NodeId, digest: &str) -> Result<(), Status> {
         let wanted = digest.to_owned();
         let is_used = read(&self.events, move |state| {
-            let mut digests = state.tasks_on(node).flat_map(|task| task.spec.digests());
+            let mut digests = state
+                .tasks_on(node)
+                .flat_map(|task| task.spec.container_digests());
             digests.any(|digest| digest == wanted)
+                || state.runs_proxy(node) && state.is_for_proxy(&wanted)
         });
         if is_used.await? {
             return Ok(());

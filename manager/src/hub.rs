@@ -27,7 +27,7 @@ pub(crate) struct Hub {
     pub(crate) changed: watch::Sender<()>,
 }
 
-/// The part of the state that a watcher follows.
+/// The part of the state that a watcher follows. It gets the stack of the proxy only by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Stack(StackName),
@@ -46,6 +46,7 @@ impl Scope {
     fn covers(&self, stack: Option<&StackName>) -> bool {
         match self {
             Self::Stack(own) => stack == Some(own),
+            _ if stack.is_some_and(StackName::is_proxy) => false,
             Self::Stacks => stack.is_some_and(|stack| !stack.is_standalone()),
             Self::Everything | Self::Node(_) | Self::Brought(_) => true,
         }

@@ -8,13 +8,14 @@ mod limits;
 mod load;
 mod metrics;
 mod news;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::control::{
     AwaitCopiesReply, AwaitCopiesRequest, FindingsReply, FindingsRequest, OutlookReply,
-    OutlookRequest, TestReceiverReply, TestReceiverRequest,
+    OutlookRequest, RoutesReply, RoutesRequest, TestReceiverReply, TestReceiverRequest,
 };
 use client::Client;
 use cluster::load::LoadView;
@@ -69,6 +70,12 @@ impl api::control::monitor_server::Monitor for Monitor {
     async fn outlook(&self, _: Request<OutlookRequest>) -> Result<Response<OutlookReply>, Status> {
         let outlook_json = api::convert::to_json(&self.state.read(scheduler::outlook).await?);
         Ok(Response::new(OutlookReply { outlook_json }))
+    }
+
+    async fn routes(&self, _: Request<RoutesRequest>) -> Result<Response<RoutesReply>, Status> {
+        let overview = self.state.read(cluster::State::routes_overview).await?;
+        let overview_json = api::convert::to_json(&overview);
+        Ok(Response::new(RoutesReply { overview_json }))
     }
 
     async fn test_receiver(

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::convert::{from_json, to_json};
 use api::node::LoadMessage;
 use client::Client;
+use cluster::compose_spec::Metric;
 use cluster::load::{PERIOD_MS, Readings, STALE_MS, Steering, Weights};
 use cluster::{NodeId, State};
 use scheduler::load::{Follower, Watched};
@@ -16,6 +17,7 @@ use tonic::Status;
 
 use crate::Monitor;
 use crate::limits::READINGS_WAIT;
+use crate::requests::Requests;
 
 impl Monitor {
     pub(crate) async fn follow_load(&self, client: Client) -> Result<(), Status> {
@@ -28,7 +30,7 @@ impl Monitor {
         };
         let (mut follower, mut weights, start) =
             (Follower::default(), Weights::new(), Instant::now());
-        let mut changes = self.state.changes().await?;
+        let (mut changes, mut requests) = (self.state.changes().await?, Requests::default());
         loop {
             changes.mark_unchanged();
             let look = |state: &State| {
@@ -44,8 +46,12 @@ impl Monitor {
                 )
             };
             let (services, nodes) = self.state.read(look).await?;
-            let mut waiting = links.ask(&services, &nodes, &weights);
-            let (mut readings, deadline) = (Readings::new(), Instant::now() + READINGS_WAIT);
+            let now_ms = || start.elapsed().as_millis() as u64;
+            let mut readings = requests.read(&mut links.client, &services, now_ms()).await;
+            let (mut waiting, deadline) = (
+                links.ask(&services, &nodes, &weights),
+                Instant::now() + READINGS_WAIT,
+            );
             // The answers to an earlier round must not end this one.
             while let Ok((_, late)) = answered.try_recv() {
                 readings.extend(late);
@@ -56,8 +62,7 @@ impl Monitor {
                 waiting.retain(|other| *other != node);
                 readings.extend(more);
             }
-            let decisions =
-                follower.decide(&services, readings, start.elapsed().as_millis() as u64);
+            let decisions = follower.decide(&services, readings, now_ms());
             self.load.send_replace(decisions.view);
             if decisions.weights != weights {
                 weights = decisions.weights;
@@ -95,7 +100,9 @@ impl Links {
     fn ask(&mut self, services: &[Watched], nodes: &[NodeId], weights: &Weights) -> Vec<NodeId> {
         let mut queries = BTreeMap::<_, Vec<_>>::new();
         for (node, task, metric) in services.iter().flat_map(Watched::queries) {
-            queries.entry(node).or_default().push((task, metric));
+            if metric != Metric::requests() {
+                queries.entry(node).or_default().push((task, metric));
+            }
         }
         let asked = queries.keys().copied().collect();
         for node in nodes.iter().filter(|_| !weights.is_empty()) {
@@ -109,12 +116,7 @@ impl Links {
         asked
     }
 
-    fn send(
-        &mut self,
-        node: NodeId,
-        queries: Vec<(cluster::TaskId, cluster::compose_spec::Metric)>,
-        weights: &Weights,
-    ) {
+    fn send(&mut self, node: NodeId, queries: Vec<(cluster::TaskId, Metric)>, weights: &Weights) {
         let sender = self.open.entry(node).or_default();
         if sender.is_closed() {
             self.tasks.spawn(carry(

@@ -1,5 +1,7 @@
 //! Serves `/metrics`. Nothing is measured between two requests.
 
+mod routes;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -34,7 +36,7 @@ impl Metrics {
         let page = async move || {
             (
                 [("content-type", "text/plain; version=0.0.4; charset=utf-8")],
-                self.collect().await.text(),
+                self.collect().await.text() + &routes::text(self.agent.route_metrics().await),
             )
         };
         let router = Router::new().route("/metrics", get(page));

@@ -1,5 +1,6 @@
 //! Decides which changes of the state deserve a message. Pure: from the state, the time and the earlier calls.
 
+mod certificates;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,13 +33,15 @@ pub(crate) enum Event {
     CommitRejected,
     CommitRolledBack,
     CommitFailed,
+    CertificateFailing,
+    CertificateIssued,
     Test,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Message {
     pub(crate) event: Event,
-    /// The name of the node, `STACK/SERVICE`, or the name of the source.
+    /// The name of the node, `STACK/SERVICE`, the name of the source, or a host.
     subject: String,
     text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -106,6 +109,8 @@ pub(crate) struct News {
     /// The nodes with a problem of the network, and those with a wrong clock.
     checked: [String; 2],
     failing: BTreeMap<ServiceKey, Failing>,
+    /// The hosts that get no new certificate.
+    uncertified: BTreeSet<String>,
     /// The last result for each stack of each source, with the digest of its files. The empty name means the whole source.
     results: BTreeMap<String, BTreeMap<String, (Event, String)>>,
 }
@@ -134,6 +139,7 @@ impl News {
         self.look_at_nodes(state, &mut messages);
         self.look_at_disks(state, &mut messages);
         self.look_at_services(state, now, &mut messages);
+        self.look_at_certificates(state, now, &mut messages);
         self.results
             .retain(|source, _| state.sources.contains_key(source));
         state.sources.keys().for_each(|source| {

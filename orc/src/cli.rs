@@ -9,8 +9,8 @@ use crate::command::{
     attach, audit, build, bundle, cluster, commit, completion, config, context, cp, df, diff,
     docker, down, engine, events, exec, export, git, graph, history, image, images, import,
     inspect, join, kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps,
-    publish, pull, push, rollback, run, scale, secret, stats, top, trust, ui, unshare, up, version,
-    volume, volumes, wait, watch, why,
+    publish, pull, push, rollback, route, run, scale, secret, stats, top, trust, ui, unshare, up,
+    version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -188,6 +188,9 @@ pub(crate) enum Command {
     Audit(audit::Args),
     /// Pack a project and its images for a site without a network
     Bundle(bundle::Args),
+    /// Show and configure the HTTPS routes of all stacks
+    #[command(subcommand)]
+    Route(route::Command),
     /// Send messages about lost nodes, failing services and commits
     #[command(subcommand)]
     Notify(notify::Command),

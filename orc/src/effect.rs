@@ -5,8 +5,8 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 
 use crate::cli::Command;
 use crate::command::{
-    cluster, context, docker, engine, git, image, import, network, node, notify, secret, trust,
-    volume,
+    cluster, context, docker, engine, git, image, import, network, node, notify, route, secret,
+    trust, volume,
 };
 
 /// The effect of a command.
@@ -116,7 +116,7 @@ describe! {
         [Df, Inspect, Stats, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
-            Notify(notify::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
+            Notify(notify::Command), Route(route::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
     }
     cluster::Command {
         [Init, Recover, Restore, Set] => Changes;
@@ -164,6 +164,10 @@ describe! {
     node::Command {
         [Activate, Cordon, Demote, Drain, Promote, Rm, Set] => Changes;
         [Inspect, Ls] => Reads;
+    }
+    route::Command {
+        [Retry, Set] => Changes;
+        [Logs, Ls] => Reads;
     }
     trust::Command {
         [Add, Rm] => Changes;

@@ -41,7 +41,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
         "Images, volumes and networks",
         &[
             "build", "pull", "push", "login", "logout", "images", "volumes", "image", "volume",
-            "network", "df", "commit", "export",
+            "network", "route", "df", "commit", "export",
         ],
     ),
     (

@@ -3,7 +3,7 @@
 //! The same executable is also the engine (`orc engine run`), the process beside each container
 //! (`orc shim`), the init process inside a container (`orc init`), the link of an ordinary
 //! user's containers to the host's network (`orc relay`), WireGuard where the kernel has none (`orc wireguard`)
-//! and the tools of the built-in image (`demo`).
+//! and the programs of the built-in image: its tools (`demo`), and the proxy for routes (`demo proxy`).
 //! `main` decides which one to be before it starts a thread.
 
 mod attach;
@@ -30,7 +30,10 @@ fn main() -> ExitCode {
     let program = args.next().unwrap_or_default();
     let rest: Vec<OsString> = args.collect();
     if program.as_bytes().ends_with(b"demo") {
-        return demo::main(rest);
+        return match rest == ["proxy"] {
+            true => exit_code(engine::helpers::proxy_main()),
+            false => demo::main(rest),
+        };
     }
     host_ops::names::use_own_resolver();
     let words = || rest.iter().skip(1).cloned().collect();

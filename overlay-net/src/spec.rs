@@ -3,7 +3,7 @@
 //! This crate does not know why a backend or name exists. The caller decides that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -155,6 +155,10 @@ pub struct BalancerSpec {
     /// The other nodes, and the tasks there. Routes, virtual addresses and published ports change together, so that no
     /// connection goes to a task without a route.
     pub overlay: Option<OverlaySpec>,
+    /// The containers on this host that may connect to all of `routed`, whatever their networks.
+    pub proxies: BTreeSet<IpAddr>,
+    /// The TCP ports of containers, on any node, that the proxies of all nodes connect to.
+    pub routed: BTreeSet<SocketAddr>,
 }
 
 /// The connection of this host to the other nodes of its cluster.

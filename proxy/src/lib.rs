@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! engine ── link ──► table ──► routing ──┬─► worker ─┐
-//!                      │                 └─► worker ─┴─ connection ─► request ─► forward ─► pool ─► service
-//!                    store                     ▲
+//!                                        └─► worker ─┴─ connection ─► request ─► forward ─► pool ─► service
+//!                                              ▲
 //! clients ─────────────────────────────► server (accepts)
 //! ```
 //!
@@ -34,7 +34,6 @@ mod request;
 mod routing;
 mod rule;
 mod server;
-mod store;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -43,9 +42,10 @@ mod tunnel;
 mod worker;
 
 use std::io::{self, Write};
-use std::net::TcpListener;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub use counters::{Counters, LATENCY_BOUNDS};
@@ -53,7 +53,7 @@ pub use link::Link;
 pub use routing::Problem;
 pub use table::Table;
 
-/// The sockets and files of a proxy.
+/// The sockets of a proxy.
 pub struct Config {
     /// Receives plain HTTP. A listener at `[::]` serves both IP versions.
     pub http: TcpListener,
@@ -61,16 +61,31 @@ pub struct Config {
     pub https: TcpListener,
     /// The unix socket at which the engine listens.
     pub engine_socket: PathBuf,
-    /// An existing directory that holds the last table, with its private keys.
-    pub directory: PathBuf,
     /// Receives one line for each request while the table turns the access log on.
     pub access_log: Box<dyn Write + Send>,
+}
+
+/// Binds a port for both IP versions, or for IPv4 if the kernel has no other. The proxy listens when it has its first table,
+/// so an open port means that it is ready.
+///
+/// # Errors
+/// The port is in use.
+pub fn bind(port: u16) -> io::Result<TcpListener> {
+    let bind = |family, address: IpAddr| {
+        let socket =
+            rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
+        rustix::net::bind(&socket, &SocketAddr::new(address, port))?;
+        Ok(TcpListener::from(socket))
+    };
+    let both: io::Result<_> = bind(AddressFamily::INET6, Ipv6Addr::UNSPECIFIED.into());
+    both.or_else(|_| bind(AddressFamily::INET, Ipv4Addr::UNSPECIFIED.into()))
 }
 
 /// Runs the proxy until SIGTERM or SIGINT, and then until the open requests have finished. Creates its own threads and runtimes.
 ///
 /// # Errors
-/// Fails if it cannot start. A missing engine and an unreadable stored table are not errors.
+/// Fails if it cannot start. A missing engine is not an error.
 pub fn run(config: Config) -> io::Result<()> {
     let limits = limits::Limits::of_this_process();
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -29,7 +29,7 @@ pub(crate) const RETRIES: u32 = 2;
 pub(crate) const BCRYPT_COST: u32 = 15;
 /// Threads of a worker that check passwords.
 pub(crate) const PASSWORD_THREADS: usize = 1;
-/// Bytes of a message on the link, and of the stored table.
+/// Bytes of a message on the link.
 pub(crate) const TABLE_BYTES: usize = 128 << 20;
 /// The time in which the proxy must answer the engine.
 pub(crate) const LINK_ANSWER: Duration = Duration::from_secs(30);

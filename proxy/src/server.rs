@@ -5,11 +5,11 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::pin::pin;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -17,17 +17,15 @@ use crate::access_log::AccessLog;
 use crate::limits::{ACCEPT_PAUSE, BACKLOG, Limits};
 use crate::routing::Routing;
 use crate::worker::{self, Command};
-use crate::{Config, Counters, Problem, Table, link, store, tls};
+use crate::{Config, Counters, Problem, Table, link, tls};
 
 pub(crate) struct Server {
     limits: Limits,
     workers: Vec<Handle>,
     routing: watch::Sender<Arc<Routing>>,
-    /// The table that the disk should have.
-    stored: watch::Sender<Arc<Table>>,
-    /// Has a permit for each further connection. It has none before the first table, so that early clients wait in the kernel.
+    /// Has a permit for each further connection.
     room: Arc<Semaphore>,
-    has_table: Once,
+    has_table: Notify,
 }
 
 struct Handle {
@@ -58,16 +56,14 @@ fn listen(socket: std::net::TcpListener) -> io::Result<TcpListener> {
 
 /// Runs a proxy until `stop` completes and the open requests have finished.
 pub(crate) async fn serve(config: Config, limits: Limits, stop: impl Future) -> io::Result<()> {
-    let (http, https) = (listen(config.http)?, listen(config.https)?);
     let (access_log, log_thread) = AccessLog::start(config.access_log)?;
     let mut threads = vec![log_thread];
     let mut server = Server {
         limits,
         workers: Vec::new(),
         routing: watch::Sender::default(),
-        stored: watch::Sender::default(),
-        room: Arc::new(Semaphore::new(0)),
-        has_table: Once::new(),
+        room: Arc::new(Semaphore::new(limits.connections as usize)),
+        has_table: Notify::new(),
     };
     let tls = tls::acceptor(server.routing.subscribe())?;
     for access_log in std::iter::repeat_n(access_log, limits.workers) {
@@ -76,28 +72,29 @@ pub(crate) async fn serve(config: Config, limits: Limits, stop: impl Future) -> 
         server.workers.push(Handle { commands, load });
         threads.push(thread);
     }
-    if let Some(table) = store::load(&config.directory) {
-        server.update(|_| table).await?;
-    }
-    let saver = tokio::spawn(store::save_each(
-        config.directory,
-        server.stored.subscribe(),
-    ));
     let serve = async {
+        let mut stop = pin!(stop);
+        tokio::select! {
+            () = server.has_table.notified() => {}
+            _ = &mut stop => return io::Result::Ok(()),
+        }
+        // The health check asks for HTTP, so that port opens last.
+        let (https, http) = (listen(config.https)?, listen(config.http)?);
         tokio::select! {
             never = server.accept(&http, &https) => match never {},
             _ = stop => {}
         }
         server.drain(http, https).await;
+        Ok(())
     };
     // The link stays during the drain, because waiting requests need new tables.
     tokio::select! {
         never = link::follow(&config.engine_socket, &server) => match never {},
-        () = serve => {}
+        result = serve => result?,
     }
     drop(server);
     let join = || threads.into_iter().try_for_each(JoinHandle::join);
-    let ((), joined) = tokio::try_join!(saver, spawn_blocking(join))?;
+    let joined = spawn_blocking(join).await?;
     joined.map_err(|_| io::Error::other("a thread has panicked"))
 }
 
@@ -112,10 +109,8 @@ impl Server {
         // Parsing many keys must not delay new connections.
         let new = Arc::new(spawn_blocking(move || old.next(table)).await?);
         self.routing.send_replace(new.clone());
-        self.stored.send_replace(new.table.clone());
         self.ask(|done| Command::Use(new.clone(), done)).await;
-        let connections = self.limits.connections as usize;
-        (self.has_table).call_once(|| self.room.add_permits(connections));
+        self.has_table.notify_one();
         Ok(new.problems.clone())
     }
 
@@ -203,9 +198,6 @@ impl Server {
         self.send_all(|| Command::Stop);
         // An empty queue is an error, too.
         let _ = (self.close(http, false), self.close(https, true));
-        if !self.has_table.is_completed() {
-            return;
-        }
         let mut all_closed = pin!(self.room.acquire_many(self.limits.connections));
         // A busy client may have sent its next request already. It learns from that response that the connection ends.
         if timeout(self.limits.linger, &mut all_closed).await.is_err() {

@@ -1,4 +1,4 @@
-//! Everything that the engine tells a proxy. These types travel on the link and are stored, so their JSON has a version.
+//! Everything that the engine tells a proxy. These types travel on the link to a proxy of another release, so their JSON has a version.
 //!
 //! Unknown fields are errors, because an ignored field could be a restriction. Values are in `Arc`s, so that tables share their
 //! unchanged parts and compare them by address.

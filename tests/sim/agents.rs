@@ -30,6 +30,8 @@ pub(crate) struct AgentHost {
     /// The assignments on the disk of the agent.
     stored: Option<Assignments>,
     wake: Option<Timestamp>,
+    /// The last plan that the engine has given to its proxy.
+    pub(crate) routes: std::sync::Arc<agent::core::RoutePlan>,
 }
 
 impl World {
@@ -74,12 +76,12 @@ impl World {
             return;
         }
         agent.stops += 1;
-        agent.wake = None;
+        (agent.wake, agent.routes) = Default::default();
         agent.machine.watchers.clear();
         for (id, action) in std::mem::take(&mut agent.pending) {
             let waits = matches!(
                 action,
-                Action::Watch(_) | Action::RunCheck(..) | Action::Probe(..)
+                Action::Watch(_) | Action::WatchProxy(_) | Action::RunCheck(..) | Action::Probe(..)
             );
             if self.rng.percent(50) && !waits {
                 let _ = agent.machine.perform(id, &action, self.now, &mut self.rng);
@@ -158,6 +160,7 @@ impl World {
                         ..Report::default()
                     },
                 ),
+                Output::Routes(plan) => self.agents[host].routes = plan,
                 // The simulation has no DNS.
                 Output::Zone(..) | Output::View(..) => {}
             }
@@ -171,7 +174,10 @@ impl World {
             .expect("each action ends once");
         self.log(format_args!("n{}: {action}", host + 1));
         // Waiting for an exit cannot fail.
-        let result = if self.faults && !matches!(action, Action::Watch(_)) && self.rng.percent(3) {
+        let result = if self.faults
+            && !matches!(action, Action::Watch(_) | Action::WatchProxy(_))
+            && self.rng.percent(3)
+        {
             Some(Err(Failure {
                 message: format!("cannot {action}: chance"),
                 kind: FailureKind::Transient,

@@ -207,7 +207,8 @@ impl Machine {
             Action::Check(task, _) if self.containers.contains_key(task) => Ok(Outcome::Done),
             Action::Check(task, _) => Err(no_such_container(*task)),
             Action::Start(task) => self.start(*task, now, rng),
-            Action::Watch(task) => {
+            Action::Drain(..) => Ok(Outcome::Done),
+            Action::Watch(task) | Action::WatchProxy(task) => {
                 match self.containers.get(task).map(|container| &container.state) {
                     Some(FoundState::Exited(exit)) => Ok(Outcome::Exited(exit.clone())),
                     Some(FoundState::Running(_)) => {

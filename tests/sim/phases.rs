@@ -197,6 +197,8 @@ impl World {
             .iter()
             .enumerate()
             .filter(|(host, _)| !self.is_broken(*host));
+        let plans = (working.clone()).map(|(host, agent)| (node_of(host), &*agent.routes));
+        crate::check::check_routes(self.leader_state()?, plans)?;
         let machines: BTreeMap<_, _> = working
             .map(|(host, agent)| (node_of(host), &agent.machine))
             .collect();

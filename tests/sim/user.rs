@@ -297,6 +297,8 @@ fn project(stack: usize, web: u32, image: u8) -> Project {
     ][stack];
     let update =
         json!({"order": order, "delay": delay, "monitor": "1s", "failure_action": "continue"});
+    // Routes, and with them the proxy, come and go with the versions.
+    let routes = Vec::from_iter((image != 2).then(|| format!("{}.test:80", STACKS[stack])));
     let services = json!({
         "store": {
             "image": "store", "restart": "always",
@@ -309,7 +311,7 @@ fn project(stack: usize, web: u32, image: u8) -> Project {
             "image": format!("web:{image}"), "restart": "always", "scale": web,
             "ports": [{"target": 80, "published": port}],
             "depends_on": {"seed": needs("service_completed_successfully"), "store": needs("service_healthy")},
-            "deploy": {"update_config": update},
+            "deploy": {"update_config": update}, "x-routes": routes,
         },
         EXCLUSIVE: {"image": "writer", "restart": "always", "deploy": {"labels": {"orc.exclusive": "true"}}},
     });

@@ -1,6 +1,6 @@
 //! The inputs and outputs of the agent's core, all of them plain values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,9 +42,9 @@ pub enum Input {
     /// Docker's API has refused this request of a task's container.
     Refused(TaskId, String),
     /// These exclusive tasks may start within this number of milliseconds.
-    Leased(std::collections::BTreeSet<TaskId>, u64),
+    Leased(BTreeSet<TaskId>, u64),
     /// No manager is in reach, and these nodes do not answer either.
-    Unreachable(std::collections::BTreeSet<cluster::NodeId>),
+    Unreachable(BTreeSet<cluster::NodeId>),
     /// The leader has new weights, or the last ones are stale.
     Weights(cluster::load::Weights),
     /// The host goes down. All containers must stop, and this agent starts no more.
@@ -101,6 +101,8 @@ pub enum Output {
     Zone(NetworkName, ZoneChanges),
     /// Replace what a task can resolve. `None` removes its view.
     View(TaskId, Option<DnsView>),
+    /// Replaces the routes of this node's proxies.
+    Routes(Arc<super::RoutePlan>),
     /// Send this report to the manager.
     Report(Report),
     /// Send [`Input::Wake`] at this time. It replaces the time of the previous output.
@@ -158,6 +160,10 @@ pub enum Action {
     /// Waits for the container to exit. Sends [`Input::MainProcessExited`] as soon as the main
     /// process is dead, and results in [`Outcome::Exited`] when the exit code is known.
     Watch(TaskId),
+    /// Does the same for a container of the proxy, and sends it the routes meanwhile.
+    WatchProxy(TaskId),
+    /// Waits until a process has no connection from these proxies, but at most some milliseconds.
+    Drain(u32, BTreeSet<IpAddr>, u64),
     /// Sends a signal to the container's main process.
     Signal(TaskId, i32),
     /// Kills all processes of the container.
@@ -286,7 +292,8 @@ impl fmt::Display for Action {
             Action::CreateContainer(config) => write!(f, "create {}", config.id),
             Action::Check(task, _) => write!(f, "check {task}"),
             Action::Start(task) => write!(f, "start {task}"),
-            Action::Watch(task) => write!(f, "watch {task}"),
+            Action::Watch(task) | Action::WatchProxy(task) => write!(f, "watch {task}"),
+            Action::Drain(_, _, ms) => write!(f, "drain within {ms} ms"),
             Action::Signal(task, signal) => write!(f, "signal {task} {signal}"),
             Action::Kill(task) => write!(f, "kill {task}"),
             Action::RemoveContainer(task) => write!(f, "remove {task}"),

@@ -165,7 +165,7 @@ impl AgentCore {
     /// afterwards.
     fn apply(&mut self, delta: AssignmentsDelta, now: Timestamp) {
         // Changed nodes change the routes to tasks.
-        if !delta.services.is_empty() || !delta.nodes.is_empty() {
+        if !delta.services.is_empty() || !delta.nodes.is_empty() || delta.routes.is_some() {
             self.endpoint_sync.request_update(delta.services.keys());
         }
         let knows_nodes = self

@@ -40,6 +40,7 @@ pub use action::{
     Action, ActionId, CheckOut, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome,
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
+pub use endpoints::routes::RoutePlan;
 pub use task::record::{ORIGIN_LABEL, Origin, Record};
 pub use task::restart::backoff_ms;
 

@@ -20,6 +20,8 @@ impl AgentCore {
                 self.reconcile_network(&name, now, outputs);
             } else if let Some(name) = self.touched.volumes.pop_first() {
                 self.reconcile_volume(&name, now, outputs);
+            } else if let Some(plan) = self.endpoint_sync.take_routes() {
+                outputs.push(Output::Routes(plan));
             } else if self.assigned.is_some()
                 && self.adopting.is_empty()
                 && self.endpoint_sync.is_due()
@@ -73,7 +75,15 @@ impl AgentCore {
             local.begin(action_id, step);
         }
         if local.needs_watch() {
-            local.watch = Some(self.begin(Owner::Watch(id), Action::Watch(id), outputs));
+            let action = match local
+                .origin
+                .as_ref()
+                .is_some_and(|own| own.service.is_proxy())
+            {
+                true => Action::WatchProxy(id),
+                false => Action::Watch(id),
+            };
+            local.watch = Some(self.begin(Owner::Watch(id), action, outputs));
         }
         if let Some(action) = local.next_probe(now) {
             local.health.probe = Some((self.begin(Owner::Probe(id), action, outputs), now));

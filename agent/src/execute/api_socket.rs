@@ -7,7 +7,7 @@ use runtime::{ContainerConfig, Mount};
 use tokio::sync::oneshot;
 
 use super::{ActionResult, Tools, runtime_failure};
-use crate::core::Outcome;
+use crate::core::{ActionId, Origin, Outcome};
 
 /// The socket at which a running container expects Docker's API.
 #[derive(Debug)]
@@ -33,6 +33,18 @@ impl Tools {
                 None => config.api_sockets.push(socket),
             }
         }
+        // The engine of a user without subordinate ids has no other user to offer.
+        let is_proxy =
+            || Origin::from_labels(&config.labels).is_ok_and(|own| own.service.is_proxy());
+        if self
+            .proxies
+            .abilities
+            .ids
+            .is_some_and(|ids| ids.is_single())
+            && is_proxy()
+        {
+            config.user = None;
+        }
         let outcome = match config.api_sockets.is_empty() {
             true => Outcome::Done,
             false => Outcome::HasApiSocket,
@@ -44,8 +56,13 @@ impl Tools {
         Ok(outcome)
     }
 
-    /// Lets the engine serve the socket of a container until the result is dropped.
-    pub(super) async fn offer_api_socket(&self, task: TaskId) -> Option<oneshot::Sender<()>> {
+    /// Waits until a container exits, and lets the engine serve its socket meanwhile.
+    pub(super) async fn watch_with_socket(&self, id: ActionId, task: TaskId) -> ActionResult {
+        let _served = self.offer_api_socket(task).await;
+        self.watch(id, task).await
+    }
+
+    async fn offer_api_socket(&self, task: TaskId) -> Option<oneshot::Sender<()>> {
         let found = self.runtime.api_socket(&task.to_string()).await;
         // A container that has just exited needs none.
         let listener = found

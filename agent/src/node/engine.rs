@@ -28,7 +28,14 @@ impl NodeService {
             tracker: tools.tracker.clone(),
             samples: Arc::default(),
             events: tools.events.clone(),
+            proxies: tools.proxies.clone(),
         }
+    }
+
+    /// Returns the counters of this node's proxy for each route, and the end of each host's certificate.
+    pub async fn route_metrics(&self) -> (crate::RouteCounters, cluster::routes::ProxyStatus) {
+        let status = self.proxies.status(cluster::Version::default()).await;
+        (self.proxies.counters().await, status)
     }
 
     /// Returns the problems of the ways to all other nodes, as sentences without their subject.

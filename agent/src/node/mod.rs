@@ -29,9 +29,10 @@ use api::node::{
     ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest,
     ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest, ImageTagRequest,
     InspectReply, LoadMessage, LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply,
-    NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest, RestrictedBuildRequest,
-    RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, TopReply, VolumeChunk,
-    VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply, WatchPullsRequest,
+    NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest, ProxyReply, ProxyRequest,
+    RestrictedBuildRequest, RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest,
+    TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply,
+    WatchPullsRequest,
 };
 use futures_util::Stream;
 use overlay_net::Net;
@@ -65,6 +66,7 @@ pub struct NodeService {
     pub(crate) peers: Peers,
     pub(crate) tracker: PullTracker,
     pub(crate) samples: stats::Samples,
+    pub(crate) proxies: Arc<crate::routes::Proxies>,
     /// Informs the agent's loop about signals and pauses.
     pub(crate) events: mpsc::Sender<Event>,
 }
@@ -297,6 +299,10 @@ impl Node for NodeService {
     async fn cache_prune(&self, request: Request<CachePruneRequest>) -> Answer<ImagePruneReply> {
         let prune = || self.builder.prune_cache(request.get_ref());
         tokio::task::block_in_place(prune).map(Response::new)
+    }
+
+    async fn proxy(&self, request: Request<ProxyRequest>) -> Answer<ProxyReply> {
+        self.proxy_status(request.get_ref()).await
     }
 
     async fn build_cache(&self, _: Request<BuildCacheRequest>) -> Answer<BuildCacheReply> {

@@ -1,9 +1,13 @@
-//! Checks whether other programs use the host ports that a stack will publish, and where a container listens.
+//! Checks whether other programs use the host ports that a stack will publish, where a container listens, and what the
+//! proxy serves.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 
-use api::node::{CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, TaskRequest};
+use api::node::{
+    CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, ProxyReply, ProxyRequest,
+    TaskRequest,
+};
 use overlay_net::Protocol;
 use tonic::{Code, Request, Response, Status};
 
@@ -26,6 +30,12 @@ impl NodeService {
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),
         }))
+    }
+
+    pub(super) async fn proxy_status(&self, request: &ProxyRequest) -> Answer<ProxyReply> {
+        let status = self.proxies.status(cluster::Version(request.version)).await;
+        let status_json = api::convert::to_json(&status);
+        Ok(Response::new(ProxyReply { status_json }))
     }
 
     pub(super) async fn taken_ports(

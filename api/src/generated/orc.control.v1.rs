@@ -16,6 +16,13 @@ pub struct AwaitCopiesReply {
     #[prost(string, repeated, tag = "1")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoutesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoutesReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub overview_json: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TestReceiverRequest {
     #[prost(string, tag = "1")]
@@ -2031,6 +2038,28 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("orc.control.v1.Monitor", "AwaitCopies"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns all routes with their settings and certificates.
+        pub async fn routes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RoutesRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoutesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Monitor/Routes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Monitor", "Routes"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends a test message to a receiver of notifications, once.
         pub async fn test_receiver(
             &mut self,
@@ -2087,6 +2116,11 @@ pub mod monitor_server {
             tonic::Response<super::AwaitCopiesReply>,
             tonic::Status,
         >;
+        /// Returns all routes with their settings and certificates.
+        async fn routes(
+            &self,
+            request: tonic::Request<super::RoutesRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoutesReply>, tonic::Status>;
         /// Sends a test message to a receiver of notifications, once.
         async fn test_receiver(
             &self,
@@ -2289,6 +2323,49 @@ pub mod monitor_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitCopiesSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Monitor/Routes" => {
+                    #[allow(non_camel_case_types)]
+                    struct RoutesSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::RoutesRequest>
+                    for RoutesSvc<T> {
+                        type Response = super::RoutesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RoutesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::routes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RoutesSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

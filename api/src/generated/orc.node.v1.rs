@@ -874,6 +874,16 @@ pub struct CheckPathsReply {
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxyRequest {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxyReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub status_json: ::prost::alloc::vec::Vec<u8>,
+}
 /// All sizes are in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiskUsageReply {
@@ -1797,6 +1807,25 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "BuildCache"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the status of the proxy of this node, after a short wait for the orders with a version.
+        pub async fn proxy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProxyRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProxyReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Proxy");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Proxy"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Measures what the data directory holds.
         pub async fn disk_usage(
             &mut self,
@@ -2377,6 +2406,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::BuildCacheRequest>,
         ) -> std::result::Result<tonic::Response<super::BuildCacheReply>, tonic::Status>;
+        /// Returns the status of the proxy of this node, after a short wait for the orders with a version.
+        async fn proxy(
+            &self,
+            request: tonic::Request<super::ProxyRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProxyReply>, tonic::Status>;
         /// Measures what the data directory holds.
         async fn disk_usage(
             &self,
@@ -3940,6 +3974,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BuildCacheSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Proxy" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProxySvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::ProxyRequest>
+                    for ProxySvc<T> {
+                        type Response = super::ProxyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProxyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::proxy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProxySvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

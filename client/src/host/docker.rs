@@ -39,10 +39,20 @@ pub(crate) fn accept_its_drivers(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
 /// Returns errors for what this back end cannot do.
 pub(crate) fn refusals(project: &Project) -> Findings {
     let mut findings = Findings::default();
+    let hint = "remove it, or switch back with `orc engine backend native`";
     for limited in attributes::limits(project, Kind::Docker) {
         let problem = format!("the Docker back end does not support {}", limited.what());
-        let hint = "remove it, or switch back with `orc engine backend native`";
         findings.refuse(&limited, &problem, hint.to_owned());
+    }
+    let has_routes =
+        |service: &compose_spec::Service| service.routes().is_ok_and(|all| !all.is_empty());
+    for (name, _) in project
+        .services
+        .iter()
+        .filter(|(_, service)| has_routes(service))
+    {
+        let problem = format!("service `{name}`: the Docker back end does not support `x-routes`");
+        findings.error(name, &["x-routes"], problem, hint);
     }
     findings
 }

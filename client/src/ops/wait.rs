@@ -1,6 +1,6 @@
 //! Waits until a stack has reached a goal, and shows the progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::view::{ServiceView, StackView, TaskView};
@@ -88,7 +88,13 @@ impl WaitCondition {
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
     ) -> Convergence {
-        self.show_at(watch.view(), watch.pulls(), renderer, done, now())
+        self.show_at(
+            watch.view(),
+            (watch.pulls(), &watch.urls),
+            renderer,
+            done,
+            now(),
+        )
     }
 
     /// The lines and the result must describe the same moment. Otherwise the command could exit with an outdated line
@@ -96,7 +102,7 @@ impl WaitCondition {
     fn show_at(
         &self,
         view: Option<&StackView>,
-        pulls: &Pulls,
+        (pulls, urls): (&Pulls, &BTreeMap<String, String>),
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
         now: Timestamp,
@@ -128,10 +134,13 @@ impl WaitCondition {
             {
                 "unchanged".clone_into(&mut step.note);
             }
-            if let Some(access) = crate::docker::access::text(service)
-                .filter(|_| step.status == Status::Done && self.goal != Goal::Stopped)
-            {
-                step.note = format!("{}   {access}", step.note).trim_start().to_owned();
+            if step.status == Status::Done && self.goal != Goal::Stopped {
+                for fact in crate::docker::access::text(service)
+                    .into_iter()
+                    .chain(urls.get(name).map(String::as_str))
+                {
+                    step.note = format!("{}   {fact}", step.note).trim_start().to_owned();
+                }
             }
             renderer.update(&format!("2 {name}"), step);
         }

@@ -37,7 +37,13 @@ fn the_reason_is_shown_at_the_moment_when_only_a_blocked_replica_is_left() {
         let mut last = Last::default();
         let done = &mut BTreeSet::new();
         let pulls = Pulls::default();
-        let convergence = condition.show_at(Some(&stack), &pulls, &mut last, done, Timestamp(ms));
+        let convergence = condition.show_at(
+            Some(&stack),
+            (&pulls, &Default::default()),
+            &mut last,
+            done,
+            Timestamp(ms),
+        );
         (convergence, last.0.expect("a step").note)
     };
     let steady = Timestamp(STEADY_MS);
@@ -65,7 +71,13 @@ fn a_waiting_service_shows_the_pull_of_its_image() {
     let condition = WaitCondition::new(["web".to_owned()], Goal::Started);
     let (mut last, done) = (Last::default(), &mut BTreeSet::new());
     let pulls = pull("nginx", 31, 97);
-    condition.show_at(Some(&stack), &pulls, &mut last, done, Timestamp(0));
+    condition.show_at(
+        Some(&stack),
+        (&pulls, &Default::default()),
+        &mut last,
+        done,
+        Timestamp(0),
+    );
     let step = last.0.expect("a step");
     assert_eq!(
         (step.note.as_str(), step.transfer.map(|t| t.to_string())),

@@ -39,6 +39,17 @@ impl Claims {
         }
     }
 
+    /// Returns the host ports that the file fixes.
+    pub(super) fn fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
+        spec.compose
+            .ports
+            .iter()
+            .filter_map(|port| match port_choice(port) {
+                PortChoice::Fixed(host_port) => PublishedPort::of(port, host_port, None),
+                PortChoice::Any | PortChoice::Range(..) => None,
+            })
+    }
+
     /// Adds the name and the ports of a service. Refuses those that another service of the request has.
     pub(super) fn add(&mut self, key: ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
         if let Some(name) = &spec.compose.container_name
@@ -49,7 +60,7 @@ impl Claims {
                 other.service, key.service
             )));
         }
-        for port in fixed_ports(spec) {
+        for port in Self::fixed_ports(spec) {
             let shareable = self.on_cluster && is_shareable(spec, &port);
             let taken = self.ports.entry(port.host_port).or_default();
             let mut others = taken.iter();
@@ -117,15 +128,4 @@ pub(super) fn is_shareable(spec: &ServiceSpec, port: &PublishedPort) -> bool {
     let runs_everywhere =
         spec.is_global() && spec.constraints().is_ok_and(|limits| limits.is_empty());
     spec.is_host_mode(port) && !runs_everywhere
-}
-
-/// Returns the host ports that the file fixes.
-fn fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
-    spec.compose
-        .ports
-        .iter()
-        .filter_map(|port| match port_choice(port) {
-            PortChoice::Fixed(host_port) => PublishedPort::of(port, host_port, None),
-            PortChoice::Any | PortChoice::Range(..) => None,
-        })
 }

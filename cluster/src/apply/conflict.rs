@@ -23,6 +23,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     if let Some(first) = refusals.into_iter().next() {
         return Err(first);
     }
+    state.check_routes(request)?;
     for (key, service) in state
         .services()
         .filter(|(key, service)| is_unaffected(key, service, request))

@@ -33,6 +33,11 @@ impl State {
         let (stacks, command) = manual_change(self, kind);
         let mut changed = Vec::new();
         for name in stacks {
+            if name.is_proxy() {
+                return Err(conflict(
+                    "the proxy belongs to the engine, and runs while a route exists".to_owned(),
+                ));
+            }
             let Some((owner, source, stack)) = self.owner_of(name) else {
                 continue;
             };

@@ -98,6 +98,9 @@ impl Step<'_> {
         state.lookup = Index::of(state);
         state.touched = Touched::everything(state);
         tasks.into_iter().for_each(|id| self.add_anonymous(id));
+        if !self.state.lookup.routes.is_empty() {
+            self.touch_routes();
+        }
     }
 }
 
@@ -173,6 +176,7 @@ pub(super) fn check_import(
         conflicts.push(format!("volume `{name}` exists there, too"));
     }
     conflicts.extend(port_conflicts(state, import));
+    conflicts.extend(route_conflicts(state, role, import));
     if import.tasks.keys().any(|id| state.tasks.contains_key(id)) {
         conflicts.push("a container has the same id as one there".to_owned());
     }
@@ -213,5 +217,33 @@ fn port_conflicts(state: &State, import: &Import) -> Vec<String> {
             }));
         }
     }
+    conflicts
+}
+
+fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
+    let mut conflicts = Vec::new();
+    if import.stacks.keys().any(StackName::is_proxy) {
+        conflicts.push("they include the proxy".to_owned());
+    }
+    let services = import
+        .stacks
+        .values()
+        .flat_map(|stack| stack.services.values());
+    let routes = services
+        .flat_map(Service::specs)
+        .flat_map(|spec| spec.routes());
+    let ids = BTreeSet::from_iter(routes.map(|route| route.id()));
+    if ids.is_empty() {
+        return conflicts;
+    }
+    let taken = state.claimed_routes();
+    conflicts.extend(ids.iter().filter_map(|id| match taken.get(id) {
+        Some(owner) => Some(format!("the route `{id}` belongs to `{owner}`")),
+        None => {
+            (role == Role::Worker).then(|| format!("only a manager can bring the route `{id}`"))
+        }
+    }));
+    let ports = state.check_proxy_ports(&state.routing.settings, Vec::new(), state.services());
+    conflicts.extend(ports.err().map(|refusal| refusal.to_string()));
     conflicts
 }

@@ -27,6 +27,7 @@ mod report;
 mod resource;
 mod restricted;
 mod rollout;
+mod routes;
 mod run;
 mod slots;
 mod source;
@@ -76,6 +77,7 @@ impl State {
         };
         match result {
             Ok(()) => {
+                step.update_proxy();
                 step.remember_request(request);
                 step.update_deadlines();
                 let events = step.events;

@@ -24,6 +24,7 @@ impl Step<'_> {
             ResourceAction::Container(service, action) => self.change_container(&service, action),
             ResourceAction::GrantDockerApi(key, is_full) => self.grant_docker_api(key, is_full),
             ResourceAction::Trust(prefix, action) => self.change_trust(prefix, action),
+            ResourceAction::Routes(action) => self.change_routing(*action),
         }
     }
 

@@ -230,6 +230,24 @@ impl Guest<'_> {
             needs.extend(chosen.map(|name| Permit::new(Kind::Name, name)));
             let names = self.contested_names(&ServiceKey::new(stack, name), service);
             needs.extend(names.iter().map(|name| Permit::new(Kind::Name, name)));
+            needs.extend(self.needs_of_routes(&ServiceKey::new(stack, name), service));
+        }
+        needs
+    }
+
+    fn needs_of_routes(&self, key: &ServiceKey, spec: &ServiceSpec) -> Vec<Permit> {
+        let external = spec.route_files().filter_map(|file| file.split_once('/'));
+        let mut needs = Vec::from_iter(external.map(|(_, name)| Permit::new(Kind::Secret, name)));
+        for route in spec.routes() {
+            needs.push(Permit::new(
+                Kind::Domain,
+                route.host.trim_start_matches("*."),
+            ));
+            // Clients see the refusals of that service, so a route could show them any of its pages.
+            let login = key
+                .login_of(&route)
+                .filter(|login| login.stack != key.stack && !self.owns(&login.stack));
+            needs.extend(login.map(|login| Permit::new(Kind::Login, &login.to_string())));
         }
         needs
     }

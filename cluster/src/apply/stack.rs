@@ -211,7 +211,7 @@ impl Step<'_> {
 
     /// Declares the networks of the file, and those of services that the request does not change. Other networks are
     /// removed once their last task is gone.
-    fn apply_networks(&mut self, request: &ApplyStack) -> bool {
+    pub(super) fn apply_networks(&mut self, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
         let Some(stack) = self.state.stacks.get_mut(name) else {
             return false;

@@ -40,6 +40,9 @@ impl Step<'_> {
         if old != file.digest {
             file.created_at = self.at;
             self.state.files.insert(key.to_owned(), file);
+            if !self.state.lookup.routes.is_empty() {
+                self.touch_routes();
+            }
             self.events.insert(Event::Files);
         }
         for name in Vec::from_iter(self.state.stacks.keys().cloned()) {
@@ -102,7 +105,7 @@ impl Step<'_> {
             let object = quoted(key);
             return Err(Refusal::NotFound { object });
         };
-        let users = self.state.users_of_file(file);
+        let users = self.state.users_of_file(key, file);
         if let Some(user) = users.first() {
             return Err(conflict_with_hint(
                 format!("service `{user}` uses {}", quoted(key)),
@@ -220,7 +223,7 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: &str) -> Option<Arc<ServiceSpe
     Some(Arc::new(spec))
 }
 
-fn missing(key: &str) -> Refusal {
+pub(super) fn missing(key: &str) -> Refusal {
     let name = key.split_once('/').map_or(key, |(_, name)| name);
     let flag = match FileKind::Config.name_in(key) {
         Some(_) => " --config",

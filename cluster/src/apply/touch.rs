@@ -9,6 +9,7 @@ impl Step<'_> {
         let stack = self.state.stacks.get(&key.stack);
         let service = stack.and_then(|stack| stack.services.get(&key.service));
         self.state.lookup.update_service(key, service);
+        self.touch_routes_of(key);
         self.touch_allocations(key);
     }
 

@@ -43,7 +43,7 @@ impl ListName {
             return BTreeSet::new();
         };
         let networks = service.networks().cloned().map(Self::Network);
-        let ports = state.is_published(service).then_some(Self::Ports);
+        let ports = state.is_published(key, service).then_some(Self::Ports);
         networks
             .chain(ports)
             .chain([Self::Service(key.clone())])
@@ -114,7 +114,7 @@ impl Content {
                 .for_each(|node| content.update_node(state, *node)),
             ListName::Ports => state
                 .services()
-                .filter(|(_, service)| state.is_published(service))
+                .filter(|(key, service)| state.is_published(key, service))
                 .for_each(|(key, _)| add(&key)),
             ListName::Network(network) => state.services_in(network).for_each(add),
             ListName::Service(key) => add(key),
@@ -152,7 +152,7 @@ impl Content {
         };
         let is_ports = self.name == ListName::Ports;
         let mut listed = ListedService {
-            endpoints: service.endpoints_without_tasks(),
+            endpoints: state.endpoints_without_tasks(key, service),
             host_mode: state.host_mode_ports(service),
         };
         if is_ports {

@@ -70,6 +70,8 @@ struct OwnChanges {
     volumes: BTreeMap<VolumeName, Option<Volume>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trusted: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    routes: Option<Arc<crate::routes::Orders>>,
 }
 
 /// The content of a list.

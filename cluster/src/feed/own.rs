@@ -14,6 +14,8 @@ pub(super) struct Own {
     networks: BTreeMap<NetworkName, u64>,
     volumes: BTreeMap<VolumeName, u64>,
     trusted: Vec<String>,
+    /// The version of the orders for its proxy, if it has one.
+    routes: Option<Version>,
 }
 
 struct SentTask {
@@ -47,6 +49,14 @@ impl Own {
         if !state.trust.keys().eq(&self.trusted) {
             self.trusted = state.trust.keys().cloned().collect();
             changes.trusted = Some(self.trusted.clone());
+        }
+        let routes = state.runs_proxy(node).then_some(state.routing.version);
+        if std::mem::replace(&mut self.routes, routes) != routes {
+            changes.routes = Some(
+                routes
+                    .map(|_| state.proxy_orders().into())
+                    .unwrap_or_default(),
+            );
         }
 
         let mut networks = state.reachable_networks(node);
@@ -124,6 +134,7 @@ impl OwnChanges {
             && self.networks.is_empty()
             && self.volumes.is_empty()
             && self.trusted.is_none()
+            && self.routes.is_none()
     }
 }
 

@@ -138,7 +138,7 @@ impl Reader {
             delta.tasks.insert(id, task);
         }
         (delta.networks, delta.volumes) = (changes.networks, changes.volumes);
-        delta.trusted = changes.trusted;
+        (delta.trusted, delta.routes) = (changes.trusted, changes.routes);
         Some(())
     }
 

@@ -7,11 +7,11 @@ use compose_spec::{FileReference, MountKind};
 
 use super::{DEFAULT_NETWORK, FileDigests, Names};
 use crate::hash::mix;
-use crate::limits;
 use crate::options::EndpointOptions;
 use crate::{
     Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
 };
+use crate::{limits, routes};
 
 /// The permission bits of secrets and configs without `mode`.
 const DEFAULT_FILE_MODE: u32 = 0o444;
@@ -52,6 +52,7 @@ pub(super) fn service_spec(
         }
     }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
+    add_route_secrets(&mut service, files)?;
     let files = file_mounts(&service, files)?;
     let hash = container_hash(names, name, &networks, &volumes, &files)?;
     let mut spec = ServiceSpec {
@@ -78,6 +79,27 @@ pub(super) fn service_spec(
     spec.check_deploy()?;
     spec.compose.effective_pull_policy()?;
     Ok(spec)
+}
+
+/// Checks the routes of a service, and notes the contents of their secrets. These are no part of the container, or of its hash.
+fn add_route_secrets(
+    service: &mut compose_spec::Service,
+    files: &FileDigests,
+) -> Result<(), String> {
+    service.extensions.0.remove(routes::SECRETS);
+    let all = service.routes().map_err(|error| error.to_string())?;
+    let mut secrets = serde_json::Map::new();
+    for name in all.iter().flat_map(compose_spec::Route::secrets) {
+        let digest = files
+            .secrets
+            .get(name)
+            .ok_or_else(|| format!("the content of secret `{name}` is missing"))?;
+        secrets.insert(name.clone(), digest.as_str().into());
+    }
+    if !all.is_empty() {
+        (service.extensions.0).insert(routes::SECRETS.to_owned(), secrets.into());
+    }
+    Ok(())
 }
 
 /// Returns the named volumes that a service mounts, by their key in the file.

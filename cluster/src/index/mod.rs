@@ -3,6 +3,7 @@
 
 mod addresses;
 mod nodes;
+mod routes;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ pub(crate) struct Index {
     pub(crate) pulling: BTreeMap<StackName, BTreeSet<TaskId>>,
     pub(crate) nodes: nodes::Nodes,
     pub(crate) specs: UsedSpecs,
+    pub(crate) routes: routes::Routes,
     updating: BTreeSet<ServiceKey>,
     rolling_out: BTreeSet<StackName>,
 }
@@ -57,6 +59,7 @@ impl Index {
         for (key, service) in state.services() {
             index.add_service(&key, service);
             index.update_service(&key, Some(service));
+            index.routes.update(&key, Some(service));
         }
         for (name, history) in &state.histories {
             index.update_history(name, Some(history));

@@ -123,6 +123,8 @@ enum Key {
     Store(NodeId),
     TokenLabels(String),
     Trust(String),
+    Routing,
+    Certificate(String),
 }
 
 #[derive(Serialize, Deserialize)]

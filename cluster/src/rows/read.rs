@@ -104,6 +104,10 @@ impl Reader {
             Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
             Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
             Key::Trust(prefix) => _ = state.trust.unrecorded().insert(prefix, from_slice(value)?),
+            Key::Routing => state.routing = from_slice(value)?,
+            Key::Certificate(host) => {
+                _ = (state.certificates.unrecorded()).insert(host, from_slice(value)?)
+            }
             Key::TokenLabels(id) => {
                 (state.token_labels.unrecorded()).insert(id, from_slice(value)?);
             }

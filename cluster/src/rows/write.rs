@@ -44,6 +44,9 @@ impl KnownRows {
         writer.write(&Key::Cluster, state.cluster.as_ref(), Vec::new());
         writer.write_table(&mut state.token_labels, Key::TokenLabels);
         writer.write_table(&mut state.trust, Key::Trust);
+        let routing = Some(&state.routing).filter(|routing| !crate::is_default(*routing));
+        writer.write(&Key::Routing, routing, Vec::new());
+        writer.write_table(&mut state.certificates, Key::Certificate);
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
         writer.write_table(&mut state.stores, Key::Store);

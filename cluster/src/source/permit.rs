@@ -28,9 +28,13 @@ pub(crate) enum Kind {
     Subnet,
     /// The name of a stack that is down, with the data that it has left.
     Stack,
+    /// A host name of routes, with all names below it.
+    Domain,
+    /// `STACK/SERVICE`: a service of another stack that admits the requests of routes.
+    Login,
 }
 
-const KINDS: [(Kind, &str); 8] = [
+const KINDS: [(Kind, &str); 10] = [
     (Kind::Network, "network"),
     (Kind::Volume, "volume"),
     (Kind::Secret, "secret"),
@@ -39,6 +43,8 @@ const KINDS: [(Kind, &str); 8] = [
     (Kind::Name, "name"),
     (Kind::Subnet, "subnet"),
     (Kind::Stack, "stack"),
+    (Kind::Domain, "domain"),
+    (Kind::Login, "login"),
 ];
 
 impl Permit {
@@ -77,6 +83,7 @@ impl Permit {
             && match self.kind {
                 Kind::Subnet => subnets().is_some_and(|(own, wanted)| own.contains(&wanted)),
                 Kind::Image => is_below(&wanted.name, &self.name),
+                Kind::Domain => crate::routes::is_within(&wanted.name, &self.name),
                 _ => self.name == wanted.name,
             }
     }
@@ -114,6 +121,12 @@ impl FromStr for Permit {
         };
         if *kind == Kind::Subnet && name.parse::<IpNet>().is_err() {
             return Err("expected a subnet like `subnet:10.9.0.0/16`".to_owned());
+        }
+        if *kind == Kind::Domain && !compose_spec::is_host_name(name) {
+            return Err(
+                "expected a domain like `domain:example.org`; it includes the names below it"
+                    .to_owned(),
+            );
         }
         match (1..=255).contains(&name.len())
             && name.chars().all(|c| c.is_ascii_graphic() || c == ' ')

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::view::{
-    Assignments, AssignmentsDelta, NodeAddresses, NodeLink, ServiceEndpoints, TaskEndpoint,
-};
+use crate::view::{Assignments, NodeAddresses, NodeLink, ServiceEndpoints, TaskEndpoint};
 use crate::{
     DesiredState, Endpoint, Network, NetworkName, NodeId, NodeState, Service, ServiceKey,
     ServiceSpec, State, Task, Tracking, Version, Volume,
@@ -55,6 +53,10 @@ impl State {
                 .collect(),
             tasks,
             trusted: self.trust.keys().cloned().collect(),
+            routes: match self.runs_proxy(node) {
+                true => self.proxy_orders().into(),
+                false => Default::default(),
+            },
         }
     }
 
@@ -115,7 +117,7 @@ impl State {
         reachable: &'s BTreeSet<ServiceKey>,
     ) -> impl Iterator<Item = (ServiceKey, ServiceEndpoints)> + 's {
         let all = self.services();
-        all.filter(|(key, service)| self.is_published(service) && !reachable.contains(key))
+        all.filter(|(key, service)| self.is_published(key, service) && !reachable.contains(key))
             .map(|(key, service)| {
                 let mut endpoints = self.endpoints(&key, service);
                 endpoints.keep_published(&self.host_mode_ports(service));
@@ -160,6 +162,7 @@ impl State {
             let is_down = !self.is_up(task.node);
             // If no other task is ready, connections still try this one.
             endpoint.ready &= node.is_some_and(|node| node.state == NodeState::Ready);
+            endpoint.is_doubted = task.is_ready() && !endpoint.ready && !is_down;
             let is_leaving = matches!(task.desired, DesiredState::Remove(_));
             if task.is_successor() || is_leaving && is_down {
                 endpoint.addresses.clear();
@@ -187,27 +190,30 @@ impl State {
                 .tasks_of(key)
                 .map(|task| (task.id, self.task_endpoint(task)))
                 .collect(),
-            ..service.endpoints_without_tasks()
+            ..self.endpoints_without_tasks(key, service)
         }
     }
-}
 
-impl Service {
-    pub(crate) fn endpoints_without_tasks(&self) -> ServiceEndpoints {
-        let former = self.former.as_ref();
+    pub(crate) fn endpoints_without_tasks(
+        &self,
+        key: &ServiceKey,
+        service: &Service,
+    ) -> ServiceEndpoints {
+        let former = service.former.as_ref();
         ServiceEndpoints {
             aliases: former
-                .map_or(&self.spec, |former| &former.spec)
+                .map_or(&service.spec, |former| &former.spec)
                 .networks
                 .iter()
                 .map(|(network, attachment)| (network.clone(), attachment.aliases.clone()))
                 .collect(),
-            vips: former.map_or(&self.vips, |former| &former.vips).clone(),
-            ports: self.published_ports(),
-            reserved_ports: self.reserved_ports(),
+            vips: former.map_or(&service.vips, |former| &former.vips).clone(),
+            ports: service.published_ports(),
+            reserved_ports: service.reserved_ports(),
             tasks: BTreeMap::new(),
-            slots: self.wanted_slots().next_back().unwrap_or(0),
-            volume_renewals: self.volume_renewals,
+            slots: service.wanted_slots().next_back().unwrap_or(0),
+            volume_renewals: service.volume_renewals,
+            routed: self.lookup.routes.ports_of(key),
         }
     }
 }
@@ -234,6 +240,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
         encrypted: Vec::new(),
         running: task.is_serving(),
         ready: task.is_ready(),
+        is_doubted: false,
     }
 }
 
@@ -279,103 +286,5 @@ impl Endpoint {
             v4: self.v4,
             v6: self.v6,
         }
-    }
-}
-
-impl Assignments {
-    /// Returns the difference between these assignments and `new`.
-    #[must_use]
-    pub fn delta(&self, new: &Assignments) -> AssignmentsDelta {
-        AssignmentsDelta {
-            from: self.version,
-            version: new.version,
-            tasks: difference(&self.tasks, &new.tasks),
-            networks: difference(&self.networks, &new.networks),
-            volumes: difference(&self.volumes, &new.volumes),
-            services: difference(&self.services, &new.services),
-            nodes: difference(&self.nodes, &new.nodes),
-            trusted: (self.trusted != new.trusted).then(|| new.trusted.clone()),
-        }
-    }
-
-    /// Applies a difference. On an error nothing changes, and the agent must request the complete assignments.
-    ///
-    /// # Errors
-    /// The difference is based on another version.
-    pub fn apply_delta(&mut self, delta: AssignmentsDelta) -> Result<(), WrongVersion> {
-        if delta.from != self.version {
-            return Err(WrongVersion {
-                from: delta.from,
-                found: self.version,
-            });
-        }
-        self.version = delta.version;
-        apply_entries(&mut self.tasks, delta.tasks);
-        apply_entries(&mut self.networks, delta.networks);
-        apply_entries(&mut self.volumes, delta.volumes);
-        apply_entries(&mut self.services, delta.services);
-        apply_entries(&mut self.nodes, delta.nodes);
-        if let Some(trusted) = delta.trusted {
-            self.trusted = trusted;
-        }
-        Ok(())
-    }
-}
-
-impl AssignmentsDelta {
-    /// Returns whether nothing but the version differs. Such a difference need not be sent.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
-            && self.networks.is_empty()
-            && self.volumes.is_empty()
-            && self.services.is_empty()
-            && self.nodes.is_empty()
-            && self.trusted.is_none()
-    }
-}
-
-/// The error for a difference that is based on another version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WrongVersion {
-    /// The version that the difference is based on.
-    pub from: crate::Version,
-    /// The current version.
-    pub found: crate::Version,
-}
-
-impl std::fmt::Display for WrongVersion {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "the assignments have version {}, but the difference is based on {}",
-            self.found, self.from
-        )
-    }
-}
-
-impl std::error::Error for WrongVersion {}
-
-fn difference<K: Ord + Clone, V: PartialEq + Clone>(
-    old: &BTreeMap<K, V>,
-    new: &BTreeMap<K, V>,
-) -> BTreeMap<K, Option<V>> {
-    let gone = old
-        .keys()
-        .filter(|key| !new.contains_key(key))
-        .map(|key| (key.clone(), None));
-    let changed = new
-        .iter()
-        .filter(|(key, value)| old.get(key) != Some(value))
-        .map(|(key, value)| (key.clone(), Some(value.clone())));
-    gone.chain(changed).collect()
-}
-
-fn apply_entries<K: Ord, V>(map: &mut BTreeMap<K, V>, difference: BTreeMap<K, Option<V>>) {
-    for (key, value) in difference {
-        match value {
-            Some(value) => map.insert(key, value),
-            None => map.remove(&key),
-        };
     }
 }

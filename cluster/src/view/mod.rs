@@ -1,6 +1,7 @@
 //! Views of the state: the assignments of a node, and a stack as users see it.
 
 mod assignments;
+mod delta;
 mod group;
 mod membership;
 mod outlook;
@@ -11,6 +12,7 @@ mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +21,8 @@ use crate::{
     Version, Volume, VolumeName,
 };
 
-pub use assignments::{WrongVersion, host_names};
+pub use assignments::host_names;
+pub use delta::WrongVersion;
 pub use group::{GroupView, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use outlook::Outlook;
@@ -47,6 +50,9 @@ pub struct Assignments {
     /// The prefixes of images that need a signature.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted: Vec<String>,
+    /// The orders for the node's proxy; empty if it has none.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub routes: Arc<crate::routes::Orders>,
 }
 
 /// The addresses of a node for the other nodes.
@@ -97,6 +103,9 @@ pub struct AssignmentsDelta {
     /// The prefixes of images that need a signature, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted: Option<Vec<String>>,
+    /// The orders for the node's proxy, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routes: Option<Arc<crate::routes::Orders>>,
 }
 
 /// The endpoints of a service, for DNS names and load balancers.
@@ -119,6 +128,9 @@ pub struct ServiceEndpoints {
     /// See `Service::volume_renewals`.
     #[serde(default)]
     pub volume_renewals: u64,
+    /// The ports that the proxy connects to.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub routed: BTreeSet<u16>,
 }
 
 /// A host port that forwards to a service.
@@ -158,6 +170,9 @@ pub struct TaskEndpoint {
     pub running: bool,
     /// Whether the container can receive new connections.
     pub ready: bool,
+    /// Whether it would be ready if its node had not missed heartbeats.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_doubted: bool,
 }
 
 /// A stack as users see it.
@@ -184,7 +199,7 @@ pub struct StackView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceView {
     /// The current spec. It does not contain the content of secrets.
-    pub spec: std::sync::Arc<crate::ServiceSpec>,
+    pub spec: Arc<crate::ServiceSpec>,
     /// The requested number of replicas.
     pub replicas: u32,
     /// Whether the service should run.
@@ -215,7 +230,7 @@ pub struct ServiceView {
 
 /// A task as users see it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct TaskView<Spec = std::sync::Arc<crate::ServiceSpec>> {
+pub struct TaskView<Spec = Arc<crate::ServiceSpec>> {
     /// The task itself.
     pub task: Task<Spec>,
     /// The container's name.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::view::{PublishedPort, ServiceEndpoints};
-use crate::{NodeId, RunState, Service, ServiceSpec, State};
+use crate::{NodeId, RunState, Service, ServiceKey, ServiceSpec, State};
 
 /// Parses the attribute `published`: one port or `FROM-TO`.
 pub fn host_port_range(published: &str) -> Option<(u16, u16)> {
@@ -137,12 +137,13 @@ impl Service {
 }
 
 impl State {
-    /// Returns whether all nodes need the endpoints of a service, because they publish its ports.
-    pub(crate) fn is_published(&self, service: &Service) -> bool {
+    /// Returns whether all nodes need the endpoints of a service, because they publish its ports or serve its routes.
+    pub(crate) fn is_published(&self, key: &ServiceKey, service: &Service) -> bool {
         let running = service.former.as_ref().map(|former| &former.spec);
         let mut specs = running.into_iter().chain([&service.spec]);
         self.cluster.is_some()
-            && specs.any(|spec| !spec.compose.ports.is_empty() && spec.brought_by().is_none())
+            && (specs.any(|spec| !spec.compose.ports.is_empty() && spec.brought_by().is_none())
+                || !self.lookup.routes.ports_of(key).is_empty())
     }
 
     /// Returns the published ports of a service that have `mode: host`. The mode has no effect on a single machine.

@@ -132,7 +132,7 @@ impl State {
                 .map(|(key, file)| FileView {
                     key: key.clone(),
                     file: file.clone(),
-                    users: self.users_of_file(file),
+                    users: self.users_of_file(key, file),
                 })
                 .collect(),
         }
@@ -151,10 +151,11 @@ impl State {
     }
 
     /// Returns the services that use the content of a secret or config.
-    pub(crate) fn users_of_file(&self, file: &StoredFile) -> Vec<ServiceKey> {
+    pub(crate) fn users_of_file(&self, key: &str, file: &StoredFile) -> Vec<ServiceKey> {
         let uses = |service: &Service| {
             let mut files = service.spec.files.iter();
-            files.any(|used| used.digest == file.digest)
+            let mut of_routes = service.specs().flat_map(|spec| spec.route_files());
+            files.any(|used| used.digest == file.digest) || of_routes.any(|used| used == key)
         };
         self.services()
             .filter(|(_, service)| uses(service))

@@ -5,6 +5,7 @@ mod health;
 mod overview;
 mod parts;
 mod revisions;
+mod routes;
 mod stack;
 
 use cluster::{History, StackName, Timestamp};

@@ -90,20 +90,7 @@ impl Services {
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
         let has_metrics = self.serve_metrics(dirs);
-        let following =
-            self.follower
-                .clone()
-                .zip(self.monitor.clone())
-                .map(|(follower, monitor)| {
-                    let client =
-                        Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
-                    tokio::spawn(manage(
-                        follower,
-                        monitor,
-                        client,
-                        self.membership.group.clone(),
-                    ))
-                });
+        let following = self.manage(dirs);
         // A node of a cluster never exits for lack of work.
         let unused = self
             .manager
@@ -136,6 +123,17 @@ impl Services {
         self.shut_down().await;
         let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
         result
+    }
+
+    /// Starts the work of a manager that needs a client.
+    fn manage(&mut self, dirs: &Dirs) -> Option<JoinHandle<()>> {
+        let (follower, monitor) = self.follower.clone().zip(self.monitor.clone())?;
+        let state = self.manager.as_ref()?.sources();
+        let client = Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
+        let group = self.membership.group.clone();
+        Some(tokio::spawn(manage(
+            follower, monitor, state, client, group,
+        )))
     }
 
     /// Serves `/metrics` if the user has asked for that, and returns whether that is so.
@@ -178,11 +176,19 @@ impl Services {
     }
 }
 
-/// Receives webhooks. Whenever this manager is the leader, it also follows repositories and watches the cluster.
-async fn manage(follower: Follower, monitor: Monitor, client: Client, group: Option<Group>) {
+/// Receives webhooks. Whenever this manager is the leader, it also follows repositories, watches the cluster and orders
+/// certificates.
+async fn manage(
+    follower: Follower,
+    monitor: Monitor,
+    state: manager::Sources,
+    client: Client,
+    group: Option<Group>,
+) {
     let lead = || {
         let (following, watching) = (follower.clone().run(), monitor.clone().lead(client.clone()));
-        async { _ = tokio::join!(following, watching) }
+        let ordering = acme::lead(state.clone(), client.clone());
+        async { _ = tokio::join!(following, watching, ordering) }
     };
     let while_leading = async {
         let Some(group) = group else {

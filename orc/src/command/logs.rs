@@ -10,12 +10,34 @@ use client::failure::Outcome;
 use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection};
+use client::project::Stack;
 use client::watch::StackWatch;
 use client::{Client, Site, activity};
 
 /// Flags of `orc logs`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    #[command(flatten)]
+    range: Range,
+    /// Only show the logs of this replica
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+    /// Do not print the container name before each line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Print the output of the last build instead
+    #[arg(long, conflicts_with_all = ["follow", "since", "until"])]
+    build: bool,
+    /// Do not use colours
+    #[arg(long)]
+    no_color: bool,
+    /// Services [default: all]
+    services: Vec<String>,
+}
+
+/// The flags that choose the lines of any log.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Range {
     /// Keep printing new lines
     #[arg(short, long)]
     follow: bool,
@@ -31,20 +53,6 @@ pub(crate) struct Args {
     /// Only show lines before this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only show the logs of this replica
-    #[arg(long, value_name = "NUMBER")]
-    index: Option<u32>,
-    /// Do not print the container name before each line
-    #[arg(long)]
-    no_log_prefix: bool,
-    /// Print the output of the last build instead
-    #[arg(long, conflicts_with_all = ["follow", "since", "until"])]
-    build: bool,
-    /// Do not use colours
-    #[arg(long)]
-    no_color: bool,
-    /// Services [default: all]
-    services: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,18 +73,55 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if args.build {
         return super::build::print_log(&args.services, global, output).await;
     }
-    let since = args.since.as_deref();
-    let until = args.until.as_deref();
-    let query = Query {
-        follow: args.follow,
-        tail: args.tail.0,
-        since_ms: since.map(|text| time(text, "--since")).transpose()?,
-        until_ms: until.map(|text| time(text, "--until")).transpose()?,
-    };
+    let query = args.range.query()?;
     let stack = project::existing_stack(global, output).await?;
+    print(&stack, args, query, global, output).await
+}
+
+/// Prints the logs of a stack that has no file.
+pub(crate) async fn of_stack(
+    name: &str,
+    range: &Range,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let args = Args {
+        range: range.clone(),
+        index: None,
+        no_log_prefix: false,
+        build: false,
+        no_color: false,
+        services: Vec::new(),
+    };
+    let stack = Stack {
+        name: name.to_owned(),
+        ..Stack::default()
+    };
+    print(&stack, &args, range.query()?, global, output).await
+}
+
+impl Range {
+    fn query(&self) -> Outcome<Query> {
+        let (since, until) = (self.since.as_deref(), self.until.as_deref());
+        Ok(Query {
+            follow: self.follow,
+            tail: self.tail.0,
+            since_ms: since.map(|text| time(text, "--since")).transpose()?,
+            until_ms: until.map(|text| time(text, "--until")).transpose()?,
+        })
+    }
+}
+
+async fn print(
+    stack: &Stack,
+    args: &Args,
+    query: Query,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     let mut client = global.connect().await?;
     // A worker shows the logs of the containers that it has now.
-    let watch = match args.follow && !client.is_worker().await {
+    let watch = match args.range.follow && !client.is_worker().await {
         true => Some(StackWatch::open(&mut client, &stack.name).await?),
         false => None,
     };
@@ -85,7 +130,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         None => client.stack(&stack.name).await?,
     };
     let selection = Selection::new(view.as_ref(), &args.services);
-    pick::services(&stack, view.as_ref(), &selection.services)?;
+    pick::services(stack, view.as_ref(), &selection.services)?;
     let mut lines = Lines::new(client, query);
     let wanted = |service: &str, slot: u32| {
         let services = &selection.services;
@@ -99,7 +144,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let style = LogStyle {
         prefix: !args.no_log_prefix,
-        timestamps: args.timestamps,
+        timestamps: args.range.timestamps,
         color: output.color() && !args.no_color,
     };
     let mut printer = LogPrinter::new(style, lines.names());

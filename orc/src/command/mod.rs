@@ -47,6 +47,7 @@ pub(crate) mod pull;
 pub(crate) mod push;
 mod resource;
 pub(crate) mod rollback;
+pub(crate) mod route;
 pub(crate) mod run;
 pub(crate) mod scale;
 pub(crate) mod secret;
@@ -165,6 +166,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Audit(args) => run_async(audit::run(&args, global, output)),
         Command::Bundle(args) => run_async(bundle::run(&args, global, output)),
         Command::Ui(args) => run_async(ui::run(&args, global, output)),
+        Command::Route(command) => run_async(route::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),

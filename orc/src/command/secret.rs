@@ -149,7 +149,10 @@ async fn wait_for_users(
         service.run == RunState::Started
             && service.spec.external.is_some()
             && service.spec.one_off.is_none()
-            && service.spec.digests().any(|digest| digest == file.digest)
+            && service
+                .spec
+                .container_digests()
+                .any(|digest| digest == file.digest)
     };
     let mut result = Ok(());
     for stack in client.list(None).await? {

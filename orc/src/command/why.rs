@@ -47,7 +47,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
-    let (outlook, problems) = risks(&mut client).await;
+    let of_routes = problems_of_routes(client.clone(), &view, &args.services);
+    let ((outlook, problems), of_routes) = tokio::join!(risks(&mut client), of_routes);
     let ports = Unreachable::find(&client, &view).await;
     let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook, &ports))?;
     advise_sync(&client, &stack.name, &mut found).await;
@@ -61,7 +62,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let lines = replica.log.and_then(|task| logs.get(&task));
         lines.cloned().unwrap_or_default()
     };
-    problems.iter().for_each(|problem| output.warning(problem));
+    problems
+        .iter()
+        .chain(&of_routes)
+        .for_each(|problem| output.warning(problem));
     if args.format == Format::Json {
         let object = |replica: &Explanation| {
             let last: Vec<_> = lines(replica)
@@ -75,9 +79,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     if found.is_empty() {
-        output.line(match problems.is_empty() {
-            true => "everything is running as configured",
-            false => "all containers are running, but the cluster has problems",
+        output.line(match (problems.is_empty(), of_routes.is_empty()) {
+            (true, true) => "everything is running as configured",
+            (true, false) => "all containers are running, but routes have problems",
+            (false, _) => "all containers are running, but the cluster has problems",
         });
     }
     for replica in &found {
@@ -157,6 +162,22 @@ async fn risks(client: &mut Client) -> (Outlook, Vec<String>) {
     let problems = problems.into_iter().flatten().map(|problem| problem.text);
     let problems = problems.chain(outlook.problems.iter().cloned()).collect();
     (outlook, problems)
+}
+
+/// Returns the problems of the routes of some services, or of all. Without a leader, none are known.
+async fn problems_of_routes(mut client: Client, view: &StackView, names: &[String]) -> Vec<String> {
+    // A reader does not see the routes in the specs, so only the leader can tell whether there are any.
+    let Ok(Ok(routes)) =
+        tokio::time::timeout(2 * client::limits::NODE_ANSWER, client.routes(false)).await
+    else {
+        return Vec::new();
+    };
+    let services = view
+        .services
+        .keys()
+        .filter(|name| names.is_empty() || names.contains(name));
+    let keys = Vec::from_iter(services.map(|name| ServiceKey::new(&view.name, name)));
+    routes.problems_for(&keys, Timestamp(now_ms()))
 }
 
 /// Returns the last lines of the logs of some tasks.

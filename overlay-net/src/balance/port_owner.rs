@@ -36,6 +36,21 @@ pub fn loopback_ports(pid: u32) -> BTreeSet<u16> {
     &ports(true) - &ports(false)
 }
 
+/// Returns whether the network namespace of a process has an open TCP connection with one of these peers.
+#[must_use]
+pub fn is_connected(pid: u32, peers: &BTreeSet<IpAddr>) -> bool {
+    let is_open = |line: &str| {
+        let mut fields = line.split_whitespace().skip(2);
+        let peer = parse_address(fields.next()?.rsplit_once(':')?.0)?;
+        // `TCP_ESTABLISHED` and `TCP_SYN_RECV`.
+        Some(peers.contains(&peer) && matches!(fields.next()?, "01" | "03"))
+    };
+    ["tcp", "tcp6"].iter().any(|file| {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/net/{file}")).unwrap_or_default();
+        text.lines().any(|line| is_open(line) == Some(true))
+    })
+}
+
 fn sockets(tables: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Vec<u64> {
     let all = listeners(tables, protocol).into_iter();
     let found = all.filter(|(bound, _)| collides(*bound, ip, port));

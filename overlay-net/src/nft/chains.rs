@@ -227,6 +227,13 @@ fn to_network_rules(names: &Names, family: &FamilyNames) -> Vec<Rule> {
         rule([Translated, Accept]),
         rule([in_set(&[Iifname, Oifname], SAME), Accept]),
         overlay::to_member(family),
+        // Only on a bridge is the source address checked.
+        rule([
+            bridge_name(names, Iifname, false),
+            in_set(&[family.saddr], family.proxy),
+            in_set(&addr, family.routed),
+            Accept,
+        ]),
         rule([bridge_name(names, Iifname, false), RejectProhibited]),
         rule([in_set(&[family.daddr], family.unprotected), Accept]),
         rule([in_set(&addr, family.open_ports), Accept]),

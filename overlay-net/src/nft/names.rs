@@ -125,6 +125,10 @@ pub(crate) struct FamilyNames {
     pub(crate) node: &'static str,
     /// (address . protocol . port) of each container on this host that is a backend of a published port.
     pub(crate) target: &'static str,
+    /// The addresses of the proxies on this host.
+    pub(crate) proxy: &'static str,
+    /// (address . protocol . port) that they may connect to.
+    pub(crate) routed: &'static str,
     /// Virtual addresses.
     pub(crate) virtual_ip: &'static str,
     /// Addresses from which other nodes send to this host.
@@ -165,6 +169,8 @@ pub(crate) const V4: FamilyNames = FamilyNames {
     remote: "remote4",
     node: "node4",
     target: "target4",
+    proxy: "proxy4",
+    routed: "behind_proxy4",
     virtual_ip: "virtual4",
     underlay: "underlay4",
     origin: "origin4",
@@ -205,6 +211,8 @@ pub(crate) const V6: FamilyNames = FamilyNames {
     remote: "remote6",
     node: "node6",
     target: "target6",
+    proxy: "proxy6",
+    routed: "behind_proxy6",
     virtual_ip: "virtual6",
     underlay: "underlay6",
     origin: "origin6",

@@ -160,6 +160,8 @@ fn family_sets(names: &FamilyNames) -> Vec<Set> {
         set(names.addr_none, addr.clone()),
         set(names.remote, vec![Iifname, names.daddr]),
         set(names.node, vec![names.saddr]),
+        set(names.proxy, vec![names.saddr]),
+        set(names.routed, addr.clone()),
         set(names.target, addr),
         set(names.virtual_ip, vec![names.daddr]),
         set(names.underlay, vec![names.saddr]),

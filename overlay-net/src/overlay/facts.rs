@@ -1,7 +1,7 @@
-//! Computes the elements of the packet filter that allow traffic between nodes. Pure functions.
+//! Computes the elements of the packet filter that allow traffic between nodes, and from proxies to services. Pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::plan::{mark, node_v6};
@@ -31,18 +31,29 @@ pub(crate) enum Fact {
     Node(IpAddr),
     /// A task on another node is a member of this network.
     Member(Arc<str>, IpAddr),
-    /// A container on this host is a backend of a published port.
+    /// A container on this host is a backend of a published port, or of a route.
     Target(IpAddr, Protocol, u16),
+    /// A proxy on this host has this address.
+    Proxy(IpAddr),
+    /// Those proxies may connect to this port.
+    Routed(SocketAddr),
     /// A virtual address. Its clients keep their addresses.
     Virtual(IpAddr),
 }
 
 impl Fact {
-    /// Returns all facts; none without an overlay.
+    /// Returns all facts.
     pub(crate) fn all(wanted: &BalancerSpec, marks: u32, bridges: &Bridges) -> BTreeSet<Fact> {
+        let routed = wanted.routed.iter().filter(|_| !wanted.proxies.is_empty());
+        let of_proxies = (routed.copied().map(Fact::Routed))
+            .chain(wanted.proxies.iter().copied().map(Fact::Proxy));
         let Some(spec) = &wanted.overlay else {
-            return BTreeSet::new();
+            return of_proxies.collect();
         };
+        let routed_here = wanted
+            .routed
+            .iter()
+            .filter(|own| !spec.tasks.contains_key(&own.ip()));
         let networks: BTreeMap<&NetworkId, Arc<str>> =
             bridges.keys().map(|id| (id, id.as_str().into())).collect();
         let nodes = spec.nodes.iter().flat_map(|(address, node)| {
@@ -70,6 +81,8 @@ impl Fact {
             .chain(Fact::about_ways(wanted, spec, marks))
             .chain(members)
             .chain(targets)
+            .chain(routed_here.map(|own| Fact::Target(own.ip(), Protocol::Tcp, own.port())))
+            .chain(of_proxies)
             .chain(wanted.vips.keys().copied().map(Fact::Virtual))
             .collect()
     }
@@ -137,6 +150,15 @@ impl Fact {
             Fact::Target(ip, protocol, port) => {
                 let key = vec![Datum::ip(*ip), Datum::Proto(*protocol), Datum::Port(*port)];
                 (names(ip).target, key)
+            }
+            Fact::Proxy(ip) => (names(ip).proxy, vec![Datum::ip(*ip)]),
+            Fact::Routed(own) => {
+                let key = vec![
+                    Datum::ip(own.ip()),
+                    Datum::Proto(Protocol::Tcp),
+                    Datum::Port(own.port()),
+                ];
+                (names(&own.ip()).routed, key)
             }
             Fact::Virtual(ip) => (names(ip).virtual_ip, vec![Datum::ip(*ip)]),
         };

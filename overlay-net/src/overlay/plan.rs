@@ -268,6 +268,7 @@ pub(super) mod tests {
                 ]
                 .into(),
             }),
+            ..BalancerSpec::default()
         }
     }
 

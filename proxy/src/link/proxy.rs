@@ -33,7 +33,7 @@ async fn answer(socket: &Path, server: &Server, pause: &mut Duration) -> io::Res
     if version != VERSION {
         return Err(unknown_version(version));
     }
-    // A change refers to the table of this engine, never to a stored one.
+    // A change refers to the table of this engine, never to that of an earlier one.
     let mut has_table = false;
     loop {
         let answer = match lines.receive().await {

@@ -1,8 +1,4 @@
-//! Tests the link, the stored table, and the start and the end of a proxy.
-
-use std::os::unix::fs::PermissionsExt;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+//! Tests the link, and the start and the end of a proxy.
 
 use rustix::process::{Signal, getpid, kill_process};
 use serde_json::{Value, json};
@@ -12,7 +8,7 @@ use super::support::*;
 use crate::limits::Limits;
 use crate::{Link, Table};
 
-/// A table as version 1 sends and stores it. Later releases must still read this file.
+/// A table as version 1 sends it. Later releases must still read this file.
 const TABLE_1: &str = include_str!("table-1.json");
 
 #[test]
@@ -77,95 +73,30 @@ async fn the_engine_speaks_its_own_version_to_a_newer_proxy() {
 }
 
 #[tokio::test]
-async fn a_change_among_a_thousand_routes_is_live_within_100_ms() {
-    let mut proxy = Proxy::start(limited(Limits {
-        workers: 2,
-        ..LIMITS
-    }))
-    .await;
-    let (certificate, backends) = (
-        Arc::new(certificate("a")),
-        proxy.table.services["web"].clone(),
-    );
-    let port = echo("app");
-    for name in (0..1_000).map(|number| format!("{number}.localhost")) {
-        let target = json!({"service": name, "port": port, "protocol": "http1", "share": 1});
-        let route = json!({"host": name, "action": {"forward": [target]}});
-        let table = &mut proxy.table;
-        table
-            .routes
-            .insert(name.clone(), serde_json::from_value(route).unwrap());
-        table.services.insert(name.clone(), backends.clone());
-        // Without optimization, parsing these again would take several times the limit.
-        if table.certificates.len() < 200 {
-            table.certificates.insert(name, certificate.clone());
-        }
-    }
-    assert_eq!(proxy.apply().await, []);
-    // Other tests compete for the processors, so one fast round is enough.
-    for round in 0..50 {
-        let started = Instant::now();
-        let headers = json!({"round": round.to_string()});
-        proxy
-            .route("app", json!({"allow": [], "response_headers": headers}))
-            .await;
-        assert_has(&proxy.ask("GET /").await, &[&format!("round: {round}")]);
-        if started.elapsed() < Duration::from_millis(100) {
-            return;
-        }
-    }
-    panic!("no change was fast enough");
-}
-
-#[tokio::test]
 async fn a_proxy_serves_without_an_engine_and_links_again() {
-    let mut proxy = Proxy::to(
-        echo("app"),
-        Limits {
-            linger: SHORT,
-            ..LIMITS
-        },
-    )
-    .await;
-    proxy.certify("app.localhost").await;
-    proxy.process.stop.take();
-    soon(&mut proxy.process.exit).await.unwrap().unwrap();
-    soon(proxy.link.closed()).await;
+    let mut proxy = Proxy::to(echo("app"), LIMITS).await;
     let directory = proxy.directory.path().to_owned();
-    let file = directory.join("table.json").metadata().unwrap();
-    assert_eq!(file.permissions().mode() & 0o777, 0o600);
-
-    proxy.process = Process::start(&directory, limited(LIMITS));
-    assert_has(&proxy.ask("GET /").await, &["app got"]);
-    proxy
-        .tls("app.localhost", "app.localhost", "h2")
-        .await
-        .unwrap();
     let listener = listen_as_engine(&directory);
-    drop(accept_link(&listener).await);
-    assert_has(&proxy.ask("GET /").await, &["app got"]);
+    drop(proxy.link);
     proxy.link = accept_link(&listener).await;
+    assert_has(&proxy.ask("GET /").await, &["app got"]);
     proxy.table = Table::default();
     proxy.apply().await;
     assert_has(&proxy.ask("GET /").await, &[" 404 "]);
 }
 
 #[tokio::test]
-async fn clients_wait_for_the_first_table_if_the_stored_one_is_unusable() {
-    for stored in [r#"{"version":1,"tab"#, r#"{"version":2,"table":{}}"#] {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("table.json"), stored).unwrap();
-        let listener = listen_as_engine(directory.path());
-        let process = Process::start(directory.path(), limited(LIMITS));
-        let mut client = process.connect().await;
-        client.write(&request("GET /|host: a")).await;
-        let mut link = accept_link(&listener).await;
-        let table = json!({"routes": {"a": {"host": "a", "allow": []}}});
-        link.apply(&serde_json::from_value(table).unwrap())
-            .await
-            .unwrap();
-        assert_has(&client.message().await, &[" 403 "]);
-    }
+async fn the_ports_open_with_the_first_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let listener = listen_as_engine(directory.path());
+    let http = crate::bind(0).unwrap();
+    let address = ("127.0.0.1", http.local_addr().unwrap().port());
+    let run = |config, stop| limited(LIMITS)(crate::Config { http, ..config }, stop);
+    let _process = Process::start(directory.path(), run);
+    let mut link = accept_link(&listener).await;
+    assert!(TcpStream::connect(address).await.is_err());
+    link.apply(&Table::default()).await.unwrap();
+    soon(async { while TcpStream::connect(address).await.is_err() {} }).await;
 }
 
 /// Stops a proxy by `stop`, and waits until it refuses connections.

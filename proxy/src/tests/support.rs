@@ -93,7 +93,6 @@ impl Process {
             http: bind(),
             https: bind(),
             engine_socket: directory.join("engine.sock"),
-            directory: directory.to_owned(),
             access_log: Box::new(writer),
         };
         let ((stop, stopped), (exited, exit)) = (oneshot::channel(), oneshot::channel());

@@ -65,6 +65,12 @@ impl Watched {
         watched.collect()
     }
 
+    /// Returns the service.
+    #[must_use]
+    pub fn key(&self) -> &ServiceKey {
+        &self.key
+    }
+
     /// Returns the values that decisions need, each with the node that reads it.
     pub fn queries(&self) -> impl Iterator<Item = (NodeId, TaskId, Metric)> {
         let metrics = BTreeSet::from_iter(

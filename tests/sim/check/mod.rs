@@ -3,6 +3,7 @@
 mod group;
 mod physical;
 mod reasons;
+mod routes;
 mod single;
 mod state;
 mod update;
@@ -18,6 +19,7 @@ use crate::sabotage;
 use crate::world::World;
 
 pub(crate) use physical::check_stacks;
+pub(crate) use routes::check_routes;
 pub(crate) use single::SingleManager;
 
 /// A description of a broken rule.

@@ -68,8 +68,9 @@ impl Requests<'_> {
                 self.service(|_| true)?,
                 false,
             )),
-            Kind::Trust if self.is_old() => return None,
+            Kind::Trust | Kind::Routes if self.is_old() => return None,
             Kind::Trust => SetResource(self.trust()),
+            Kind::Routes => SetResource(self.routes()),
             Kind::Follow => follow(),
             Kind::Rename => self.on_source(SourceAction::Rename(format!("in-{node}")))?,
             Kind::Unfollow => self.on_source(SourceAction::Unfollow)?,
@@ -181,6 +182,13 @@ impl Requests<'_> {
             _ => cluster::TrustAction::Add(key),
         };
         ResourceAction::Trust("docker.io".to_owned(), action)
+    }
+
+    /// The access log is part of the proxy's orders, so the change reaches every node.
+    fn routes(&mut self) -> ResourceAction {
+        let mut settings = self.state.routing.settings.clone();
+        settings.access_log = !settings.access_log;
+        ResourceAction::Routes(Box::new(cluster::routes::Action::Set(settings)))
     }
 
     fn autoscale(&mut self) -> Option<ChangeKind> {

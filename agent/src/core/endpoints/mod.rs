@@ -4,11 +4,12 @@
 //! As in Compose, names, published ports and virtual addresses lead to the ready tasks of a
 //! service, or to all running ones if none is ready. `tasks.NAME` always means all running tasks. On a cluster, virtual
 //! addresses prefer the ready tasks on this node; names and published ports lead to those of all nodes. So do the virtual
-//! addresses of a service with weights.
+//! addresses of a service with weights. The ports of the proxy prefer the one on this node.
 
 mod dns_view;
 mod names;
 mod overlay;
+pub(super) mod routes;
 pub(super) mod sync;
 mod weights;
 
@@ -106,14 +107,17 @@ impl NodeView<'_> {
     #[must_use]
     pub(super) fn balancer(&self) -> BalancerSpec {
         let mut balancer = BalancerSpec::default();
-        for service in self.assigned.services.values() {
+        for (key, service) in &self.assigned.services {
             if service.vips.is_empty() && service.ports.is_empty() {
                 continue;
             }
             let targets = self.targets(service);
             let weighted = weights::repeat(&targets, self.weights);
             let nearest = weighted.clone().unwrap_or_else(|| self.nearest(&targets));
-            let targets = weighted.unwrap_or(targets);
+            let targets = match key.is_proxy() {
+                true => nearest.clone(),
+                false => weighted.unwrap_or(targets),
+            };
             for (network, address) in &service.vips {
                 if !self.networks.contains(network) {
                     continue;
@@ -141,6 +145,7 @@ impl NodeView<'_> {
         }
         remove_duplicates(&mut balancer.published);
         self.reserve(&mut balancer);
+        self.open_routed_ports(&mut balancer);
         balancer.overlay = self.overlay();
         balancer
     }

@@ -4,12 +4,14 @@
 //! happens meanwhile goes into the next update. Tasks wait for the number of the update that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cluster::view::PublishedPort;
 use cluster::{NetworkName, Problem, ServiceKey, Timestamp};
 use overlay_net::{BalancerSpec, Conflict, Names, Protocol, ZoneChanges};
 
 use super::NodeView;
+use super::routes::RoutePlan;
 use crate::core::action::{ActionId, Failure, Outcome};
 use crate::core::task::restart::backoff_ms;
 use crate::limits::{RETRY_FIRST_MS, RETRY_LONGEST_MS};
@@ -25,6 +27,9 @@ pub(crate) struct EndpointSync {
     in_progress: Option<(ActionId, u64)>,
     balancer: Option<BalancerSpec>,
     names: BTreeMap<ServiceKey, BTreeMap<NetworkName, Names>>,
+    routes: Arc<RoutePlan>,
+    /// Whether the proxy has not got `routes` yet.
+    has_new_routes: bool,
     is_stale: bool,
     stale_names: BTreeSet<ServiceKey>,
     conflicts: Vec<Conflict>,
@@ -114,6 +119,10 @@ impl EndpointSync {
                 self.names.insert(key, new);
             }
         }
+        let routes = view.route_plan();
+        if *self.routes != routes {
+            (self.routes, self.has_new_routes) = (Arc::new(routes), true);
+        }
         let balancer = view.balancer();
         if self.balancer.as_ref() == Some(&balancer) {
             self.applied = self.last;
@@ -122,6 +131,12 @@ impl EndpointSync {
             changes.balancer = Some(balancer);
         }
         changes
+    }
+
+    /// Returns a changed plan for the proxy, as soon as the firewall lets it reach the services.
+    pub(crate) fn take_routes(&mut self) -> Option<Arc<RoutePlan>> {
+        (self.in_progress.is_none() && std::mem::take(&mut self.has_new_routes))
+            .then(|| self.routes.clone())
     }
 
     /// Notes the action that changes the load balancer.

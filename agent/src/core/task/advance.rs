@@ -208,6 +208,15 @@ fn can_abandon(step: &Step, goal: &Goal) -> bool {
         ) | (
             Step::PostStart | Step::PreStart,
             Goal::Removed(_) | Goal::Stopped(_)
+        ) | (
+            Step::Drain,
+            Goal::Removed(StopOptions {
+                grace_ms: Some(0),
+                ..
+            }) | Goal::Stopped(StopOptions {
+                grace_ms: Some(0),
+                ..
+            })
         )
     )
 }

@@ -1,6 +1,6 @@
 //! Stops containers, applies the restart policy to those that exited, and removes tasks.
 
-use cluster::{Phase, StopOptions, Task, Timestamp};
+use cluster::{DesiredState, Phase, StopOptions, Task, Timestamp};
 
 use super::record::Record;
 use super::restart::{Policy, RestartDecision, Run};
@@ -8,8 +8,9 @@ use super::stop::{Next, SIGKILL, Stop};
 use super::{Container, FinishedRun, LocalTask, NetnsState, Pending, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
+use crate::core::endpoints::routes::proxy_addresses;
 use crate::core::translate;
-use crate::limits::{DRAIN_MS, MOVE_DRAIN_MS};
+use crate::limits::{DRAIN_MS, MOVE_DRAIN_MS, ROUTED_DRAIN_MS, SHORT_ROUTED_DRAIN_MS};
 
 impl LocalTask {
     /// Returns what the restart policy says about the finished run. It is evaluated once, because
@@ -26,6 +27,20 @@ impl LocalTask {
             .get_or_insert(restart_decision(task, &self.starts.record, ended))
     }
 
+    /// Returns the time that the open requests of routes get. It is short if new requests wait for this replica to return.
+    fn routed_drain_ms(&self, context: &TaskContext<'_>) -> u64 {
+        let Some((task, assigned)) = self.task.as_ref().zip(context.assigned) else {
+            return 0;
+        };
+        let is_leaving = task.desired != DesiredState::Run;
+        match assigned.services.get(&task.service) {
+            Some(service) if service.routed.is_empty() => 0,
+            Some(_) if is_leaving && context.has_ready_peers => ROUTED_DRAIN_MS,
+            Some(_) => SHORT_ROUTED_DRAIN_MS,
+            None => 0,
+        }
+    }
+
     pub(crate) fn stop_container(
         &mut self,
         options: &StopOptions,
@@ -34,6 +49,7 @@ impl LocalTask {
     ) -> Todo {
         let drains = context.has_ready_peers && self.health.is_passing();
         let moves = self.task.as_ref().is_some_and(|task| task.outdated);
+        let routed_ms = self.routed_drain_ms(context);
         let drain_ms = match drains {
             true if moves
                 && context
@@ -43,11 +59,13 @@ impl LocalTask {
                 MOVE_DRAIN_MS
             }
             true => DRAIN_MS,
+            // The proxies of other nodes need a moment to hear of it.
+            false if routed_ms > 0 => DRAIN_MS,
             false => 0,
         };
         let stop = self
             .stop
-            .get_or_insert_with(|| Stop::new(context.next_update, drain_ms));
+            .get_or_insert_with(|| Stop::new(context.next_update, drain_ms, routed_ms));
         // A firewall that rejects updates must not block a shutdown.
         let applied = context
             .shutdown
@@ -57,6 +75,16 @@ impl LocalTask {
             Next::Wait(at) => {
                 self.wake_at(at);
                 Err(Pending::Time)
+            }
+            Next::Drain(ms) => {
+                let proxies = context
+                    .assigned
+                    .map(|assigned| proxy_addresses(assigned, None));
+                let pid = match self.container {
+                    Container::Running { pid, .. } => pid,
+                    _ => 0,
+                };
+                Step::Drain.with(Action::Drain(pid, proxies.unwrap_or_default(), ms))
             }
             Next::Hook(next, timeout_ms) => {
                 let exec = translate::hook(&next, Some(timeout_ms));

@@ -92,6 +92,7 @@ pub(crate) enum Step {
     PreStart,
     StopPreStart,
     PostStart,
+    Drain,
     PreStop,
     Signal,
     Kill,

@@ -18,6 +18,8 @@ pub(crate) struct Stop {
     update: u64,
     /// The time for requests that are already on their way.
     drain_ms: u64,
+    /// The longest time for the open requests of the proxies, until that wait has begun.
+    routed_ms: u64,
     /// The number of finished `pre_stop` hooks.
     hooks_done: usize,
     /// When the container had left the load balancer.
@@ -35,6 +37,8 @@ pub(crate) enum Next {
     WaitForEndpoints,
     /// Wait until this time.
     Wait(Timestamp),
+    /// Wait at most these milliseconds for the proxies to close their connections.
+    Drain(u64),
     /// Run this hook with a time limit in milliseconds.
     Hook(Hook, u64),
     /// Send this signal.
@@ -47,10 +51,11 @@ impl Stop {
     /// Starts to stop a container. `update` is the number of the first update of names and ports
     /// without it.
     #[must_use]
-    pub(crate) fn new(update: u64, drain_ms: u64) -> Stop {
+    pub(crate) fn new(update: u64, drain_ms: u64, routed_ms: u64) -> Stop {
         Stop {
             update,
             drain_ms,
+            routed_ms,
             hooks_done: 0,
             left_at: None,
             signalled: None,
@@ -116,6 +121,10 @@ impl Stop {
         let hook = origin.and_then(|origin| origin.pre_stop.get(self.hooks_done));
         match self.signalled {
             None if signal == SIGKILL => Next::Kill,
+            None if self.routed_ms > 0 && options.grace_ms != Some(0) => {
+                let limit = std::mem::take(&mut self.routed_ms);
+                Next::Drain(limit.min(options.grace_ms.unwrap_or(limit)))
+            }
             None => match hook.filter(|_| grace > 0) {
                 Some(hook) => Next::Hook(hook.clone(), grace),
                 None => Next::Signal(signal),

@@ -177,6 +177,11 @@ impl Bench {
                 }
             }
             Output::View(..) => {}
+            Output::Routes(plan) => {
+                let all = plan.backends.values().flatten();
+                let all = Vec::from_iter(all.map(|(address, _)| address.to_string()));
+                self.trace.push(format!("routes [{}]", all.join(" ")));
+            }
             Output::Report(report) => {
                 for (id, status) in report.statuses {
                     if let Some(task) = self.assigned.tasks.get_mut(&id) {
@@ -482,6 +487,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
     let v4 = task.endpoints.first().and_then(|endpoint| endpoint.v4);
     TaskEndpoint {
         encrypted: Vec::new(),
+        is_doubted: false,
         slot: task.slot,
         node: NODE,
         container_name: task.container_name(),

@@ -176,3 +176,37 @@ fn signals_have_names_and_numbers() {
         assert_eq!(signal_number(text), number, "{text}");
     }
 }
+
+#[test]
+fn a_routed_replica_leaves_the_proxy_and_finishes_its_requests_before_its_signal() {
+    let no_time = StopOptions {
+        signal: None,
+        grace_ms: Some(0),
+    };
+    for (replicas, options, expect) in [
+        (2, stop(), "routes [10.0.0.3]\ndo drain within 30000 ms"),
+        (1, stop(), "routes []\ndo drain within 2000 ms"),
+        (2, no_time, "routes [10.0.0.3]\ndo signal 1 15"),
+    ] {
+        let mut bench = Bench::new();
+        (1..=replicas).for_each(|number| _ = bench.task("web", number, plain()));
+        bench
+            .assigned
+            .services
+            .values_mut()
+            .for_each(|own| own.routed = [80].into());
+        let orders = json!({"routes": {"a": {"owner": "shop/web", "route": {}, "targets": [], "is_alias": false}}});
+        bench.assigned.routes = serde_json::from_value(orders).unwrap();
+        bench.up();
+        bench.clear();
+        bench.change(1, |task| {
+            task.desired = DesiredState::Remove(options.clone())
+        });
+        bench.work();
+        bench.pass(100);
+        bench
+            .trace
+            .retain(|line| !line.starts_with("zone") && !line.starts_with("report"));
+        bench.check(expect);
+    }
+}

@@ -213,8 +213,15 @@ pub(super) fn mounts(
     Ok(list)
 }
 
-/// Returns the places at which the container expects Docker's API.
+/// Returns the places at which the container expects Docker's API. The proxy gets its routes there instead.
 pub(super) fn api_sockets(task: &Task) -> Vec<ApiSocket> {
+    if task.service.is_proxy() {
+        let target = cluster::routes::SOCKET.to_owned();
+        return vec![ApiSocket {
+            target,
+            unless: None,
+        }];
+    }
     let compose = &task.spec.compose;
     let socket = |mount: &ComposeMount| ApiSocket {
         target: mount.target.clone(),

@@ -48,9 +48,13 @@ impl super::Up {
             history = client.history(&stack).await?.unwrap_or_default();
         }
         // The history can be ahead of the watch.
-        condition.show(&StackWatch::open(client, &stack).await?, renderer.as_mut());
+        let mut last = StackWatch::open(client, &stack).await?;
+        last.urls.clone_from(&watch.urls);
+        condition.show(&last, renderer.as_mut());
         renderer.finish();
-        result(&history, own).map(|()| true)
+        result(&history, own)?;
+        super::routes::settle(client, last.view(), condition, output).await?;
+        Ok(true)
     }
 }
 

@@ -10,6 +10,7 @@ mod newer_images;
 mod orphans;
 mod pin;
 mod request;
+mod routes;
 mod several_nodes;
 mod variables;
 
@@ -53,6 +54,7 @@ pub struct Up {
     before: Option<StackView>,
     /// The revision before a request whose rollout the engine supervises.
     revision: Option<u64>,
+    routes: Option<routes::Checked>,
 }
 
 impl Up {
@@ -102,6 +104,7 @@ impl Up {
         };
         client.check_quorum(&doing).await?;
         request.check_ports(&mut client, output).await?;
+        let routes = routes::check(&mut client, &request.put).await?;
         request.warn_of_shared(&mut client, output).await?;
         if let Some(dirs) = client.site.dirs() {
             beside_docker::mention_sockets(dirs, &request.put, output);
@@ -118,6 +121,7 @@ impl Up {
             watch,
             before,
             revision: None,
+            routes,
         })
     }
 
@@ -149,6 +153,9 @@ impl Up {
     pub async fn apply(&mut self, request: &StackRequest, output: &dyn Report) -> Outcome {
         let (client, put) = (&mut self.client, &request.put);
         request.upload_blobs(client).await?;
+        if let Some(routes) = self.routes.take() {
+            self.watch.urls = routes.prepare(client, put, output).await?;
+        }
         if put.rollout.is_some() {
             let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
@@ -194,6 +201,7 @@ impl Up {
             wait::until_converged(watch, condition, output, "cannot start all services").await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
+        routes::settle(&mut self.client, watch.view(), condition, output).await?;
         if let Some(view) = watch.view().filter(|_| condition.goal == Goal::Healthy) {
             let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));
             several_nodes::await_copies(&mut self.client, &view.name.0, left, output).await?;

@@ -69,7 +69,7 @@ fn a_workers_services_stay_on_it_until_a_manager_applies_them() {
     let is_confined = |state: &State| {
         let service = state.service(&own_key()).unwrap();
         let has_constraint = service.spec.constraints().unwrap().len() == 1;
-        assert_eq!(has_constraint, !state.is_published(service));
+        assert_eq!(has_constraint, !state.is_published(&own_key(), service));
         has_constraint
     };
     assert!(is_confined(&state));

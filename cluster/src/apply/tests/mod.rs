@@ -7,6 +7,7 @@ mod membership;
 mod replica;
 mod report;
 mod restricted;
+mod routes;
 
 use std::collections::BTreeMap;
 

@@ -138,16 +138,40 @@ fn a_restricted_source_needs_a_permit_for_all_that_it_does_not_own() {
             "secret:key",
         ),
     ] {
-        let mut state = site();
-        let found = push(&mut state, stack, project.clone());
-        assert!(
-            found.contains(&format!("`orc git grant guest {permits}`")),
-            "{permits}: {found}"
-        );
-        let permits = permits.split(' ').map(|text| text.parse().unwrap());
-        act(&mut state, SourceAction::Permit(permits.collect(), true));
-        assert_eq!(push(&mut state, stack, project), "");
+        assert_needs(permits, stack, project);
     }
+}
+
+#[test]
+fn a_restricted_source_needs_a_permit_for_the_domain_secret_and_login_of_a_route() {
+    let secret = json!({"secrets": {"key": {"name": "key", "external": true}}});
+    let login = json!({"forward": "db:1", "stack": "shop"});
+    for (route, top, permits) in [
+        (json!("*.a.test"), json!({}), "domain:a.test"),
+        (
+            json!({"host": "a.test", "certificate": "key"}),
+            secret,
+            "secret:key domain:a.test",
+        ),
+        (
+            json!({"host": "a.test", "auth": login}),
+            json!({}),
+            "domain:a.test login:shop/db",
+        ),
+    ] {
+        assert_needs(permits, "blog", (json!({"x-routes": [route]}), top));
+    }
+}
+
+/// Checks that a push is refused with the command that grants `permits`, and accepted after it.
+fn assert_needs(permits: &str, stack: &str, project: (Value, Value)) {
+    let mut state = site();
+    let found = push(&mut state, stack, project.clone());
+    let command = format!("`orc git grant guest {permits}`");
+    assert!(found.contains(&command), "{permits}: {found}");
+    let permits = permits.split(' ').map(|text| text.parse().unwrap());
+    act(&mut state, SourceAction::Permit(permits.collect(), true));
+    assert_eq!(push(&mut state, stack, project), "");
 }
 
 #[test]

@@ -1,0 +1,159 @@
+//! Translates orders, their secrets and the addresses of services into the table of a proxy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster::routes::{self, Orders, Served};
+use cluster::{Timestamp, Version};
+use proxy::table::{Action, Auth, Backend, Certificate, Protocol, Route, Settings, Table, Target};
+
+use super::secrets::Secrets;
+use crate::core::RoutePlan;
+
+const MISSING: &str = "its secret has not arrived from a manager";
+
+/// A table, and what users may ask about it.
+#[derive(Clone, Default)]
+pub(super) struct Built {
+    pub(super) table: Table,
+    /// That of the last orders that it has completely.
+    pub(super) version: Version,
+    /// The reasons why a route or a host lacks something.
+    pub(super) problems: BTreeMap<String, String>,
+    pub(super) certificates: BTreeMap<String, Parsed>,
+    /// The routes that only programs on this host may use.
+    local: Vec<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Parsed {
+    digest: String,
+    certificate: Arc<Certificate>,
+    pub(super) expires_at: Option<Timestamp>,
+}
+
+impl Built {
+    /// Returns a table without addresses. A host whose new certificate is missing keeps the one from `before`.
+    pub(super) fn of(orders: &Orders, secrets: &Secrets, before: Option<&Self>) -> Self {
+        let mut built = Self {
+            version: match secrets.is_complete {
+                true => orders.version,
+                false => before.map(|own| own.version).unwrap_or_default(),
+            },
+            ..Self::default()
+        };
+        built.table.settings = Settings {
+            trusted_proxies: orders.trusted_proxies.clone(),
+            access_log: orders.access_log,
+            https_port: Some(orders.https_port).filter(|port| *port != 443),
+        };
+        let challenges = orders.challenges.iter();
+        built.table.challenges = challenges
+            .map(|(token, answer)| (token.clone(), answer.as_str().into()))
+            .collect();
+        for (host, digest) in &orders.certificates {
+            let old = before.and_then(|own| own.certificates.get(host)).cloned();
+            let parsed = match secrets.texts.get(digest) {
+                Some(pem) if old.as_ref().is_none_or(|old| old.digest != *digest) => {
+                    Some(Parsed::of(digest, pem))
+                }
+                Some(_) => old,
+                None => {
+                    built.problems.insert(host.clone(), MISSING.to_owned());
+                    old
+                }
+            };
+            if let Some(parsed) = parsed {
+                (built.table.certificates).insert(host.clone(), parsed.certificate.clone());
+                built.certificates.insert(host.clone(), parsed);
+            }
+        }
+        for (id, served) in &orders.routes {
+            let users = served.route.users.as_ref().map(|digest| {
+                let text = secrets.texts.get(digest).ok_or_else(|| MISSING.to_owned());
+                // Without users, the route admits no client.
+                let users = text.and_then(|text| {
+                    routes::parse_users(text).map_err(|error| format!("its secret {error}"))
+                });
+                users
+                    .map_err(|problem| built.problems.insert(id.clone(), problem))
+                    .unwrap_or_default()
+            });
+            built
+                .table
+                .routes
+                .insert(id.clone(), Arc::new(route(served, users)));
+            built
+                .local
+                .extend((served.is_alias && served.route.allow.is_none()).then(|| id.clone()));
+        }
+        built
+    }
+
+    pub(super) fn with_addresses(&self, plan: &RoutePlan) -> Self {
+        let mut built = self.clone();
+        let backend = |&(address, weight): &(_, u8)| Backend {
+            address,
+            weight: weight.into(),
+        };
+        let services = plan.backends.iter();
+        built.table.services = services
+            .map(|(key, all)| (key.to_string(), all.iter().map(backend).collect()))
+            .collect();
+        for id in &self.local {
+            if let Some(route) = built.table.routes.get_mut(id) {
+                Arc::make_mut(route).allow = Some(plan.local_clients.clone());
+            }
+        }
+        built
+    }
+}
+
+impl Parsed {
+    fn of(digest: &str, pem: &str) -> Self {
+        // The proxy takes from each text the sections that it expects there.
+        let (chain, key) = (pem.to_owned(), pem.to_owned());
+        Self {
+            digest: digest.to_owned(),
+            certificate: Arc::new(Certificate { chain, key }),
+            expires_at: api::x509::Leaf::of_pem(pem.as_bytes()).and_then(|leaf| leaf.expires_at()),
+        }
+    }
+}
+
+fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
+    let own = served.route.clone();
+    let target = |target: &routes::Target| Target {
+        service: target.service.to_string(),
+        port: target.port,
+        protocol: if target.is_h2c {
+            Protocol::H2c
+        } else {
+            Protocol::Http1
+        },
+        share: target.share,
+    };
+    let login = served
+        .owner
+        .login_of(&own)
+        .zip(own.login)
+        .map(|(key, login)| Auth::Forward {
+            service: key.to_string(),
+            port: login.port,
+            path: login.path,
+            headers: login.headers,
+        });
+    Route {
+        host: own.host,
+        path: own.path,
+        strip_path: own.strip_path,
+        action: own.redirect.map_or_else(
+            || Action::Forward(served.targets.iter().map(target).collect()),
+            Action::Redirect,
+        ),
+        allow: own.allow,
+        auth: users.map(Auth::Basic).or(login),
+        request_headers: own.request_headers,
+        response_headers: own.response_headers,
+    }
+}

@@ -1,0 +1,174 @@
+//! Reads the files whose contents a request carries: secrets, configs and seccomp profiles.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use api::limits::MAX_BLOB_BYTES;
+use cluster::{FileDigests, FileKind};
+use compose_spec::{Files, Loaded, Project, SecurityOption};
+
+use crate::failure::{Context, Failure, Outcome};
+
+pub(super) struct Contents<'a> {
+    pub(super) loaded: &'a Loaded,
+    pub(super) files: &'a dyn Files,
+    pub(super) blobs: Vec<Vec<u8>>,
+    /// Errors for contents that cannot be read.
+    pub(super) missing: Vec<String>,
+}
+
+impl Contents<'_> {
+    /// Replaces the path of each seccomp profile with its content, as Compose does. So it reaches all nodes, and is part of a revision.
+    pub(super) fn insert_profiles(&mut self, project: &mut Project) {
+        for (name, service) in &mut project.services {
+            for option in &mut service.security_opt {
+                let profile = SecurityOption::seccomp_profile(option);
+                let Some(path) = profile.filter(|profile| !profile.starts_with('{')) else {
+                    continue;
+                };
+                let file = self.loaded.project_directory.join(path);
+                let read = self.files.read(&file, crate::limits::SECCOMP_BYTES);
+                match read.and_then(|text| Ok(serde_json::from_slice::<serde_json::Value>(&text)?))
+                {
+                    Ok(json) => *option = format!("seccomp={json}"),
+                    Err(error) => self.missing.push(format!(
+                        "service `{name}`: cannot read the seccomp profile `{path}`: {error}"
+                    )),
+                }
+            }
+        }
+    }
+
+    pub(super) fn digests(&mut self, project: &Project) -> FileDigests {
+        let mut digests = FileDigests::default();
+        for (key, secret) in &project.secrets {
+            if secret.external {
+                let name = secret.name.as_ref().unwrap_or(key);
+                let stored = FileKind::Secret.key(name);
+                digests.secrets.insert(key.clone(), stored);
+                continue;
+            }
+            let what = format!("secret `{key}`");
+            let content = self.content(
+                &what,
+                secret.file.as_deref(),
+                secret.environment.as_deref(),
+                None,
+            );
+            digests.secrets.insert(key.clone(), self.add(content));
+        }
+        for (key, config) in &project.configs {
+            if config.external {
+                let name = config.name.as_ref().unwrap_or(key);
+                let stored = FileKind::Config.key(name);
+                digests.configs.insert(key.clone(), stored);
+                continue;
+            }
+            let (file, variable) = (config.file.as_deref(), config.environment.as_deref());
+            // An empty content is left out of a loaded project.
+            let content = config.content.as_deref().or(Some(""));
+            let content = self.content(&format!("config `{key}`"), file, variable, content);
+            digests.configs.insert(key.clone(), self.add(content));
+        }
+        digests
+    }
+
+    /// Checks the certificates and passwords of routes, so that a wrong one never replaces one that works.
+    pub(super) fn check_route_secrets(&mut self, project: &Project, digests: &FileDigests) {
+        let routes = Vec::from_iter(
+            project
+                .services
+                .values()
+                .flat_map(|own| own.routes().unwrap_or_default()),
+        );
+        if routes
+            .iter()
+            .flat_map(|route| route.secrets())
+            .next()
+            .is_none()
+        {
+            return;
+        }
+        let blobs = BTreeMap::from_iter(
+            self.blobs
+                .iter()
+                .map(|blob| (crate::remote::sha256(blob), blob)),
+        );
+        let content = |name: &Option<String>| {
+            Some((
+                name.clone()?,
+                *blobs.get(digests.secrets.get(name.as_ref()?)?)?,
+            ))
+        };
+        for route in &routes {
+            let users = content(&route.users).and_then(|(name, text)| {
+                let problem = cluster::routes::parse_users(&String::from_utf8_lossy(text)).err()?;
+                Some(format!(
+                    "secret `{name}` {problem}; `htpasswd -nB USER` prints such a line"
+                ))
+            });
+            let certificate = content(&route.certificate).and_then(|(name, pem)| {
+                let problem = api::x509::check_for_host(pem, &route.host).err()?;
+                Some(format!(
+                    "secret `{name}` {problem}; it needs the chain and the key in one file"
+                ))
+            });
+            let problems = users.into_iter().chain(certificate);
+            self.missing
+                .extend(problems.map(|text| format!("route `{}`: {text}", route.id())));
+        }
+    }
+
+    fn content(
+        &self,
+        what: &str,
+        file: Option<&str>,
+        variable: Option<&str>,
+        content: Option<&str>,
+    ) -> Outcome<Vec<u8>> {
+        if let Some(file) = file {
+            let path = self.loaded.project_directory.join(Path::new(file));
+            return self
+                .files
+                .read(&path, MAX_BLOB_BYTES)
+                .doing(|| format!("cannot read {what} from `{}`", path.display()));
+        }
+        let text = match (variable, content) {
+            (Some(name), _) => {
+                let value = self.loaded.environment.get(name).cloned();
+                value.ok_or_else(|| {
+                    Failure::new(format!(
+                        "{what} comes from variable `{name}`, which is not set"
+                    ))
+                })?
+            }
+            (None, Some(content)) => content.to_owned(),
+            (None, None) => {
+                return Err(Failure::new(format!(
+                    "{what} has no file, variable or content"
+                )));
+            }
+        };
+        if text.len() > MAX_BLOB_BYTES {
+            return Err(Failure::new(format!(
+                "{what} is larger than {MAX_BLOB_BYTES} bytes"
+            )));
+        }
+        Ok(text.into_bytes())
+    }
+
+    /// Returns the digest under which a content is stored. It is empty after an error, which fails the request.
+    fn add(&mut self, content: Outcome<Vec<u8>>) -> String {
+        match content {
+            Ok(content) => {
+                let digest = crate::remote::sha256(&content);
+                self.blobs.push(content);
+                digest
+            }
+            Err(failure) => {
+                self.missing.push(failure.in_one_line());
+                String::new()
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Checks the routes of a request, stores their settings and certificates, and keeps the proxy's stack.
+
+use std::collections::BTreeMap;
+
+use crate::apply::claims::Claims;
+use crate::apply::conflict::is_unaffected;
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::routes::{Action, Settings};
+use crate::{
+    ApplyStack, Event, Refusal, Service, ServiceKey, ServiceSpec, Stack, State, StopOptions,
+    Timestamp, limits,
+};
+
+const OTHER_PORTS: &str = "stop publishing that port, or choose others with `orc route set --http-port PORT --https-port PORT`";
+
+impl State {
+    /// Refuses routes that another stack has, that lack a secret, or whose proxy cannot get its ports.
+    pub(super) fn check_routes(&self, request: &ApplyStack) -> Result<(), Refusal> {
+        let stack = &request.spec.name;
+        let selected = request
+            .spec
+            .services
+            .iter()
+            .filter(|(name, _)| request.selects(name));
+        let selected =
+            Vec::from_iter(selected.map(|(name, spec)| (ServiceKey::new(stack, name), &**spec)));
+        let routes = Vec::from_iter(selected.iter().flat_map(|(_, spec)| spec.routes()));
+        if routes.is_empty() {
+            return Ok(());
+        }
+        let mut taken = self.claimed_routes();
+        taken.retain(|_, owner| owner.stack != *stack);
+        if taken.len() + routes.len() > limits::ROUTES {
+            return Err(conflict(format!(
+                "there would be more than {} routes, which is the limit",
+                limits::ROUTES
+            )));
+        }
+        if let Some((id, owner)) = routes
+            .iter()
+            .find_map(|route| taken.get_key_value(&route.id()))
+        {
+            return Err(conflict_with_hint(
+                format!("the route `{id}` belongs to {}", owner.describe()),
+                "remove it there first, or choose another host or `path`",
+            ));
+        }
+        let mut external = routes
+            .iter()
+            .flat_map(compose_spec::Route::secrets)
+            .filter(|file| file.contains('/'));
+        if let Some(key) = external.find(|key| !self.files.contains_key(*key)) {
+            return Err(super::stored_file::missing(key));
+        }
+        let others = self
+            .services()
+            .filter(|(key, service)| is_unaffected(key, service, request));
+        self.check_proxy_ports(&self.routing.settings, selected, others)
+    }
+
+    /// Returns the owner of each route that runs, or that an update or a rollback may bring back.
+    pub(super) fn claimed_routes(&self) -> BTreeMap<String, ServiceKey> {
+        let services = self.services().filter(|(_, service)| !service.removing);
+        let claims = services.flat_map(|(key, service)| {
+            let routes = service.specs().flat_map(|spec| spec.routes());
+            routes.map(move |route| (route.id(), key.clone()))
+        });
+        claims.collect()
+    }
+
+    /// Refuses the ports of these settings if a new or an existing service publishes one of them.
+    pub(super) fn check_proxy_ports<'a>(
+        &self,
+        settings: &Settings,
+        new: Vec<(ServiceKey, &ServiceSpec)>,
+        existing: impl Iterator<Item = (ServiceKey, &'a Service)>,
+    ) -> Result<(), Refusal> {
+        let (http, https) = settings.ports();
+        let new = new
+            .into_iter()
+            .map(|(key, spec)| (key, Vec::from_iter(Claims::fixed_ports(spec))));
+        let existing =
+            existing.map(|(key, service)| (key, Vec::from_iter(service.claimed_ports())));
+        for (key, ports) in new.chain(existing).filter(|(key, _)| !key.is_proxy()) {
+            if let Some(port) = ports
+                .iter()
+                .find(|own| own.protocol == "tcp" && [http, https].contains(&own.host_port))
+            {
+                let message = format!(
+                    "routes need host port {}, but {} publishes it",
+                    port.host_port,
+                    key.describe()
+                );
+                return Err(conflict_with_hint(message, OTHER_PORTS));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Step<'_> {
+    pub(super) fn change_routing(&mut self, action: Action) -> Result<(), Refusal> {
+        match action {
+            Action::Set(settings) => self.set_route_settings(settings)?,
+            Action::Retry => self.end_pauses(),
+            Action::Account(directory, Some(digest)) => {
+                _ = self.state.routing.accounts.insert(directory, digest)
+            }
+            Action::Account(directory, None) => _ = self.state.routing.accounts.remove(&directory),
+            Action::Certificate(host, Some(new)) => _ = self.state.certificates.insert(host, new),
+            Action::Certificate(host, None) => _ = self.state.certificates.remove(&host),
+        }
+        self.events.insert(Event::Files);
+        self.touch_routes();
+        Ok(())
+    }
+
+    fn set_route_settings(&mut self, settings: Settings) -> Result<(), Refusal> {
+        let lists = [
+            settings.constraints.len(),
+            settings.trusted_proxies.len(),
+            settings.acme.dns_domains.len(),
+        ];
+        let (entries, bytes) = (limits::ROUTE_SETTINGS, limits::ROUTE_SETTINGS_BYTES);
+        if lists.iter().any(|length| *length > entries) || crate::json(&settings).len() > bytes {
+            return Err(conflict(format!(
+                "the settings can have {entries} entries in each list, and {bytes} bytes"
+            )));
+        }
+        let (http, https) = settings.ports();
+        if http == https || http.min(https) == 0 {
+            return Err(conflict(
+                "HTTP and HTTPS need two different ports".to_owned(),
+            ));
+        }
+        self.state.proxy_spec(&settings).map_err(conflict)?;
+        if !self.state.lookup.routes.is_empty() {
+            self.state
+                .check_proxy_ports(&settings, Vec::new(), self.state.services())?;
+        }
+        let old = std::mem::replace(&mut self.state.routing.settings, settings);
+        let new = &self.state.routing.settings;
+        if old.acme != new.acme || old.ports != new.ports {
+            // The limits of one authority say nothing about another.
+            let is_other = old.acme.directory() != new.acme.directory();
+            for own in self
+                .state
+                .certificates
+                .select_mut(|_| is_other)
+                .map(|(_, own)| own)
+            {
+                (own.attempts, own.attempted_at, own.limited_until) = Default::default();
+            }
+            self.end_pauses();
+        }
+        Ok(())
+    }
+
+    fn end_pauses(&mut self) {
+        let paused = self.state.certificates.select_mut(|own| own.attempts > 0);
+        paused.for_each(|(_, own)| own.retry_at = Timestamp::default());
+    }
+
+    /// Records a changed service for its routes.
+    pub(super) fn touch_routes_of(&mut self, key: &ServiceKey) {
+        let state = &mut *self.state;
+        let service = state
+            .stacks
+            .get(&key.stack)
+            .and_then(|stack| stack.services.get(&key.service));
+        if let Some(targets) = state.lookup.routes.update(key, service) {
+            let existing = targets
+                .into_iter()
+                .filter(|key| state.service(key).is_some());
+            self.events.extend(existing.map(Event::Service));
+            self.touch_routes();
+        }
+    }
+
+    /// Records that the orders of the proxies have changed.
+    pub(super) fn touch_routes(&mut self) {
+        self.state.routing.version = self.version;
+        let nodes = Vec::from_iter(
+            self.state
+                .tasks_of(&ServiceKey::proxy())
+                .map(|task| task.node),
+        );
+        self.state.touched.nodes.extend(nodes);
+    }
+
+    /// Creates, updates or removes the proxy's stack after a change of routes or nodes. It has no history.
+    pub(super) fn update_proxy(&mut self) {
+        let is_of_nodes = |event: &Event| matches!(event, Event::Node(_) | Event::Membership);
+        let is_needed = !self.state.lookup.routes.is_empty();
+        if self.state.routing.version != self.version
+            && !(is_needed && self.events.iter().any(is_of_nodes))
+        {
+            return;
+        }
+        let key = ServiceKey::proxy();
+        if !is_needed {
+            // It fails only if there is no such stack.
+            let _ = self.remove_stack(&key.stack, false, None, &StopOptions::default());
+            return;
+        }
+        // The settings were checked with the same function.
+        let Ok(spec) = self.state.proxy_spec(&self.state.routing.settings) else {
+            return;
+        };
+        let wanted = spec.services[&key.service].clone();
+        if self
+            .state
+            .service(&key)
+            .is_some_and(|own| !own.removing && own.spec == wanted)
+        {
+            return;
+        }
+        let new = || Stack::new(self.version, self.at);
+        let stack = self
+            .state
+            .stacks
+            .entry(key.stack.clone())
+            .or_insert_with(new);
+        (stack.removing, stack.version) = (false, self.version);
+        let request = ApplyStack::new(spec);
+        self.apply_service(&key, &wanted, &request);
+        self.apply_networks(&request);
+        self.touch_stack(&key.stack);
+    }
+}

@@ -1,0 +1,192 @@
+//! Routes in the state: who serves them, and when the proxy exists.
+
+use serde_json::{Value, json};
+
+use super::{apply, one_service, refusal, request, up};
+use crate::routes::{Action, Certificate, Issued};
+use crate::{
+    ChangeKind, ClusterVersion, NodeDescription, NodeId, ResourceAction, ServiceKey, StackName,
+    State,
+};
+
+fn site() -> State {
+    let mut state = State::new();
+    state.cluster_version = ClusterVersion::CURRENT;
+    state
+}
+
+fn routed(routes: Value) -> Value {
+    json!({"image": "web", "x-routes": routes})
+}
+
+fn down(state: &mut State, stack: &str) -> Result<(), String> {
+    let (stack, stop_options) = (StackName(stack.to_owned()), Default::default());
+    let kind = ChangeKind::RemoveStack {
+        stack,
+        volumes: false,
+        only: None,
+        stop_options,
+    };
+    apply(state, kind)
+        .map(drop)
+        .map_err(|refusal| refusal.to_string())
+}
+
+/// Returns each declared route with its services and their shares.
+fn served(state: &State) -> String {
+    let routes = state
+        .proxy_orders()
+        .routes
+        .into_iter()
+        .filter(|(_, own)| !own.is_alias);
+    let texts = routes.map(|(id, own)| {
+        let targets = own
+            .targets
+            .iter()
+            .map(|own| format!(" {}={}", own.service.service, own.share));
+        id + &String::from_iter(targets)
+    });
+    Vec::from_iter(texts).join(", ")
+}
+
+#[test]
+fn the_proxy_exists_while_a_route_does_and_users_cannot_remove_it() {
+    let (mut state, proxy) = (site(), ServiceKey::proxy());
+    let runs = |state: &State| state.service(&proxy).is_some_and(|own| !own.removing);
+    up(&mut state, one_service("shop", routed(json!([])))).unwrap();
+    assert!(state.service(&proxy).is_none());
+    for (stack, path) in [("shop", "a.test"), ("blog", "a.test/blog")] {
+        up(&mut state, one_service(stack, routed(json!([path])))).unwrap();
+    }
+    assert!(
+        refusal(
+            &mut state,
+            one_service("wiki", routed(json!(["A.test/blog/"])))
+        )
+        .contains("stack `blog`")
+    );
+    assert!(
+        down(&mut state, &proxy.stack.0)
+            .unwrap_err()
+            .contains("belongs to the engine")
+    );
+    down(&mut state, "shop").unwrap();
+    assert!(runs(&state) && !state.export().stacks.contains_key(&proxy.stack));
+    down(&mut state, "blog").unwrap();
+    assert!(!runs(&state));
+    up(
+        &mut state,
+        one_service("wiki", routed(json!(["a.test/blog"]))),
+    )
+    .unwrap();
+    assert!(runs(&state) && !state.stacks[&proxy.stack].removing);
+}
+
+#[test]
+fn the_proxy_is_replaced_once_when_the_last_node_is_upgraded() {
+    let mut state = site();
+    up(&mut state, one_service("shop", routed(json!(["a.test"])))).unwrap();
+    let mut hash_after = |node: u64, program: &str| {
+        let description = NodeDescription {
+            program: program.to_owned(),
+            ..NodeDescription::default()
+        };
+        apply(
+            &mut state,
+            ChangeKind::PutNode {
+                node: NodeId(node),
+                description,
+            },
+        )
+        .unwrap();
+        state
+            .service(&ServiceKey::proxy())
+            .unwrap()
+            .spec
+            .hash
+            .clone()
+    };
+    let old = hash_after(1, "0.3.9");
+    assert_eq!(
+        [hash_after(2, "0.3.9"), hash_after(1, "0.3.10")],
+        [old.clone(), old.clone()]
+    );
+    assert_ne!(hash_after(2, "0.3.10"), old);
+}
+
+#[test]
+fn a_share_needs_its_route_and_an_orphan_gives_way() {
+    let mut state = site();
+    let share = || routed(json!([{"host": "a.test", "share": "70%"}]));
+    for (services, expect) in [
+        (json!({"next": share()}), ""),
+        (
+            json!({"next": share(), "old": routed(json!(["a.test"]))}),
+            "a.test old=30 next=70",
+        ),
+        (
+            json!({"other": share(), "web": routed(json!(["a.test"]))}),
+            "a.test web=0 other=70 next=30",
+        ),
+    ] {
+        up(
+            &mut state,
+            request(json!({"name": "shop", "services": services})),
+        )
+        .unwrap();
+        assert_eq!(served(&state), expect);
+    }
+}
+
+#[test]
+fn routes_are_no_part_of_a_container_and_count_only_from_their_release_on() {
+    let spec = |routes: Value| one_service("shop", routed(routes));
+    let (one, mut other) = (spec(json!(["a.test"])), spec(json!(["b.test:1"])));
+    assert_eq!(
+        one.spec.services["web"].hash,
+        other.spec.services["web"].hash
+    );
+    assert_eq!(
+        ChangeKind::ApplyStack(one.into()).needed_version(),
+        ClusterVersion::ROUTES
+    );
+    // This is the spec that an earlier release makes of the same file.
+    let web = std::sync::Arc::make_mut(other.spec.services.get_mut("web").unwrap());
+    web.compose.extensions.0.remove(crate::routes::SECRETS);
+    let mut state = State::new();
+    up(&mut state, other).unwrap();
+    assert_eq!(state.routing, Default::default());
+}
+
+#[test]
+fn certificates_and_settings_survive_in_rows_and_only_routed_ones_reach_proxies() {
+    let mut state = site();
+    up(
+        &mut state,
+        one_service("shop", routed(json!(["a.test", "a.localhost"]))),
+    )
+    .unwrap();
+    for host in ["a.test", "b.test"] {
+        let issued = Some(Issued {
+            digest: host.to_owned(),
+            ..Issued::default()
+        });
+        let action = Action::Certificate(
+            host.to_owned(),
+            Some(Certificate {
+                issued,
+                ..Certificate::default()
+            }),
+        );
+        apply(
+            &mut state,
+            ChangeKind::SetResource(ResourceAction::Routes(action.into())),
+        )
+        .unwrap();
+    }
+    assert_eq!(Vec::from_iter(state.proxy_orders().digests()), ["a.test"]);
+    assert!(state.is_for_proxy("a.test") && !state.is_for_proxy("b.test"));
+    assert_eq!(Vec::from_iter(state.certified_hosts()), ["a.test"]);
+    let (read, _) = State::from_rows(&state.clone().into_rows()).unwrap();
+    assert_eq!((read.proxy_orders(), read), (state.proxy_orders(), state));
+}

@@ -1,0 +1,116 @@
+//! The routes that are in effect, and the ports that the proxy must reach for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_spec::Route;
+
+use crate::{Service, ServiceKey, StackName};
+
+/// The parsed routes of all services.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Routes {
+    by_service: BTreeMap<ServiceKey, OfService>,
+    /// The ports of each service, each with the service whose route needs it.
+    ports: BTreeMap<ServiceKey, BTreeSet<(u16, ServiceKey)>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct OfService {
+    /// Whether the service is an orphan, and whether its routes are those of an old version. Such a service gives way if a
+    /// route has moved within its stack.
+    rank: (bool, bool),
+    routes: Vec<Route>,
+}
+
+impl ServiceKey {
+    /// Returns the service that admits the requests for a route of this one.
+    #[must_use]
+    pub fn login_of(&self, route: &Route) -> Option<Self> {
+        let login = route.login.as_ref()?;
+        let stack = login.stack.clone().map(StackName);
+        Some(Self::new(
+            stack.as_ref().unwrap_or(&self.stack),
+            &login.service,
+        ))
+    }
+}
+
+impl OfService {
+    /// Like published ports, routes belong to the old version until the new one takes over.
+    fn of(service: &Service) -> Option<Self> {
+        let running = service
+            .former
+            .as_ref()
+            .map_or(&service.spec, |former| &former.spec);
+        let routes = running.routes();
+        let rank = (service.orphan, service.former.is_some());
+        (!service.removing && !routes.is_empty()).then_some(Self { rank, routes })
+    }
+
+    fn ports(&self, key: &ServiceKey) -> BTreeSet<(ServiceKey, u16)> {
+        let forwarded = self.routes.iter().filter(|route| route.redirect.is_none());
+        let logins = self
+            .routes
+            .iter()
+            .filter_map(|route| Some((key.login_of(route)?, route.login.as_ref()?.port)));
+        forwarded
+            .map(|route| (key.clone(), route.port))
+            .chain(logins)
+            .collect()
+    }
+}
+
+impl Routes {
+    /// Notes a changed service. If its routes have changed, returns the services whose ports may have.
+    pub(crate) fn update(
+        &mut self,
+        key: &ServiceKey,
+        service: Option<&Service>,
+    ) -> Option<Vec<ServiceKey>> {
+        let new = service.and_then(OfService::of);
+        if self.by_service.get(key) == new.as_ref() {
+            return None;
+        }
+        let before = self
+            .by_service
+            .remove(key)
+            .map(|old| old.ports(key))
+            .unwrap_or_default();
+        let after = new.as_ref().map(|new| new.ports(key)).unwrap_or_default();
+        self.by_service.extend(new.map(|new| (key.clone(), new)));
+        for (target, port) in &before {
+            super::remove(&mut self.ports, target, &(*port, key.clone()));
+        }
+        for (target, port) in &after {
+            super::insert(&mut self.ports, target, (*port, key.clone()));
+        }
+        Some(
+            (&before ^ &after)
+                .into_iter()
+                .map(|(target, _)| target)
+                .collect(),
+        )
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_service.is_empty()
+    }
+
+    /// Returns all routes with their services. Those that take precedence come first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&ServiceKey, &Route)> {
+        let mut services = Vec::from_iter(&self.by_service);
+        services.sort_by_key(|(_, own)| own.rank);
+        (services.into_iter())
+            .flat_map(|(key, own)| own.routes.iter().map(move |route| (key, route)))
+    }
+
+    /// Returns the ports of a service that the proxy connects to.
+    pub(crate) fn ports_of(&self, key: &ServiceKey) -> BTreeSet<u16> {
+        self.ports
+            .get(key)
+            .into_iter()
+            .flatten()
+            .map(|(port, _)| *port)
+            .collect()
+    }
+}

@@ -1,0 +1,245 @@
+//! Routes lead requests to services by host name and path. A proxy on each node serves them.
+//!
+//! The routes themselves are part of the specs. The state adds their settings, the certificates of their hosts, and the
+//! stack of the proxy, which exists while any route does.
+
+mod orders;
+mod proxy;
+mod view;
+
+use std::collections::BTreeMap;
+
+use compose_spec::Route;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use self::orders::{Orders, Served, Target};
+pub use self::proxy::{HTTP_PORT, HTTPS_PORT, SOCKET};
+pub use self::view::{Overview, ProxyStatus, RouteView, TargetView, Traffic};
+use crate::{ServiceSpec, Timestamp, Version};
+
+/// The extension of a spec with the digests of its routes' secrets, or the keys of external ones. Routes count only if it
+/// exists, because `x-routes` meant nothing to earlier releases.
+pub(crate) const SECRETS: &str = "x-route-secrets";
+/// The authority that is asked unless the user names another.
+pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// The part of the state that all routes share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routing {
+    /// The last change to anything that proxies get.
+    pub version: Version,
+    /// The choices of the user.
+    pub settings: Settings,
+    /// The digest of the account's credentials at each authority, by its directory.
+    pub accounts: BTreeMap<String, String>,
+}
+
+/// The choices of `orc route set`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The host ports for HTTP and HTTPS; `None` until something has chosen them.
+    pub ports: Option<(u16, u16)>,
+    /// The nodes that run the proxy, as in `deploy.placement.constraints`.
+    pub constraints: Vec<String>,
+    /// The peers whose `X-Forwarded-*` headers count.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Whether the proxy logs each request.
+    pub access_log: bool,
+    /// The way to certificates.
+    pub acme: AcmeSettings,
+}
+
+/// The authority, and the proofs that it gets. Empty texts mean the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AcmeSettings {
+    /// The URL of its directory.
+    pub directory: String,
+    /// Further certificates to trust for that URL, as PEM.
+    pub roots: String,
+    /// The contact of a new account.
+    pub email: String,
+    /// The program that sets DNS records.
+    pub dns_program: String,
+    /// The domains that it is used for; empty means all.
+    pub dns_domains: Vec<String>,
+}
+
+/// The certificate of a host, and the attempts to get the next one. It outlives the host's routes until it expires.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    /// The newest one.
+    pub issued: Option<Issued>,
+    /// The token and the answer of an open HTTP-01 challenge.
+    pub challenge: Option<(String, String)>,
+    /// The orders since the last success. Each counts before it is sent, so that a new leader knows it, too.
+    pub attempts: u32,
+    /// When the last few of them began, the oldest first.
+    pub attempted_at: Vec<Timestamp>,
+    /// The end of the pause after the last attempt.
+    pub retry_at: Timestamp,
+    /// The time before which a rate limit allows no order, even if the user asks for one.
+    pub limited_until: Timestamp,
+    /// The reason why there is no new certificate; empty if nothing has failed.
+    pub error: String,
+}
+
+/// A certificate from an authority.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issued {
+    /// The blob with the chain and the key, as PEM.
+    pub digest: String,
+    /// The authority's directory.
+    pub directory: String,
+    /// When it arrived.
+    pub at: Timestamp,
+    /// When the next one is due.
+    pub renew_at: Timestamp,
+    /// The end of its life.
+    pub expires_at: Timestamp,
+}
+
+/// A change of [`Routing`], or of a host's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// `orc route set`.
+    Set(Settings),
+    /// `orc route retry`: ends the pauses after failed orders.
+    Retry,
+    /// Stores or removes the digest of the account at a directory.
+    Account(String, Option<String>),
+    /// Replaces or removes the record of a host. Only the leader sends it.
+    Certificate(String, Option<Certificate>),
+}
+
+impl Settings {
+    /// Returns the host ports for HTTP and HTTPS.
+    #[must_use]
+    pub fn ports(&self) -> (u16, u16) {
+        self.ports.unwrap_or((80, 443))
+    }
+
+    /// Returns the URL at which clients reach a route.
+    #[must_use]
+    pub fn url(&self, route: &Route) -> String {
+        let (scheme, port) = match is_local(&route.host) {
+            true => ("http", Some(self.ports().0).filter(|port| *port != 80)),
+            false => ("https", Some(self.ports().1).filter(|port| *port != 443)),
+        };
+        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        format!("{scheme}://{}{port}{}", route.host, route.path)
+    }
+}
+
+impl AcmeSettings {
+    /// Returns the URL of the authority's directory.
+    #[must_use]
+    pub fn directory(&self) -> &str {
+        match self.directory.as_str() {
+            "" => LETS_ENCRYPT,
+            own => own,
+        }
+    }
+
+    /// Returns whether a host is proved by a DNS record instead of a request.
+    #[must_use]
+    pub fn uses_dns(&self, host: &str) -> bool {
+        let domains = &self.dns_domains;
+        !self.dns_program.is_empty()
+            && (domains.is_empty() || domains.iter().any(|domain| is_within(host, domain)))
+    }
+}
+
+impl Certificate {
+    /// Returns the earliest time for the next order.
+    #[must_use]
+    pub fn next_try(&self) -> Timestamp {
+        self.retry_at.max(self.limited_until)
+    }
+}
+
+/// Returns whether a host is a domain, or a name in it.
+#[must_use]
+pub fn is_within(host: &str, domain: &str) -> bool {
+    (host.strip_suffix(domain)).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// Returns whether a host is the client's own machine. It gets plain HTTP.
+#[must_use]
+pub fn is_local(host: &str) -> bool {
+    is_within(host, "localhost")
+}
+
+/// Parses the secret of `auth.basic`, and returns the hash of each user's password.
+///
+/// # Errors
+/// The rest of a sentence about the secret. It quotes nothing, because a wrong line may be a password.
+pub fn parse_users(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let lines = (1..).zip(text.lines().map(str::trim));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let is_bcrypt = |hash: &str| {
+        let cost = hash.get(4..6).and_then(|digits| digits.parse::<u32>().ok());
+        hash.len() == 60
+            && hash.starts_with("$2")
+            && cost.is_some_and(|cost| (4..=15).contains(&cost))
+    };
+    let users = lines.map(|(number, line)| match line.split_once(':') {
+        Some((name, hash)) if !name.is_empty() && is_bcrypt(hash) => {
+            Ok((name.to_owned(), hash.to_owned()))
+        }
+        _ => Err(format!(
+            "has no `USER:HASH` in line {number}, with a hash of bcrypt and a cost from 4 to 15"
+        )),
+    });
+    let users: BTreeMap<_, _> = users.collect::<Result<_, _>>()?;
+    (!users.is_empty())
+        .then_some(users)
+        .ok_or_else(|| "has no users".to_owned())
+}
+
+impl ServiceSpec {
+    fn route_secrets(&self) -> Option<&serde_json::Map<String, Value>> {
+        self.compose.extensions.0.get(SECRETS)?.as_object()
+    }
+
+    /// Returns whether the spec asks for routes.
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        // A worker must not get the requests for a name, or a certificate, by bringing a stack.
+        self.route_secrets().is_some() && self.one_off.is_none() && self.brought_by().is_none()
+    }
+
+    /// Returns the routes, with digests or the keys of external secrets in place of the names of secrets.
+    #[must_use]
+    pub fn routes(&self) -> Vec<Route> {
+        let Some(secrets) = self.route_secrets().filter(|_| self.has_routes()) else {
+            return Vec::new();
+        };
+        // A spec with an invalid route is refused.
+        let mut routes = self.compose.routes().unwrap_or_default();
+        let names = routes
+            .iter_mut()
+            .flat_map(|route| route.users.iter_mut().chain(&mut route.certificate));
+        for name in names {
+            *name = secrets
+                .get(name)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+                .to_owned();
+        }
+        routes
+    }
+
+    /// Returns the digests of the routes' secrets, and the keys of external ones.
+    pub(crate) fn route_files(&self) -> impl Iterator<Item = &str> {
+        let secrets = self.route_secrets().into_iter().flatten();
+        secrets.filter_map(|(_, file)| file.as_str())
+    }
+}

@@ -1,0 +1,212 @@
+//! Joins the routes of all services into the orders that each proxy gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_spec::Route;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, ServiceKey, State, Version};
+
+/// Everything that a proxy needs, except the addresses of services and the contents of secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Orders {
+    /// See [`super::Routing::version`].
+    pub version: Version,
+    /// See [`super::Settings::trusted_proxies`].
+    pub trusted_proxies: Vec<IpNet>,
+    /// See [`super::Settings::access_log`].
+    pub access_log: bool,
+    /// The host port for HTTPS.
+    pub https_port: u16,
+    /// The routes, by [`Route::id`].
+    pub routes: BTreeMap<String, Served>,
+    /// The digest of each host's certificate.
+    pub certificates: BTreeMap<String, String>,
+    /// The answers to HTTP-01 challenges, by their token.
+    pub challenges: BTreeMap<String, String>,
+}
+
+/// A route with all services that share it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Served {
+    /// The service whose spec has the route.
+    pub owner: ServiceKey,
+    /// Its settings, with the digests of its secrets.
+    pub route: Route,
+    /// The services that get its requests; none for a redirect.
+    pub targets: Vec<Target>,
+    /// Whether this is `SERVICE.STACK.localhost`. Any client can send that name, so without `allow` it is only for those on the node.
+    pub is_alias: bool,
+}
+
+/// A service behind a route.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// The service.
+    pub service: ServiceKey,
+    /// The port in its containers.
+    pub port: u16,
+    /// See [`Route::is_h2c`].
+    pub is_h2c: bool,
+    /// Its percentage of the requests.
+    pub share: u32,
+}
+
+impl Target {
+    fn of(service: &ServiceKey, route: &Route) -> Self {
+        Self {
+            service: service.clone(),
+            port: route.port,
+            is_h2c: route.is_h2c,
+            share: route.share.unwrap_or(100),
+        }
+    }
+}
+
+impl Served {
+    /// Returns the route that leads to one target under its name for development, with the same restrictions.
+    fn alias(&self, target: &Target) -> Option<Self> {
+        let (key, mut route) = (&target.service, self.route.clone());
+        route.host = format!("{}.{}.localhost", key.service, key.stack).to_ascii_lowercase();
+        route.certificate = None;
+        compose_spec::is_host_name(&route.host).then(|| Self {
+            owner: key.clone(),
+            route,
+            targets: vec![Target {
+                share: 100,
+                ..target.clone()
+            }],
+            is_alias: true,
+        })
+    }
+}
+
+impl Orders {
+    /// Returns the digests of all secrets.
+    pub fn digests(&self) -> impl Iterator<Item = &String> {
+        let users = self.routes.values().flat_map(|served| &served.route.users);
+        users.chain(self.certificates.values())
+    }
+}
+
+impl State {
+    /// Returns the orders of the nodes that run the proxy.
+    #[must_use]
+    pub fn proxy_orders(&self) -> Orders {
+        let (settings, routes) = (&self.routing.settings, self.served_routes());
+        let hosts = || routes.values().map(|served| &served.route);
+        let of_hosts = || hosts().filter_map(|route| self.certificates.get_key_value(&route.host));
+        let issued = of_hosts()
+            .filter_map(|(host, own)| Some((host.clone(), own.issued.as_ref()?.digest.clone())));
+        let brought =
+            hosts().filter_map(|route| Some((route.host.clone(), route.certificate.clone()?)));
+        Orders {
+            version: self.routing.version,
+            trusted_proxies: settings.trusted_proxies.clone(),
+            access_log: settings.access_log,
+            https_port: settings.ports().1,
+            certificates: issued.chain(brought).collect(),
+            challenges: of_hosts()
+                .filter_map(|(_, own)| own.challenge.clone())
+                .collect(),
+            routes,
+        }
+    }
+
+    /// Returns the hosts that need a certificate from the authority.
+    #[must_use]
+    pub fn certified_hosts(&self) -> BTreeSet<String> {
+        let routes = || {
+            self.lookup
+                .routes
+                .all()
+                .map(|(_, route)| route)
+                .filter(|route| route.share.is_none())
+        };
+        let brought = BTreeSet::from_iter(
+            routes()
+                .filter(|route| route.certificate.is_some())
+                .map(|route| &route.host),
+        );
+        let hosts = routes().map(|route| &route.host);
+        hosts
+            .filter(|host| !super::is_local(host) && !brought.contains(host))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns whether a node has a container of the proxy. Only those nodes get the orders and their secrets.
+    #[must_use]
+    pub fn runs_proxy(&self, node: NodeId) -> bool {
+        self.tasks_of(&ServiceKey::proxy())
+            .any(|task| task.node == node)
+    }
+
+    /// Returns whether a blob is a secret of a route, or the certificate of a host.
+    #[must_use]
+    pub fn is_for_proxy(&self, digest: &str) -> bool {
+        self.lookup.routes.all().any(|(_, route)| {
+            let issued = self
+                .certificates
+                .get(&route.host)
+                .and_then(|own| own.issued.as_ref());
+            issued.is_some_and(|own| own.digest == digest)
+                || route.secrets().any(|file| self.digest_of(file) == digest)
+        })
+    }
+
+    /// Returns the digests of the accounts and of their certificates.
+    pub fn certificate_digests(&self) -> impl Iterator<Item = &String> {
+        let issued = self.certificates.values().flat_map(|own| &own.issued);
+        issued
+            .map(|own| &own.digest)
+            .chain(self.routing.accounts.values())
+    }
+
+    /// External secrets are looked up here, so that `orc secret update` needs no new spec.
+    fn digest_of<'a>(&'a self, file: &'a str) -> &'a str {
+        self.files.get(file).map_or(file, |stored| &stored.digest)
+    }
+
+    pub(super) fn served_routes(&self) -> BTreeMap<String, Served> {
+        let (shares, whole): (Vec<_>, Vec<_>) =
+            (self.lookup.routes.all()).partition(|(_, route)| route.share.is_some());
+        let mut all = BTreeMap::new();
+        for (key, route) in whole {
+            let mut route = route.clone();
+            for file in route.users.iter_mut().chain(&mut route.certificate) {
+                *file = self.digest_of(file).to_owned();
+            }
+            all.entry(route.id()).or_insert(Served {
+                owner: key.clone(),
+                targets: Vec::from_iter(route.redirect.is_none().then(|| Target::of(key, &route))),
+                route,
+                is_alias: false,
+            });
+        }
+        // A share alone serves nothing, because the restrictions are in the route that it shares.
+        for (key, route) in shares {
+            let shared = all
+                .get_mut(&route.id())
+                .filter(|served| served.owner.stack == key.stack);
+            if let Some(targets) = shared
+                .map(|served| &mut served.targets)
+                .filter(|all| !all.is_empty())
+            {
+                let mut target = Target::of(key, route);
+                target.share = target.share.min(targets[0].share);
+                targets[0].share -= target.share;
+                targets.push(target);
+            }
+        }
+        let aliases = all
+            .values()
+            .flat_map(|served| served.targets.iter().filter_map(|own| served.alias(own)));
+        for alias in Vec::from_iter(aliases) {
+            all.entry(alias.route.id()).or_insert(alias);
+        }
+        all
+    }
+}

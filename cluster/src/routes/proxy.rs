@@ -1,0 +1,79 @@
+//! The proxy as an ordinary global service, so that it is placed, confined, updated and reached like any other.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::{FileDigests, ServiceKey, StackName, StackSpec, State};
+
+/// The port for plain HTTP in the proxy's container.
+pub const HTTP_PORT: u16 = 8080;
+/// The port for HTTPS there.
+pub const HTTPS_PORT: u16 = 8443;
+/// The socket at which the proxy reaches the engine of its node.
+pub const SOCKET: &str = "/run/orc.sock";
+
+/// No project can have a dot in its name.
+const STACK: &str = "orc.routes";
+const SERVICE: &str = "proxy";
+
+impl StackName {
+    /// Returns whether this is the stack of the proxy. It belongs to the engine, and is not listed.
+    #[must_use]
+    pub fn is_proxy(&self) -> bool {
+        self.0 == STACK
+    }
+}
+
+impl ServiceKey {
+    /// Returns the service that serves all routes.
+    #[must_use]
+    pub fn proxy() -> Self {
+        Self::new(&StackName(STACK.to_owned()), SERVICE)
+    }
+
+    /// Returns whether this is that service.
+    #[must_use]
+    pub fn is_proxy(&self) -> bool {
+        self.stack.is_proxy() && self.service == SERVICE
+    }
+}
+
+impl State {
+    /// Returns the stack of the proxy for these settings.
+    ///
+    /// # Errors
+    /// A constraint is invalid.
+    pub(crate) fn proxy_spec(&self, settings: &super::Settings) -> Result<StackSpec, String> {
+        let (http, https) = settings.ports();
+        let port = |host: u16, target: u16| json!({"published": host.to_string(), "target": target, "protocol": "tcp"});
+        // Each container runs the program of its own node. This label replaces them once, when the last node is upgraded.
+        let numbers = |program: &&String| {
+            Vec::from_iter(program.split('.').map(|part| part.parse::<u32>().ok()))
+        };
+        let oldest = self
+            .nodes
+            .values()
+            .map(|node| &node.description.program)
+            .min_by_key(numbers);
+        let labels = BTreeMap::from_iter(oldest.map(|program| ("orc.program", program)));
+        let service = json!({
+            "image": "orc/demo", "command": ["demo", "proxy"], "labels": labels,
+            "user": "65534:65534", "read_only": true, "cap_drop": ["ALL"], "security_opt": ["no-new-privileges:true"],
+            "ports": [port(http, HTTP_PORT), port(https, HTTPS_PORT)],
+            "restart": "always", "stop_grace_period": "40s",
+            // The proxy listens only when it has its routes.
+            "x-probe": {"tcp": HTTP_PORT},
+            "healthcheck": {"start_period": "1m", "start_interval": "20ms", "interval": "30s"},
+            "deploy": {
+                "mode": "global", "placement": {"constraints": settings.constraints},
+                "update_config": {"order": "start-first", "monitor": "1s"},
+            },
+        });
+        // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
+        let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": {"enable_ipv6": true}}});
+        let project = serde_json::from_value(project).map_err(|error| error.to_string())?;
+        let spec = StackSpec::from_project(&project, &FileDigests::default());
+        spec.map_err(|errors| errors.0.into_iter().map(|error| error.problem).collect())
+    }
+}

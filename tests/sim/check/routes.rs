@@ -1,0 +1,49 @@
+//! Checks what the proxies know when a cluster has converged.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use agent::core::RoutePlan;
+use cluster::{NodeId, ServiceKey, State};
+
+use super::Violation;
+
+/// Checks that the proxy exists while a route does, and that each node sends the requests to exactly the ready replicas.
+pub(crate) fn check_routes<'a>(
+    state: &State,
+    plans: impl Iterator<Item = (NodeId, &'a RoutePlan)>,
+) -> Result<(), Violation> {
+    let orders = state.proxy_orders();
+    if orders.routes.is_empty() == state.stacks.contains_key(&ServiceKey::proxy().stack) {
+        return Err(format!(
+            "the proxy does not fit {} routes",
+            orders.routes.len()
+        ));
+    }
+    for (node, plan) in plans.filter(|(node, _)| state.runs_proxy(*node)) {
+        if *plan.orders != orders {
+            return Err(format!("the proxy of node {node} has old orders"));
+        }
+        for key in orders.routes.values().map(|served| &served.owner) {
+            let ready = state
+                .tasks_of(key)
+                .filter(|task| task.is_ready() && state.is_up(task.node));
+            let wanted = BTreeSet::from_iter(
+                ready.filter_map(|task| task.endpoints.first()?.v4.map(IpAddr::V4)),
+            );
+            let found = BTreeSet::from_iter(
+                plan.backends
+                    .get(key)
+                    .into_iter()
+                    .flatten()
+                    .map(|(address, _)| *address),
+            );
+            if found != wanted {
+                return Err(format!(
+                    "the proxy of node {node} has {found:?} for {key}, not {wanted:?}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
