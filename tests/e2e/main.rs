@@ -58,6 +58,7 @@ mod replacement;
 mod resources;
 mod restart;
 mod rootless;
+mod routes;
 mod run;
 mod secrets;
 mod sharing;

@@ -26,7 +26,7 @@ services:
     volumes: ['data:/var/lib/postgresql/data']
     ports: ['5432:5432']
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 1m, start_interval: 200ms}
-  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
+  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], x-routes: [shop.localhost], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
   pulled: {<<: *web, image: 'nginx:1', ports: ['8082:80']}
   global: {<<: *web, image: 'nginx:1', ports: ['8083:80'], deploy: {mode: global}}
 volumes: {data: }
@@ -209,6 +209,9 @@ impl Scenario {
                 },
             );
         }
+        // One attempt is enough: the proxy waits, and tries another replica.
+        let ask = format!("curl -fsS -H 'Host: shop.localhost' 10.0.0.1{node}");
+        assert_eq!(self.outside.shell(&ask).ok(), self.pages[0]);
     }
 
     fn status_is_true(&mut self) {

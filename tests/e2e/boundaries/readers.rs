@@ -22,6 +22,7 @@ services:
   hooked:
     <<: *base
     post_start: [{command: [demo, cat, /proc/self/environ, /run/secrets/key, /missing], environment: {HOOK: canary-hook}}]
+  routed: {<<: *base, x-routes: [{host: shop.localhost, headers: {request: {Token: canary-header}}}]}
   mounted: {<<: *base, volumes: ['share:/share']}
 volumes: {share: {driver_opts: {type: tmpfs, device: '//user:canary-login@host', o: 'size=1m,password=canary-option'}}}
 secrets: {key: {file: key}}
@@ -95,7 +96,7 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
         .as_user("cd; mv reader key; mv reader.pub key.pub")
         .ok();
     let lines = "ls, -p shop ps -a, -p shop why, -p shop history, -p job history, -p shop images, image ls, volume ls, \
-        volume inspect shop_share, -p shop inspect, secret ls, notify ls, git ls, git ls infra, df";
+        volume inspect shop_share, -p shop inspect, secret ls, notify ls, route ls, git ls, git ls infra, df";
     for line in lines.split(", ") {
         laptop
             .run(&format!("-H ssh://git@n1 {line}"))

@@ -93,6 +93,23 @@ pub(super) fn a_deleted_volume_is_restored(section: &mut Section) {
     leaves_nothing(&machine, &[]);
 }
 
+pub(super) fn the_printed_url_of_a_route_answers(section: &mut Section) {
+    let machine = Machine::new("readme-routes");
+    let mut shell = section.on(&machine);
+    shell
+        .through("orc up")
+        .exits(0)
+        .says("http://shop.localhost");
+    let routes = shell.through("orc route ls");
+    let mut words = routes.ok().split_whitespace();
+    let url = words
+        .find(|word| word.starts_with("http://shop."))
+        .expect("a URL");
+    shell.ask(&format!("curl {url}")).says("hello from");
+    shell.finish();
+    leaves_nothing(&machine, &["routes"]);
+}
+
 pub(super) fn a_commit_changes_a_followed_stack(section: &mut Section) {
     let machine = Machine::new("readme-git");
     let mut shell = section.on(&machine);

@@ -30,6 +30,7 @@ scenarios! {
     "Run a stack" => machine::the_first_stack_answers_from_three_replicas,
     "Change it" => machine::a_change_is_planned_rolled_back_and_watched,
     "Keep data" => machine::a_deleted_volume_is_restored,
+    "Serve it with HTTPS" => machine::the_printed_url_of_a_route_answers,
     "Run a cluster" => cluster::a_cluster_is_created_and_used_from_a_laptop,
     "Deploy with `git push`" => machine::a_commit_changes_a_followed_stack,
     "See it, and let it scale" => machine::metrics_notifications_and_the_dashboard_work,

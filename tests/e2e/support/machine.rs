@@ -19,7 +19,7 @@ pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const OUTSIDE_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 
 /// Programs that scenarios use, and that a small system lacks.
-const TOOLS: &str = "curl firewall-cmd git ip mkfs.ext4 nft openssl ps python3 script setpriv ssh-keygen strace ufw xz";
+const TOOLS: &str = "curl firewall-cmd git ip mkfs.ext4 nft openssl pebble ps python3 script setpriv ssh-keygen strace ufw wrk xz";
 
 /// Skips the scenario if one of the words is such a program, and it is missing.
 fn skip_without_tools<'a>(words: impl IntoIterator<Item = &'a str>) {
