@@ -13,8 +13,8 @@ mount --bind hosts /etc/hosts
 
 # Prints the attributes of a service that runs a program of this machine.
 runs_program() {
-    local mounts="/usr:/usr:ro, /lib:/lib:ro, /lib64:/lib64:ro, '$work:/w:ro', '$(command -v "$1"):/$1:ro'"
-    echo "image: orc/demo, volumes: [$mounts], command: '/$*'"
+    local mounts="/usr:/usr:ro, /lib:/lib:ro, /lib64:/lib64:ro, '$work:/w:ro'"
+    echo "image: orc/demo, volumes: [$mounts, '$(command -v "$1"):/$1:ro'], command: '/$*'"
 }
 
 # All proxies are containers with a published port, and have the same certificate and the same backend.

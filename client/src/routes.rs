@@ -7,11 +7,12 @@ use api::convert::from_json;
 use api::node::ProxyRequest;
 use cluster::convergence::{self, Goal};
 use cluster::routes::{Action, Overview, ProxyStatus, RouteView, Traffic};
-use cluster::{NodeId, ResourceAction, ServiceKey, Timestamp, Version, age};
+use cluster::view::ServiceView;
+use cluster::{FileKind, NodeId, ResourceAction, ServiceKey, Timestamp, Version, age};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::limits::{NODE_ANSWER, PROXY_ANSWER};
 use crate::{Client, Reply, incompatible_reply};
 
@@ -85,12 +86,17 @@ impl Client {
         let progress = |service| {
             convergence::progress(service, Goal::Healthy, Timestamp(crate::now_ms())).step("")
         };
-        let step = view.services.get(&key.service).map(progress);
+        // A lost node is reported as such.
+        let is_whole = |own: &&ServiceView| !own.tasks.values().any(|task| task.is_node_down);
+        let step = view
+            .services
+            .get(&key.service)
+            .filter(is_whole)
+            .map(progress);
         let step = step.filter(|step| step.status != crate::progress::Status::Done);
         let text = step.map(|step| {
-            format!("the proxy is not ready: {} {}", step.text, step.note)
-                .trim_end()
-                .to_owned()
+            let text = format!("the proxy is not ready ({}): {}", step.text, step.note);
+            text.trim_end_matches([':', ' ']).to_owned()
         });
         Ok(text.into_iter().chain(messages.into_texts()).collect())
     }
@@ -124,6 +130,18 @@ impl Client {
         from_json(&reply.into_inner().status_json, "the proxy").ok()
     }
 
+    /// Refuses a new content for an external secret if a route could not use it.
+    pub async fn check_route_secret(&mut self, name: &str, content: &[u8]) -> Outcome {
+        let (key, stacks) = (FileKind::Secret.key(name), self.list(None).await?);
+        let services = stacks.iter().flat_map(|stack| stack.services.values());
+        let content = |file: &String| (*file == key).then_some((name, content));
+        let mut routes = services.flat_map(|service| service.spec.routes());
+        match routes.find_map(|route| secret_problem(&route, content)) {
+            Some(text) => Err(Failure::new(text).hint("nothing was changed")),
+            None => Ok(()),
+        }
+    }
+
     /// Changes the settings or the certificates of routes.
     pub async fn change_routing(&mut self, action: Action) -> Outcome {
         let action = ResourceAction::Routes(Box::new(action));
@@ -131,6 +149,38 @@ impl Client {
             .await
             .map(drop)
     }
+}
+
+/// Returns why a route cannot use one of its secrets. `content` gives the names and the bytes of those that are known.
+pub(crate) fn secret_problem<'a>(
+    route: &compose_spec::Route,
+    content: impl Fn(&String) -> Option<(&'a str, &'a [u8])>,
+) -> Option<String> {
+    let users = route
+        .users
+        .as_ref()
+        .and_then(&content)
+        .and_then(|(name, text)| {
+            let problem = cluster::routes::parse_users(&String::from_utf8_lossy(text)).err()?;
+            Some(format!(
+                "secret `{name}` {problem}; `htpasswd -nB USER` prints such a line"
+            ))
+        });
+    let certificate = route
+        .certificate
+        .as_ref()
+        .and_then(&content)
+        .and_then(|(name, pem)| {
+            let problem = api::x509::check_for_host(pem, &route.host).err()?;
+            Some(format!(
+                "secret `{name}` {problem}; it needs the chain and the key in one file"
+            ))
+        });
+    Some(format!(
+        "route `{}`: {}",
+        route.id(),
+        users.or(certificate)?
+    ))
 }
 
 impl Routes {
@@ -211,6 +261,14 @@ impl Routes {
         let of_node =
             |status: &ProxyStatus| [id, &route.host].map(|key| status.problems.get(key).cloned());
         let mut found = Vec::from_iter(self.statuses.values().flat_map(of_node).flatten());
+        for own in &route.targets {
+            let key = format!("{}:{}", own.target.service, own.target.port);
+            let reasons = self
+                .statuses
+                .values()
+                .filter_map(|status| status.closed_ports.get(&key));
+            found.extend(reasons.cloned());
+        }
         found.sort();
         found.dedup();
         found.extend(

@@ -62,7 +62,10 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         let mut texts = Vec::new();
         if name == crate::routes::SECRETS {
             // It comes and goes with `x-routes`.
-            texts.extend(old.and(new).map(|_| "changed".to_owned()));
+            found.extend(old.and(new).map(|_| Difference {
+                attribute: "x-routes".to_owned(),
+                text: "secrets changed".to_owned(),
+            }));
         } else if NAMED.contains(&name.as_str()) {
             compare_keys(old, new, &mut texts);
         } else if HIDDEN.contains(&name.as_str()) || name.starts_with("x-") {

@@ -60,7 +60,7 @@ up() {
   exec 9>"$dir/lock"
   flock 9
   mkdir "$dir/bin"
-  cp "$program" "$dir/bin/orc"                 # so that building again does not change it
+  install "$program" "$dir/bin/orc"            # so that building again does not change it
   hold switch
   net switch ip link add br0 type bridge
   net switch ip link set br0 up

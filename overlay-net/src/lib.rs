@@ -32,7 +32,7 @@ mod tests;
 pub mod wireguard;
 mod worker;
 
-pub use balance::port_owner::{is_connected, loopback_ports};
+pub use balance::port_owner::{is_connected, listening_ports};
 pub use dns::hold_dns_queries;
 pub use error::{Error, Result};
 pub use link::tunnel::{has_vxlan, interface_of, source_towards};

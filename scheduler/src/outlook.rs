@@ -61,6 +61,13 @@ pub fn outlook(state: &State) -> Outlook {
             outlook.ways.insert(key, ways);
         }
     }
+    if let [node] = Vec::from_iter(state.ready_proxies().into_keys())[..] {
+        add_loss(
+            node,
+            &ServiceKey::proxy(),
+            "runs on no other node, so no route answers",
+        );
+    }
     for (key, node) in images.single_copies() {
         add_loss(node, key, "has no other copy of its image");
     }

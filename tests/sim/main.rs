@@ -117,6 +117,18 @@ fn a_cluster_with_one_manager_survives_all_faults() {
     run_seeds(2, |seed| run(seed, Setup::SMALL).map(drop));
 }
 
+#[test]
+fn each_proxy_knows_the_ready_replicas_after_all_faults() {
+    run_seeds(4, |seed| {
+        let setup = Setup {
+            managers: 3,
+            has_routes: true,
+            ..Setup::SMALL
+        };
+        run(seed, setup).map(drop)
+    });
+}
+
 /// In this run, a machine reboots between the removal of a volume and that of its last task.
 #[test]
 fn a_removed_volume_does_not_return_after_a_reboot() {

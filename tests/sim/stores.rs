@@ -59,7 +59,11 @@ impl World {
         let working = Vec::from_iter((0..self.agents.len()).filter(|host| !self.is_broken(*host)));
         // These images have names, which nodes take only from managers.
         let wanted = self.leader_state()?.ready_managers().count().min(2);
-        let services = self.leader_state()?.services();
+        // Each node creates the image of the proxy itself.
+        let services = self
+            .leader_state()?
+            .services()
+            .filter(|(key, _)| !key.is_proxy());
         for image in services.filter_map(|(_, service)| service.spec.compose.image.as_ref()) {
             let has_it = |host: &&usize| {
                 matches!(

@@ -165,7 +165,7 @@ impl World {
             self.user.requests += 1;
             let (id, kind) = (
                 RequestId(FIRST_ID + self.user.requests),
-                change(stack, &request),
+                change(stack, &request, self.setup.has_routes),
             );
             self.user.sent = Some(Sent {
                 id,
@@ -234,7 +234,7 @@ impl World {
     }
 }
 
-fn change(stack: usize, request: &UserRequest) -> ChangeKind {
+fn change(stack: usize, request: &UserRequest, has_routes: bool) -> ChangeKind {
     let name = StackName(STACKS[stack].to_owned());
     let web_key = ServiceKey::new(&name, "web");
     let stop_options = StopOptions::default();
@@ -245,8 +245,10 @@ fn change(stack: usize, request: &UserRequest) -> ChangeKind {
             force,
             expected,
         } => {
-            let spec =
-                StackSpec::from_project(&project(stack, *web, *image), &FileDigests::default());
+            let spec = StackSpec::from_project(
+                &project(stack, *web, *image, has_routes),
+                &FileDigests::default(),
+            );
             let spec = spec.expect("a valid project");
             let forced = spec.services.keys().filter(|_| *force).cloned().collect();
             let apply = ApplyStack {
@@ -288,7 +290,7 @@ fn all(stack: &StackName) -> Vec<ServiceKey> {
 
 /// Returns a project with a store that has a volume and a health check, a job that fills it, web servers that wait for
 /// both, and an exclusive service.
-fn project(stack: usize, web: u32, image: u8) -> Project {
+fn project(stack: usize, web: u32, image: u8, has_routes: bool) -> Project {
     let needs = |condition| json!({"condition": condition, "required": true});
     // Requests must succeed despite all faults, so a failure does not stop an update.
     let (order, delay, port) = [
@@ -298,7 +300,8 @@ fn project(stack: usize, web: u32, image: u8) -> Project {
     let update =
         json!({"order": order, "delay": delay, "monitor": "1s", "failure_action": "continue"});
     // Routes, and with them the proxy, come and go with the versions.
-    let routes = Vec::from_iter((image != 2).then(|| format!("{}.test:80", STACKS[stack])));
+    let routes =
+        Vec::from_iter((has_routes && image != 2).then(|| format!("{}.test:80", STACKS[stack])));
     let services = json!({
         "store": {
             "image": "store", "restart": "always",

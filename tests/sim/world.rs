@@ -27,6 +27,8 @@ pub(crate) struct Setup {
     pub(crate) trouble_percent: u64,
     /// Whether disks lose their data. Otherwise managers are promoted and demoted. Both at once can lose a majority.
     pub(crate) loses_disks: bool,
+    /// Whether services have routes. A proxy on each of many nodes would take most of the time.
+    pub(crate) has_routes: bool,
     pub(crate) sabotage: Option<Sabotage>,
 }
 
@@ -37,6 +39,7 @@ impl Setup {
         nodes: 8,
         trouble_percent: 0,
         loses_disks: false,
+        has_routes: false,
         sabotage: None,
     };
 
@@ -47,6 +50,7 @@ impl Setup {
             nodes: 50,
             trouble_percent: rng.range(0, 50).saturating_sub(19),
             loses_disks: rng.percent(40),
+            has_routes: false,
             sabotage: None,
         }
     }

@@ -135,17 +135,12 @@ pub(crate) fn issued(
     at: Timestamp,
     expires_at: Timestamp,
 ) -> Certificate {
-    let issued = Issued {
-        digest,
-        directory: directory.to_owned(),
-        at,
-        renew_at: at.plus_ms(expires_at.ms_since(at) / 3 * 2),
-        expires_at,
-    };
-    Certificate {
-        issued: Some(issued),
-        ..Certificate::default()
-    }
+    let mut record = Certificate::default();
+    let issued = record.issued.insert(Issued::default());
+    (issued.digest, issued.directory) = (digest, directory.to_owned());
+    (issued.at, issued.expires_at) = (at, expires_at);
+    issued.renew_at = at.plus_ms(expires_at.ms_since(at) / 3 * 2);
+    record
 }
 
 /// Returns the time for a renewal within the authority's window. The digest spreads the renewals, and each leader finds the

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cluster::view::{Assignments, ServiceView, StackView, TaskView};
-use cluster::{DesiredState, RunState, StackName, StopOptions, Task, Timestamp};
+use cluster::view::{Assignments, ServiceView, StackView, TaskEndpoint, TaskView};
+use cluster::{DesiredState, RunState, ServiceKey, StackName, StopOptions, Task, Timestamp};
 
 use super::AgentCore;
 
@@ -26,6 +26,22 @@ impl AgentCore {
                     *id,
                     (self.status_of(local, now)?.container?.pid?, local.address()),
                 ))
+            })
+            .collect()
+    }
+
+    /// Returns the routed ports of each service that has a ready replica here, with the process of one.
+    pub(crate) fn routed_ports(&self, now: Timestamp) -> Vec<(ServiceKey, u16, u32)> {
+        let services = self.assigned.iter().flat_map(|own| &own.services);
+        let routed = services.filter(|(_, service)| !service.routed.is_empty());
+        let process = |(id, task): (&cluster::TaskId, &TaskEndpoint)| {
+            self.status(*id, now)?.container?.pid.filter(|_| task.ready)
+        };
+        let found =
+            routed.filter_map(|(key, own)| Some((key, own, own.tasks.iter().find_map(process)?)));
+        found
+            .flat_map(|(key, own, pid)| {
+                own.routed.iter().map(move |port| (key.clone(), *port, pid))
             })
             .collect()
     }

@@ -13,6 +13,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, NodeService};
 use crate::chain;
+use crate::core::AgentCore;
 use crate::limits::PORTS;
 
 impl NodeService {
@@ -25,7 +26,9 @@ impl NodeService {
             .container
             .as_ref()
             .and_then(|container| container.pid);
-        let ports = pid.into_iter().flat_map(overlay_net::loopback_ports);
+        let ports = pid
+            .into_iter()
+            .flat_map(|pid| overlay_net::listening_ports(pid).1);
         Ok(Response::new(InspectReply {
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),
@@ -33,7 +36,9 @@ impl NodeService {
     }
 
     pub(super) async fn proxy_status(&self, request: &ProxyRequest) -> Answer<ProxyReply> {
-        let status = self.proxies.status(cluster::Version(request.version)).await;
+        let mut status = self.proxies.status(cluster::Version(request.version)).await;
+        let routed = self.look(AgentCore::routed_ports).await.unwrap_or_default();
+        status.closed_ports = tokio::task::block_in_place(|| self.proxies.listeners.check(routed));
         let status_json = api::convert::to_json(&status);
         Ok(Response::new(ProxyReply { status_json }))
     }

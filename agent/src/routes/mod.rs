@@ -6,6 +6,7 @@
 //!              secrets: from the disk, or else from a manager
 //! ```
 
+mod listeners;
 mod secrets;
 mod table;
 
@@ -34,6 +35,7 @@ pub type RouteCounters = BTreeMap<String, Counters>;
 /// The routes of this node, and the links to its proxies.
 pub(crate) struct Proxies {
     pub(crate) abilities: Abilities,
+    pub(crate) listeners: listeners::Listeners,
     plan: watch::Sender<Arc<RoutePlan>>,
     /// `None` before the first plan, so that an adopted proxy keeps its table.
     built: watch::Sender<Option<Arc<Built>>>,
@@ -55,6 +57,7 @@ impl Proxies {
     pub(crate) fn new(abilities: Abilities, stopped: watch::Receiver<bool>) -> Arc<Self> {
         Arc::new(Self {
             abilities,
+            listeners: Default::default(),
             plan: watch::Sender::default(),
             built: watch::Sender::default(),
             links: watch::Sender::default(),
@@ -219,6 +222,7 @@ impl Proxies {
                 .filter_map(|(host, own)| Some((host.clone(), own.expires_at?)))
                 .collect(),
             lowest_port: self.abilities.lowest_port,
+            ..ProxyStatus::default()
         }
     }
 }

@@ -83,9 +83,7 @@ impl Built {
                 .table
                 .routes
                 .insert(id.clone(), Arc::new(route(served, users)));
-            built
-                .local
-                .extend((served.is_alias && served.route.allow.is_none()).then(|| id.clone()));
+            built.local.extend(served.is_alias.then(|| id.clone()));
         }
         built
     }
@@ -102,7 +100,14 @@ impl Built {
             .collect();
         for id in &self.local {
             if let Some(route) = built.table.routes.get_mut(id) {
-                Arc::make_mut(route).allow = Some(plan.local_clients.clone());
+                let (allow, mut local) =
+                    (&mut Arc::make_mut(route).allow, plan.local_clients.clone());
+                local.retain(|own| {
+                    allow
+                        .as_ref()
+                        .is_none_or(|all| all.iter().any(|net| net.contains(own)))
+                });
+                *allow = Some(local);
             }
         }
         built

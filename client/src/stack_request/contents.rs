@@ -94,29 +94,14 @@ impl Contents<'_> {
                 .iter()
                 .map(|blob| (crate::remote::sha256(blob), blob)),
         );
-        let content = |name: &Option<String>| {
-            Some((
-                name.clone()?,
-                *blobs.get(digests.secrets.get(name.as_ref()?)?)?,
-            ))
+        let content = |name: &String| {
+            let (name, digest) = digests.secrets.get_key_value(name)?;
+            Some((name.as_str(), blobs.get(digest)?.as_slice()))
         };
-        for route in &routes {
-            let users = content(&route.users).and_then(|(name, text)| {
-                let problem = cluster::routes::parse_users(&String::from_utf8_lossy(text)).err()?;
-                Some(format!(
-                    "secret `{name}` {problem}; `htpasswd -nB USER` prints such a line"
-                ))
-            });
-            let certificate = content(&route.certificate).and_then(|(name, pem)| {
-                let problem = api::x509::check_for_host(pem, &route.host).err()?;
-                Some(format!(
-                    "secret `{name}` {problem}; it needs the chain and the key in one file"
-                ))
-            });
-            let problems = users.into_iter().chain(certificate);
-            self.missing
-                .extend(problems.map(|text| format!("route `{}`: {text}", route.id())));
-        }
+        let problems = routes
+            .iter()
+            .filter_map(|route| crate::routes::secret_problem(route, content));
+        self.missing.extend(problems);
     }
 
     fn content(

@@ -27,6 +27,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     for (key, service) in state
         .services()
         .filter(|(key, service)| is_unaffected(key, service, request))
+        .filter(|(key, _)| !key.is_proxy() || state.has_routes_after(request))
     {
         claims.check_against(&key, service, request)?;
     }

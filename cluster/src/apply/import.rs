@@ -225,14 +225,19 @@ fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
     if import.stacks.keys().any(StackName::is_proxy) {
         conflicts.push("they include the proxy".to_owned());
     }
-    let services = import
-        .stacks
-        .values()
-        .flat_map(|stack| stack.services.values());
-    let routes = services
-        .flat_map(Service::specs)
-        .flat_map(|spec| spec.routes());
-    let ids = BTreeSet::from_iter(routes.map(|route| route.id()));
+    let services = Vec::from_iter(worker::services(import));
+    let logins = services.iter().filter(|(key, _)| {
+        role == Role::Worker && state.lookup.routes.users_of(key).next().is_some()
+    });
+    conflicts.extend(logins.map(|(key, _)| {
+        format!("only a manager can bring `{key}`, which admits the requests of a route")
+    }));
+    let specs = || services.iter().flat_map(|(_, service)| service.specs());
+    let ids = BTreeSet::from_iter(
+        specs()
+            .flat_map(|spec| spec.routes())
+            .map(|route| route.id()),
+    );
     if ids.is_empty() {
         return conflicts;
     }
@@ -243,7 +248,15 @@ fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
             (role == Role::Worker).then(|| format!("only a manager can bring the route `{id}`"))
         }
     }));
-    let ports = state.check_proxy_ports(&state.routing.settings, Vec::new(), state.services());
+    let external = specs()
+        .flat_map(|spec| spec.route_files())
+        .filter(|key| !state.files.contains_key(*key));
+    let missing = BTreeSet::from_iter(external.filter_map(|key| Some(key.split_once('/')?.1)));
+    conflicts.extend(missing.iter().map(|name| {
+        format!("a route needs the secret `{name}`, so run `orc secret create {name}` there first")
+    }));
+    let all = state.services().chain(services);
+    let ports = state.check_proxy_ports(&state.routing.settings, Vec::new(), all);
     conflicts.extend(ports.err().map(|refusal| refusal.to_string()));
     conflicts
 }

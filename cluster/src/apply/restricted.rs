@@ -238,6 +238,11 @@ impl Guest<'_> {
     fn needs_of_routes(&self, key: &ServiceKey, spec: &ServiceSpec) -> Vec<Permit> {
         let external = spec.route_files().filter_map(|file| file.split_once('/'));
         let mut needs = Vec::from_iter(external.map(|(_, name)| Permit::new(Kind::Secret, name)));
+        // A new service must not take the place of the login service of other stacks.
+        let mut users = self.state.lookup.routes.users_of(key);
+        if self.state.service(key).is_none() && users.any(|user| !self.owns(&user.stack)) {
+            needs.push(Permit::new(Kind::Login, &key.to_string()));
+        }
         for route in spec.routes() {
             needs.push(Permit::new(
                 Kind::Domain,

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use compose_spec::Route;
+
 use crate::apply::claims::Claims;
 use crate::apply::conflict::is_unaffected;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::routes::{Action, Settings};
 use crate::{
-    ApplyStack, Event, Refusal, Service, ServiceKey, ServiceSpec, Stack, State, StopOptions,
-    Timestamp, limits,
+    ApplyStack, Event, Refusal, Service, ServiceKey, ServiceSpec, Stack, StackName, State,
+    StopOptions, Timestamp, limits,
 };
 
 const OTHER_PORTS: &str = "stop publishing that port, or choose others with `orc route set --http-port PORT --https-port PORT`";
@@ -45,9 +47,10 @@ impl State {
                 "remove it there first, or choose another host or `path`",
             ));
         }
+        self.check_certificates(stack, &routes)?;
         let mut external = routes
             .iter()
-            .flat_map(compose_spec::Route::secrets)
+            .flat_map(Route::secrets)
             .filter(|file| file.contains('/'));
         if let Some(key) = external.find(|key| !self.files.contains_key(*key)) {
             return Err(super::stored_file::missing(key));
@@ -56,6 +59,41 @@ impl State {
             .services()
             .filter(|(key, service)| is_unaffected(key, service, request));
         self.check_proxy_ports(&self.routing.settings, selected, others)
+    }
+
+    /// Refuses a certificate for a host that has a different one from another stack.
+    fn check_certificates(&self, stack: &StackName, routes: &[Route]) -> Result<(), Refusal> {
+        let own = routes
+            .iter()
+            .filter_map(|route| Some((&route.host, route.certificate.as_ref()?)));
+        let own = BTreeMap::from_iter(own);
+        let differs = |route: &Route| {
+            let both = own.get(&route.host).zip(route.certificate.as_ref());
+            both.is_some_and(|(own, other)| *own != other)
+        };
+        let mut others = self.lookup.routes.all();
+        match others.find(|(key, route)| key.stack != *stack && differs(route)) {
+            Some((key, route)) => Err(conflict_with_hint(
+                format!(
+                    "`{}` already has a certificate from {}",
+                    route.host,
+                    key.describe()
+                ),
+                "all routes of a host share it, so name it in only one stack",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the proxy is still needed after a request. If not, the request may take its ports.
+    pub(super) fn has_routes_after(&self, request: &ApplyStack) -> bool {
+        let mut new = request.spec.services.iter();
+        let stays = |key: &ServiceKey| {
+            self.service(key)
+                .is_some_and(|own| is_unaffected(key, own, request))
+        };
+        new.any(|(name, spec)| request.selects(name) && spec.has_routes())
+            || self.lookup.routes.all().any(|(key, _)| stays(key))
     }
 
     /// Returns the owner of each route that runs, or that an update or a rollback may bring back.

@@ -104,6 +104,15 @@ impl Routes {
             .flat_map(|(key, own)| own.routes.iter().map(move |route| (key, route)))
     }
 
+    /// Returns the services whose routes send requests to this one, which need not exist.
+    pub(crate) fn users_of(&self, key: &ServiceKey) -> impl Iterator<Item = &ServiceKey> {
+        self.ports
+            .get(key)
+            .into_iter()
+            .flatten()
+            .map(|(_, user)| user)
+    }
+
     /// Returns the ports of a service that the proxy connects to.
     pub(crate) fn ports_of(&self, key: &ServiceKey) -> BTreeSet<u16> {
         self.ports

@@ -73,6 +73,7 @@ pub struct AcmeSettings {
 /// The certificate of a host, and the attempts to get the next one. It outlives the host's routes until it expires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct Certificate {
     /// The newest one.
     pub issued: Option<Issued>,
@@ -92,6 +93,7 @@ pub struct Certificate {
 
 /// A certificate from an authority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Issued {
     /// The blob with the chain and the key, as PEM.
     pub digest: String,

@@ -37,7 +37,7 @@ pub struct Served {
     pub route: Route,
     /// The services that get its requests; none for a redirect.
     pub targets: Vec<Target>,
-    /// Whether this is `SERVICE.STACK.localhost`. Any client can send that name, so without `allow` it is only for those on the node.
+    /// Whether this is `SERVICE.STACK.localhost`. Any client can send that name, so it is only for those on the node.
     pub is_alias: bool,
 }
 

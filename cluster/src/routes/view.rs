@@ -66,6 +66,8 @@ pub struct ProxyStatus {
     pub traffic: BTreeMap<String, Traffic>,
     /// The reasons why the proxy cannot use a route or the certificate of a host.
     pub problems: BTreeMap<String, String>,
+    /// The routed ports on which a ready replica does not listen, with the reason, by `STACK/SERVICE:PORT`.
+    pub closed_ports: BTreeMap<String, String>,
     /// The end of each host's certificate.
     pub expiries: BTreeMap<String, Timestamp>,
     /// The lowest host port that the engine may publish.

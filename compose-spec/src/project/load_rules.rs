@@ -116,7 +116,9 @@ impl Service {
                 count(text).filter(|max| *max >= min)
             })?;
         let metric = rule.key("metric").metric()?;
-        if metric == Metric::requests() && !self.extensions.0.contains_key(super::ROUTES) {
+        // A mistake in the routes has its own message.
+        let forwards = |routes: Vec<super::Route>| routes.iter().any(|own| own.redirect.is_none());
+        if metric == Metric::requests() && !self.routes().map_or(true, forwards) {
             let reason = "can be `requests` only for a service with `x-routes`";
             return Err(rule.key("metric").error(reason.to_owned()));
         }

@@ -89,9 +89,11 @@ impl<'a> Place<'a> {
         let items = self
             .value
             .map_or(Some(&[][..]), |value| Some(value.as_array()?));
-        let items = items.filter(|items| items.len() <= most);
         let items = items
-            .ok_or_else(|| self.error(format!("must be a list with at most {most} entries")))?;
+            .ok_or_else(|| self.error("must be a list; put its entries in `[ ]`".to_owned()))?;
+        if items.len() > most {
+            return Err(self.error(format!("can have at most {most} entries")));
+        }
         let item = |(index, item): (usize, &'a Value)| Self {
             value: Some(item),
             ..self.key(&index.to_string())

@@ -186,6 +186,18 @@ impl Service {
                 "belongs to the route without `share`, whose settings count for all shares",
             )?;
         }
+        let is_loop = |to: &String| {
+            let to = to
+                .trim_start_matches("https://")
+                .trim_start_matches("http://");
+            to.trim_end_matches('/').eq_ignore_ascii_case(&route.host)
+        };
+        if route.redirect.as_ref().is_some_and(is_loop) && !route.strip_path {
+            exclude(
+                &["redirect"],
+                "leads to the route itself; HTTP is redirected to HTTPS anyway",
+            )?;
+        }
         match (&route.redirect, entry.key("port").optional(PORT, port)?) {
             (Some(_), _) => exclude(&["port", "protocol"], "has no effect beside `redirect`")?,
             (None, Some(port)) => route.port = port,
@@ -327,133 +339,4 @@ fn headers(place: &Place<'_>) -> Result<BTreeMap<String, String>, RuleError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn read(entry: Value, expose: &[&str]) -> Result<Route, String> {
-        let service: Service =
-            serde_json::from_value(json!({ROUTES: [entry], "expose": expose})).unwrap();
-        service
-            .routes()
-            .map(|mut all| all.remove(0))
-            .map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn a_route_has_a_host_a_path_and_a_port() {
-        for (entry, expose, expect) in [
-            (
-                json!("Shop.Example.org.:8000"),
-                &[][..],
-                ("shop.example.org", 8000),
-            ),
-            (json!("*.a.test:1/api/v1/"), &[], ("*.a.test/api/v1", 1)),
-            (json!("a.test/"), &[], ("a.test", 80)),
-            (json!("a.test"), &["3000/tcp", "3000"], ("a.test", 3000)),
-            (
-                json!({"host": "a.test", "path": "/b", "port": "9"}),
-                &["1", "2"],
-                ("a.test/b", 9),
-            ),
-            (
-                json!({"host": "a.test", "redirect": "https://b.test/c"}),
-                &["1", "2"],
-                ("a.test", 0),
-            ),
-        ] {
-            let route = read(entry, expose).unwrap();
-            assert_eq!((route.id().as_str(), route.port), expect);
-        }
-        assert!(
-            read(json!("a.test"), &["1", "2"])
-                .unwrap_err()
-                .contains("needs a port")
-        );
-    }
-
-    #[test]
-    fn a_mistake_is_named_with_its_path() {
-        for text in [
-            "https://a.test",
-            "a.test:0",
-            "10.0.0.1:80",
-            "a.*.test",
-            "bücher.test",
-            "a..test",
-            "a.test/*",
-            "a.test/../b",
-            "a.test//b",
-            "a.test/%41",
-        ] {
-            assert!(
-                read(json!(text), &[])
-                    .unwrap_err()
-                    .starts_with("`x-routes.0` must be"),
-                "{text}"
-            );
-        }
-        for (mut entry, expect) in [
-            (json!({"prot": 1}), "prot` is unknown"),
-            (json!({"path": "admin"}), "path` must be"),
-            (
-                json!({"protocol": "grpc"}),
-                "protocol` must be `http` or `h2c`",
-            ),
-            (json!({"share": 5}), "share` must be a percentage"),
-            (json!({"share": "101%"}), "share` must be a percentage"),
-            (
-                json!({"share": "5%", "allow": []}),
-                "allow` belongs to the route without `share`",
-            ),
-            (json!({"redirect": "b.test?c"}), "redirect` must be"),
-            (
-                json!({"redirect": "b.test", "port": 1}),
-                "port` has no effect",
-            ),
-            (json!({"allow": "10.0.0.0/8"}), "allow` must be a list"),
-            (json!({"allow": null}), "allow` must be a list"),
-            (
-                json!({"allow": ["::1", "10/8"]}),
-                "allow.1` must be an address",
-            ),
-            (json!({"auth": null}), "auth` must be a mapping"),
-            (json!({"auth": {}}), "auth.forward` is missing"),
-            (
-                json!({"auth": {"forward": "sso/verify"}}),
-                "auth.forward` must be",
-            ),
-            (
-                json!({"auth": {"basic": "a", "forward": "b:1"}}),
-                "auth.forward` is unknown",
-            ),
-            (json!({"headers": {"X-A": "b"}}), "headers.X-A` is unknown"),
-            (
-                json!({"headers": {"request": {"Content-Length": 1}}}),
-                "headers.request.Content-Length` is not",
-            ),
-            (
-                json!({"headers": {"response": {"A": "b\r\nC: d"}}}),
-                "headers.response.A` must be one line",
-            ),
-        ] {
-            entry["host"] = json!("a.test");
-            let error = read(entry, &[]).unwrap_err();
-            assert!(
-                error.starts_with(&format!("`x-routes.0.{expect}")),
-                "{error}"
-            );
-        }
-    }
-
-    #[test]
-    fn fuzz_routes_have_plain_hosts_and_paths() {
-        crate::fuzz::text(&["shop.example.org:8000/a/b", "*.a.test"], |text| {
-            let id = read(json!(text), &[])
-                .map(|route| route.id())
-                .unwrap_or_default();
-            assert!(id.bytes().all(|byte| byte.is_ascii_graphic()) && !id.contains("//"));
-        });
-    }
-}
+mod tests;

@@ -83,7 +83,13 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Logs(range) => {
             logs::of_stack(&ServiceKey::proxy().stack.0, range, global, output).await
         }
-        Command::Retry => client.change_routing(Action::Retry).await,
+        Command::Retry => {
+            client.change_routing(Action::Retry).await?;
+            output.note(
+                "missing certificates are ordered as soon as the limits allow; see `orc route ls`",
+            );
+            Ok(())
+        }
         Command::Set(args) => {
             client.restart_if_outdated(output).await?;
             let old = client.routes_overview().await?.settings;
@@ -125,10 +131,15 @@ fn list(routes: &Routes, format: &Form, all: bool, output: &Output) -> Outcome {
         .iter()
         .filter(|(_, own)| all || !own.is_alias)
     {
-        let (traffic, problem) = (
-            routes.traffic(id),
-            routes.problems_of(id, route, now).join("; "),
+        let mut problems = routes.problems_of(id, route, now);
+        let empty = route
+            .targets
+            .iter()
+            .filter(|own| own.ready == 0 && own.target.share > 0);
+        problems.extend(
+            empty.map(|own| format!("`{}` has no ready replica", own.target.service.service)),
         );
+        let (traffic, problem) = (routes.traffic(id), problems.join("; "));
         let (stack, to) = (&route.owner.stack.0, Routes::targets_text(route));
         let certificate = routes.certificate_text(&route.host, now);
         rows.push(json!({

@@ -80,7 +80,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     match &args.command {
         Command::Create { name, file } => create(&mut client, kind, name, file, output).await,
         Command::Update { detach, name, file } => {
-            let (key, file) = (kind.key(name), store(&mut client, file).await?);
+            let content = read(file)?;
+            if kind == FileKind::Secret {
+                client.check_route_secret(name, &content).await?;
+            }
+            let (key, file) = (kind.key(name), store(&mut client, &content).await?);
             let action = ResourceAction::UpdateFile {
                 key,
                 file: file.clone(),
@@ -119,7 +123,7 @@ async fn create(
     output: &Output,
 ) -> Outcome {
     resource::check_name(&kind.to_string(), name)?;
-    let file = store(client, file).await?;
+    let file = store(client, &read(file)?).await?;
     let key = kind.key(name);
     let doing = format!("cannot create {kind} `{name}`");
     client
@@ -129,10 +133,9 @@ async fn create(
     Ok(())
 }
 
-async fn store(client: &mut Client, file: &Path) -> Outcome<StoredFile> {
-    let content = read(file)?;
+async fn store(client: &mut Client, content: &[u8]) -> Outcome<StoredFile> {
     Ok(StoredFile {
-        digest: client.put_blob(&content).await?,
+        digest: client.put_blob(content).await?,
         size: content.len() as u64,
         created_at: Timestamp::default(),
     })

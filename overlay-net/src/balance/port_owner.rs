@@ -23,9 +23,10 @@ pub(crate) fn find_on_host(protocol: Protocol, ip: Option<IpAddr>, port: u16) ->
     }))
 }
 
-/// Returns the TCP ports on which the network namespace of a process listens only at loopback addresses.
+/// Returns the TCP ports on which the network namespace of a process listens for others, and those that only have
+/// loopback addresses.
 #[must_use]
-pub fn loopback_ports(pid: u32) -> BTreeSet<u16> {
+pub fn listening_ports(pid: u32) -> (BTreeSet<u16>, BTreeSet<u16>) {
     let all = listeners(&format!("/proc/{pid}/net"), Protocol::Tcp);
     let ports = |is_loopback: bool| {
         let found = all
@@ -33,7 +34,7 @@ pub fn loopback_ports(pid: u32) -> BTreeSet<u16> {
             .filter(|(own, _)| own.ip().is_loopback() == is_loopback);
         BTreeSet::from_iter(found.map(|(own, _)| own.port()))
     };
-    &ports(true) - &ports(false)
+    (ports(false), &ports(true) - &ports(false))
 }
 
 /// Returns whether the network namespace of a process has an open TCP connection with one of these peers.

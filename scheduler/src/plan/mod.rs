@@ -2,6 +2,7 @@
 //! state, with simulated agents that always succeed.
 
 mod cause;
+mod routes;
 mod simulate;
 #[cfg(test)]
 mod tests;
@@ -139,6 +140,10 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
             planner.apply(kind, now);
         }
     }
+    planner
+        .plan
+        .steps
+        .extend(routes::steps(state, &planner.state));
     Ok((planner.plan, planner.state))
 }
 
@@ -216,7 +221,9 @@ impl Planner {
 
     fn take(&mut self, decision: Decision, now: Timestamp) {
         for kind in decision.changes {
-            self.note(&kind, &decision.blocked);
+            if !routes::is_of_proxy(&self.state, &kind) {
+                self.note(&kind, &decision.blocked);
+            }
             self.apply(kind, now);
         }
     }

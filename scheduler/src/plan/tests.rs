@@ -121,3 +121,33 @@ fn services_that_fit_no_node_say_so() {
          create  web-1  (no node fits: 1 of platform linux/amd64)",
     );
 }
+
+#[test]
+fn routes_and_their_proxy_have_steps_of_their_own() {
+    let mut bench = Bench::with_nodes(2);
+    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
+    for (routes, expect) in [
+        (json!([]), None),
+        (
+            json!(["a.test:1"]),
+            Some("create  route a.test  (to web:1)\ncreate  the proxy  (ports 80 and 443)"),
+        ),
+        (
+            json!([{"host": "a.test", "allow": []}]),
+            Some("replace route a.test  (port, allow changed)"),
+        ),
+        (
+            json!([]),
+            Some("remove  route a.test  (of `web`)\nremove  the proxy  (ports 80 and 443)"),
+        ),
+    ] {
+        let request = || {
+            stack(
+                json!({"name": "shop", "services": {"web": {"image": "web", "x-routes": routes}}}),
+            )
+        };
+        expect.inspect(|expect| check(&bench, up(request()), expect));
+        bench.up(request()).unwrap();
+        bench.converge();
+    }
+}

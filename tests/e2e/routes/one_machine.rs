@@ -177,6 +177,10 @@ secrets: {{site: {{external: true}}}}")
         &[" 200"],
     );
     certify(&machine, "site", "DNS:*.shop.test");
+    machine
+        .run("secret update site site.crt")
+        .exits(1)
+        .says("the chain and the key");
     machine.run("secret update site site.pem").ok();
     eventually("the new certificate is served", || {
         curl(&machine, https).ends_with("200")
@@ -297,6 +301,22 @@ fn mistakes_and_conflicts_are_refused_before_anything_changes() {
     assert_eq!(machine.run("ls -q").ok(), "");
     taken.wait().unwrap();
 
+    up("'a.localhost:81'", "    deploy: {x-routes: []}")
+        .exits(0)
+        .says("move it out of `deploy`");
+    eventually("the wrong port is named", || {
+        route(&machine, "a.localhost")["Problem"] == "`web` does not listen on port 81, but on 80"
+    });
+    for (routes, rest) in [("", "    ports: ['8080:80']"), ("a.localhost", "")] {
+        up(routes, rest).ok();
+        eventually("the port has its new owner", || {
+            let (own, other) = (
+                curl(&machine, "a.localhost:8080"),
+                curl(&machine, "b.localhost:8080"),
+            );
+            own.ends_with("200") && other.ends_with("200") == routes.is_empty()
+        });
+    }
     up("a.test/api", "").ok();
     machine
         .run("up -d --wait")

@@ -68,7 +68,7 @@ impl Requests<'_> {
                 self.service(|_| true)?,
                 false,
             )),
-            Kind::Trust | Kind::Routes if self.is_old() => return None,
+            Kind::Trust | Kind::Routes | Kind::Permit if self.is_old() => return None,
             Kind::Trust => SetResource(self.trust()),
             Kind::Routes => SetResource(self.routes()),
             Kind::Follow => follow(),
@@ -77,7 +77,6 @@ impl Requests<'_> {
             Kind::Suspend => self.suspend()?,
             Kind::Resume => self.on_source(SourceAction::Resume(None))?,
             Kind::Retry => self.retry()?,
-            Kind::Permit if self.is_old() => return None,
             Kind::Permit => self.on_source(SourceAction::Permit(
                 ["network:extra".parse().ok()?].into(),
                 true,

@@ -184,9 +184,17 @@ fn a_routed_replica_leaves_the_proxy_and_finishes_its_requests_before_its_signal
         grace_ms: Some(0),
     };
     for (replicas, options, expect) in [
-        (2, stop(), "routes [10.0.0.3]\ndo drain within 30000 ms"),
-        (1, stop(), "routes []\ndo drain within 2000 ms"),
-        (2, no_time, "routes [10.0.0.3]\ndo signal 1 15"),
+        (
+            2,
+            stop(),
+            "routes [10.0.0.3]\ndo drain within 30000 ms\ndo signal 1 15",
+        ),
+        (
+            1,
+            stop(),
+            "routes []\ndo drain within 2000 ms\ndo signal 1 15",
+        ),
+        (2, no_time, "routes [10.0.0.3]\ndo signal 1 15\ndo kill 1"),
     ] {
         let mut bench = Bench::new();
         (1..=replicas).for_each(|number| _ = bench.task("web", number, plain()));

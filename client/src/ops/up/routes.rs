@@ -34,15 +34,12 @@ pub(super) async fn check(client: &mut Client, put: &ApplyStack) -> Outcome<Opti
         return Ok(None);
     }
     let mut settings = client.routes_overview().await?.settings;
-    let lowest = client
-        .proxy_status(Version::default())
-        .await
-        .map_or(0, |own| own.lowest_port);
+    let lowest = client.lowest_port().await;
     let has_new_ports = settings.ports.is_none() && lowest > settings.ports().0;
     if has_new_ports {
         settings.ports = Some(UNPRIVILEGED_PORTS);
     }
-    client.check_route_ports(&settings).await?;
+    client.check_ports_from(lowest, &settings).await?;
     Ok(Some(Checked {
         settings,
         has_new_ports,
@@ -52,12 +49,18 @@ pub(super) async fn check(client: &mut Client, put: &ApplyStack) -> Outcome<Opti
 impl Client {
     /// Refuses settings whose ports this node cannot publish.
     pub async fn check_route_ports(&mut self, settings: &Settings) -> Outcome {
+        let lowest = self.lowest_port().await;
+        self.check_ports_from(lowest, settings).await
+    }
+
+    async fn lowest_port(&mut self) -> u16 {
+        let status = self.proxy_status(Version::default()).await;
+        status.map_or(0, |own| own.lowest_port)
+    }
+
+    async fn check_ports_from(&mut self, lowest: u16, settings: &Settings) -> Outcome {
         let hint = "choose others with `orc route set --http-port PORT --https-port PORT`";
         let (http, https) = settings.ports();
-        let lowest = self
-            .proxy_status(Version::default())
-            .await
-            .map_or(0, |own| own.lowest_port);
         if let port @ 1.. = http.min(https)
             && port < lowest
         {

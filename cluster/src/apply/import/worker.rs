@@ -109,7 +109,7 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
     found.into_iter().collect()
 }
 
-fn services(import: &Import) -> impl Iterator<Item = (ServiceKey, &Service)> {
+pub(super) fn services(import: &Import) -> impl Iterator<Item = (ServiceKey, &Service)> {
     import.stacks.iter().flat_map(|(name, stack)| {
         let services = stack.services.iter();
         services.map(move |(service, value)| (ServiceKey::new(name, service), value))

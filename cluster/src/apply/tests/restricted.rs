@@ -163,6 +163,19 @@ fn a_restricted_source_needs_a_permit_for_the_domain_secret_and_login_of_a_route
     }
 }
 
+#[test]
+fn a_restricted_source_does_not_become_the_login_service_of_another_stack() {
+    let mut state = site();
+    let route = json!({"host": "a.test", "auth": {"forward": "web:1", "stack": "blog"}});
+    up(
+        &mut state,
+        one_service("wiki", json!({"image": "a", "x-routes": [route]})),
+    )
+    .unwrap();
+    let found = push(&mut state, "blog", (json!({}), json!({})));
+    assert!(found.contains("guest login:blog/web`"), "{found}");
+}
+
 /// Checks that a push is refused with the command that grants `permits`, and accepted after it.
 fn assert_needs(permits: &str, stack: &str, project: (Value, Value)) {
     let mut state = site();

@@ -190,3 +190,47 @@ fn certificates_and_settings_survive_in_rows_and_only_routed_ones_reach_proxies(
     let (read, _) = State::from_rows(&state.clone().into_rows()).unwrap();
     assert_eq!((read.proxy_orders(), read), (state.proxy_orders(), state));
 }
+
+#[test]
+fn the_ports_of_the_proxy_are_free_for_the_request_that_removes_its_last_route() {
+    let mut state = site();
+    let own_proxy = || {
+        one_service(
+            "shop",
+            json!({"image": "web", "ports": [{"published": "80", "target": 80}]}),
+        )
+    };
+    for stack in ["shop", "blog"] {
+        up(
+            &mut state,
+            one_service(stack, routed(json!([format!("{stack}.test")]))),
+        )
+        .unwrap();
+    }
+    assert!(refusal(&mut state, own_proxy()).contains("published by the proxy"));
+    down(&mut state, "blog").unwrap();
+    up(&mut state, own_proxy()).unwrap();
+}
+
+#[test]
+fn a_host_has_one_certificate_in_all_stacks() {
+    let mut state = site();
+    let stack = |name: &str, digest: &str| {
+        let route = json!({"host": "a.test", "path": format!("/{name}"), "certificate": "site"});
+        let mut request = one_service(name, routed(json!(["a.test"])));
+        let web = std::sync::Arc::make_mut(request.spec.services.get_mut("web").unwrap());
+        let extensions = [
+            ("x-routes", json!([route])),
+            (crate::routes::SECRETS, json!({"site": digest})),
+        ];
+        web.compose
+            .extensions
+            .0
+            .extend(extensions.map(|(key, value)| (key.to_owned(), value)));
+        request
+    };
+    up(&mut state, stack("shop", "1")).unwrap();
+    up(&mut state, stack("shop", "2")).unwrap();
+    assert!(refusal(&mut state, stack("blog", "1")).contains("already has a certificate"));
+    up(&mut state, stack("blog", "2")).unwrap();
+}

@@ -1,0 +1,108 @@
+//! The steps for routes. They change no container, so no decision shows them.
+
+use std::collections::BTreeMap;
+
+use cluster::compose_spec::Route;
+use cluster::{ChangeKind, Forgotten, ServiceKey, State};
+
+use super::{Step, StepKind};
+
+/// Returns the steps between the routes of two states, and those of their proxy.
+pub(super) fn steps(before: &State, after: &State) -> Vec<Step> {
+    let declared = |state: &State| {
+        let services = state.services().filter(|(_, own)| !own.removing);
+        BTreeMap::from_iter(services.flat_map(|(key, own)| {
+            let routes = own.spec.routes().into_iter();
+            routes.map(move |route| ((route.id(), key.clone()), route))
+        }))
+    };
+    let (mut old, mut steps) = (declared(before), Vec::new());
+    let mut add = |kind, object: String, cause: String| {
+        steps.push(Step {
+            kind,
+            object,
+            cause,
+        })
+    };
+    for (key, new) in declared(after) {
+        let object = format!("route {}", key.0);
+        let Some(old) = old.remove(&key) else {
+            let to = new
+                .redirect
+                .unwrap_or_else(|| format!("{}:{}", key.1.service, new.port));
+            add(StepKind::Create, object, format!("to {to}"));
+            continue;
+        };
+        if old != new {
+            add(
+                StepKind::Replace,
+                object,
+                format!("{} changed", changed_keys(&old, &new)),
+            );
+        }
+    }
+    for (id, key) in old.into_keys() {
+        add(
+            StepKind::Remove,
+            format!("route {id}"),
+            format!("of `{}`", key.service),
+        );
+    }
+    let has_proxy = |state: &State| {
+        state
+            .service(&ServiceKey::proxy())
+            .is_some_and(|own| !own.removing)
+    };
+    if has_proxy(before) != has_proxy(after) {
+        let kind = if has_proxy(after) {
+            StepKind::Create
+        } else {
+            StepKind::Remove
+        };
+        let (http, https) = after.routing.settings.ports();
+        add(
+            kind,
+            "the proxy".to_owned(),
+            format!("ports {http} and {https}"),
+        );
+    }
+    steps
+}
+
+fn changed_keys(old: &Route, new: &Route) -> String {
+    let keys = [
+        ("port", old.port != new.port),
+        ("protocol", old.is_h2c != new.is_h2c),
+        ("strip_path", old.strip_path != new.strip_path),
+        ("redirect", old.redirect != new.redirect),
+        ("share", old.share != new.share),
+        ("allow", old.allow != new.allow),
+        ("auth", (&old.users, &old.login) != (&new.users, &new.login)),
+        (
+            "headers",
+            (&old.request_headers, &old.response_headers)
+                != (&new.request_headers, &new.response_headers),
+        ),
+        ("certificate", old.certificate != new.certificate),
+    ];
+    let changed = Vec::from_iter(
+        keys.iter()
+            .filter(|(_, differs)| *differs)
+            .map(|(key, _)| *key),
+    );
+    changed.join(", ")
+}
+
+/// Returns whether a decision is about the containers or the network of the proxy, which are in no file.
+pub(super) fn is_of_proxy(state: &State, kind: &ChangeKind) -> bool {
+    let stack = match kind {
+        ChangeKind::PutNetwork(network) => Some(&network.stack),
+        ChangeKind::CreateTask { service, .. } => Some(&service.stack),
+        ChangeKind::SetDesired { task, .. } => state.tasks.get(task).map(|own| &own.service.stack),
+        ChangeKind::Forget(Forgotten::Network(name)) => {
+            state.networks.get(name).map(|own| &own.stack)
+        }
+        _ => None,
+    };
+    stack.is_some_and(|stack| stack.is_proxy())
+}
