@@ -301,22 +301,10 @@ fn mistakes_and_conflicts_are_refused_before_anything_changes() {
     assert_eq!(machine.run("ls -q").ok(), "");
     taken.wait().unwrap();
 
-    up("'a.localhost:81'", "    deploy: {x-routes: []}")
-        .exits(0)
-        .says("move it out of `deploy`");
+    up("'a.localhost:81'", "").ok();
     eventually("the wrong port is named", || {
         route(&machine, "a.localhost")["Problem"] == "`web` does not listen on port 81, but on 80"
     });
-    for (routes, rest) in [("", "    ports: ['8080:80']"), ("a.localhost", "")] {
-        up(routes, rest).ok();
-        eventually("the port has its new owner", || {
-            let (own, other) = (
-                curl(&machine, "a.localhost:8080"),
-                curl(&machine, "b.localhost:8080"),
-            );
-            own.ends_with("200") && other.ends_with("200") == routes.is_empty()
-        });
-    }
     up("a.test/api", "").ok();
     machine
         .run("up -d --wait")

@@ -53,33 +53,12 @@ impl Checker<'_> {
             );
             Vec::new()
         });
-        self.check_misplaced_routes();
         if routes.iter().any(|route| route.redirect.is_none()) {
             self.check_reachable(project);
         }
         for (index, route) in routes.iter().enumerate() {
             self.check_references(project, &index.to_string(), route);
             self.check_claim(seen, &index.to_string(), route);
-        }
-    }
-
-    /// Any key with `x-` is valid, so these would pass without a word.
-    fn check_misplaced_routes(&mut self) {
-        let service = self.tree.get("services").and_then(|all| all.get(self.name));
-        for (path, hint) in [
-            (&["deploy", ROUTES][..], "move it out of `deploy`"),
-            (&["x-route"], "did you mean `x-routes`?"),
-        ] {
-            if path
-                .iter()
-                .fold(service, |node, key| node?.get(key))
-                .is_some()
-            {
-                let message = format!("`{}` has no effect", self.attribute(path));
-                let place = self.tree.locate(&[&["services", self.name], path].concat());
-                (self.findings)
-                    .push(Diagnostic::warning(Code::Suspicious, place, message).hint(hint));
-            }
         }
     }
 
