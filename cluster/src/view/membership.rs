@@ -153,6 +153,13 @@ impl State {
             .started_slots()
             .filter(|slot| self.tasks_in_slot(key, *slot).any(works))
             .count();
+        if key.is_proxy() {
+            // A lost node needs no proxy.
+            let lost = self.tasks_of(key).filter(|task| !self.is_up(task.node));
+            return (found == 0 || found + lost.count() < wanted).then(|| {
+                format!("the proxy runs on {found} of {wanted} nodes; `orc route ls` says why")
+            });
+        }
         (found < wanted).then(|| {
             format!(
                 "{key} runs {found} of {wanted} replicas; `orc -p {} why` says why",
