@@ -299,7 +299,7 @@ impl Attempt {
             } else {
                 self.record.challenge = Some((challenge.token.clone(), answer.as_str().to_owned()));
                 self.store().await?;
-                // The authority may ask any node. One that does not answer here may well be down.
+                // The authority may ask any node. A node that does not answer here is probably down.
                 let look = |state: &State| (state.routing.version, state.ready_proxies());
                 let (version, nodes) = self.shared.read(look).await?;
                 self.shared

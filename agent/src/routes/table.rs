@@ -16,7 +16,7 @@ const MISSING: &str = "its secret has not arrived from a manager";
 #[derive(Clone, Default)]
 pub(super) struct Built {
     pub(super) table: Table,
-    /// That of the last orders that it has completely.
+    /// The version of the last orders whose secrets have all arrived.
     pub(super) version: Version,
     /// The reasons why a route or a host lacks something.
     pub(super) problems: BTreeMap<String, String>,

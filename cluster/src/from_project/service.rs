@@ -81,7 +81,7 @@ pub(super) fn service_spec(
     Ok(spec)
 }
 
-/// Checks the routes of a service, and notes the contents of their secrets. These are no part of the container, or of its hash.
+/// Checks the routes of a service, and notes the contents of their secrets. These are not part of the container, or of its hash.
 fn add_route_secrets(
     service: &mut compose_spec::Service,
     files: &FileDigests,

@@ -16,8 +16,8 @@ pub(crate) struct Routes {
 
 #[derive(Clone, Debug, PartialEq)]
 struct OfService {
-    /// Whether the service is an orphan, and whether its routes are those of an old version. Such a service gives way if a
-    /// route has moved within its stack.
+    /// Whether the service is an orphan, and whether its routes are those of an old version. Such a service loses a
+    /// route that has moved within its stack.
     rank: (bool, bool),
     routes: Vec<Route>,
 }

@@ -22,7 +22,7 @@ use crate::{ServiceSpec, Timestamp, Version};
 /// The extension of a spec with the digests of its routes' secrets, or the keys of external ones. Routes count only if it
 /// exists, because `x-routes` meant nothing to earlier releases.
 pub(crate) const SECRETS: &str = "x-route-secrets";
-/// The authority that is asked unless the user names another.
+/// The default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// The part of the state that all routes share.

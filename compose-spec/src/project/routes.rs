@@ -224,7 +224,7 @@ impl Service {
     }
 }
 
-/// Returns whether a text is a DNS name in lower case. An IP address is none.
+/// Returns whether a text is a DNS name in lower case, and not an IP address.
 #[must_use]
 pub fn is_host_name(text: &str) -> bool {
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');

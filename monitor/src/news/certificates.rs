@@ -17,7 +17,7 @@ impl News {
             .certificates
             .iter()
             .filter(|(_, own)| !own.error.is_empty());
-        // A new name that does not resolve yet is no news.
+        // A new name that does not resolve yet needs no notification.
         let failed = failed.filter(|(_, own)| own.issued.is_some() || own.attempts > 0);
         let mut failed = BTreeSet::from_iter(failed.map(|(host, _)| host.clone()));
         if !failed.is_empty() {

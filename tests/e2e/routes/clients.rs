@@ -57,7 +57,7 @@ impl Wrk {
     }
 }
 
-/// One call of `grpcurl` after the other.
+/// A loop of `grpcurl` calls.
 pub(super) struct Grpcurl(Child);
 
 impl Grpcurl {
@@ -85,7 +85,7 @@ impl Grpcurl {
     }
 }
 
-/// One open WebSocket.
+/// An open WebSocket.
 pub(super) struct WebSocket(Child, BufReader<ChildStdout>);
 
 impl WebSocket {

@@ -58,7 +58,7 @@ fn curl(machine: &Machine, arguments: &str) -> String {
     format!("{}{}", answer.stdout, answer.stderr)
 }
 
-/// Checks a response for some texts. One that begins with `!` must be missing.
+/// Checks a response for some texts. A text that begins with `!` must be missing.
 #[track_caller]
 fn expect(machine: &Machine, arguments: &str, texts: &[&str]) {
     let answer = curl(machine, arguments).to_lowercase();

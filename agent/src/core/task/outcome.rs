@@ -74,7 +74,7 @@ impl LocalTask {
             (Step::StopPreStart, _) => {}
             (Step::PostStart, Outcome::Probed(result)) => self.post_start_ended(&result),
             (Step::PreStop, _) => self.pre_stop_ended(),
-            // The stop goes on, and the container's exit shows the effect of signals.
+            // The stop continues, and the container's exit shows the effect of signals.
             (Step::Drain | Step::Signal | Step::Kill, _) => {}
             // This is a bug in the executor. Handle it like a failure.
             (step, outcome) => {

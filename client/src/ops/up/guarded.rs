@@ -53,7 +53,7 @@ impl super::Up {
         condition.show(&last, renderer.as_mut());
         renderer.finish();
         result(&history, own)?;
-        super::routes::settle(client, last.view(), condition, output).await?;
+        super::routes::wait(client, last.view(), condition, output).await?;
         Ok(true)
     }
 }

@@ -201,7 +201,7 @@ impl Up {
             wait::until_converged(watch, condition, output, "cannot start all services").await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
-        routes::settle(&mut self.client, watch.view(), condition, output).await?;
+        routes::wait(&mut self.client, watch.view(), condition, output).await?;
         if let Some(view) = watch.view().filter(|_| condition.goal == Goal::Healthy) {
             let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));
             several_nodes::await_copies(&mut self.client, &view.name.0, left, output).await?;

@@ -115,7 +115,7 @@ impl Checked {
 
 /// Waits until the proxies serve the routes of some services, and warns about their problems. To be healthy, the hosts also
 /// need their first certificates.
-pub(super) async fn settle(
+pub(super) async fn wait(
     client: &mut Client,
     view: Option<&StackView>,
     condition: &WaitCondition,

@@ -115,7 +115,7 @@ fn the_proxy_is_replaced_once_when_the_last_node_is_upgraded() {
 }
 
 #[test]
-fn a_share_needs_its_route_and_an_orphan_gives_way() {
+fn a_share_needs_its_route_and_an_orphan_loses_a_moved_one() {
     let mut state = site();
     let share = || routed(json!([{"host": "a.test", "share": "70%"}]));
     for (services, expect) in [

@@ -20,7 +20,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Reports the shares of routes that no service has. That is unknown if only some services were selected.
+    /// Reports the shares of routes that no service has. A selection of services may lack the route, so it gets no report.
     pub(super) fn lone_shares(&self, project: &Project, tree: &Node) -> Vec<Diagnostic> {
         let declared = tree.get("services").into_iter().flat_map(Node::entries);
         let is_whole = declared.count() == project.services.len();
