@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use client::Client;
 use cluster::routes::{AcmeSettings, Certificate};
-use cluster::{State, Timestamp, Version};
+use cluster::{ServiceKey, State, Timestamp, Version};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -32,7 +32,7 @@ use crate::limits::{LONGEST_SLEEP, LOOK_PAUSE, ORDERS_AT_ONCE};
 /// The part of the state that decides about orders.
 #[derive(Default)]
 struct View {
-    /// The version of the routes, and whether a proxy is ready.
+    /// The version of the routes, and whether a proxy answers on the chosen ports.
     key: (Version, bool),
     settings: Arc<AcmeSettings>,
     wanted: BTreeSet<String>,
@@ -42,7 +42,13 @@ struct View {
 impl View {
     /// Returns the view unless it still has this key.
     fn of(state: &State, known: (Version, bool)) -> Option<Self> {
-        let key = (state.routing.version, !state.ready_proxies().is_empty());
+        // New ports belong to no proxy until the first new one takes over. A proof before that would waste an attempt.
+        let is_moving = state.service(&ServiceKey::proxy()).is_some_and(|own| {
+            let mut former = own.former.iter();
+            former.any(|old| old.spec.compose.ports != own.spec.compose.ports)
+        });
+        let answers = !is_moving && !state.ready_proxies().is_empty();
+        let key = (state.routing.version, answers);
         (key != known).then(|| Self {
             key,
             settings: state.routing.settings.acme.clone().into(),
