@@ -49,7 +49,8 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 23] = [
+const UNSAFE: [&str; 24] = [
+    "backup/src/program.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
     "host-ops/src/memory.rs",

@@ -87,6 +87,12 @@ impl Executor {
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());
         tokio::spawn(async move {
+            let _moving = match &action {
+                Action::RunCheck(task, _) | Action::Probe(task, _) => {
+                    tools.runtime.moving(&task.to_string()).await
+                }
+                _ => None,
+            };
             let work = tools.perform(id, action);
             let result = match turn {
                 None => work.await,

@@ -26,6 +26,7 @@ mod execute;
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod heartbeat;
+mod jobs;
 mod keeper;
 pub mod limits;
 mod machine;

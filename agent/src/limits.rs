@@ -204,3 +204,9 @@ pub(crate) const REGISTRY_CHECK: Duration = Duration::from_secs(10);
 pub(crate) const PATH_CHECK_MS: u64 = 2_000;
 /// Bytes of a secret whose lines are masked in the output of checks and hooks.
 pub const MASKED_SECRET_BYTES: usize = 16 << 10;
+/// Bytes in each of the two files with the newest output of a run.
+pub const RUN_OUTPUT_BYTES: u64 = 512 << 10;
+/// Lines of a run's container that are read for those files.
+pub const RUN_OUTPUT_LINES: usize = 10_000;
+/// Runs of one job whose output a node keeps.
+pub const KEPT_RUNS: usize = cluster::limits::RUNS + 2;

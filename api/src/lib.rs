@@ -165,6 +165,7 @@ mod limited {
     }
 
     use crate::control::control_server::ControlServer;
+    use crate::control::jobs_server::JobsServer;
     use crate::control::monitor_server::MonitorServer;
     use crate::dispatch::dispatch_server::DispatchServer;
     use crate::managers::epoch_server::EpochServer;
@@ -204,6 +205,14 @@ mod limited {
         monitor_server,
         MonitorServer,
         crate::control::monitor_server::Monitor,
+        MAX_LISTING_BYTES
+    );
+    limited!(
+        jobs_client,
+        crate::control::jobs_client::JobsClient<Channel>,
+        jobs_server,
+        JobsServer,
+        crate::control::jobs_server::Jobs,
         MAX_LISTING_BYTES
     );
     limited!(
@@ -265,8 +274,8 @@ mod limited {
 }
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
-    dispatch_server, epoch_client, epoch_server, membership_client, membership_server,
-    monitor_client, monitor_server, node_client, node_server, recovery_client, recovery_server,
-    renewal_client, renewal_server, replication_client, replication_server, roster_client,
-    roster_server, sources_client, sources_server,
+    dispatch_server, epoch_client, epoch_server, jobs_client, jobs_server, membership_client,
+    membership_server, monitor_client, monitor_server, node_client, node_server, recovery_client,
+    recovery_server, renewal_client, renewal_server, replication_client, replication_server,
+    roster_client, roster_server, sources_client, sources_server,
 };

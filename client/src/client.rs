@@ -35,6 +35,7 @@ pub struct Client {
     pub(crate) membership: MembershipClient<Channel>,
     pub(crate) recovery: api::managers::recovery_client::RecoveryClient<Channel>,
     pub(crate) monitor: api::control::monitor_client::MonitorClient<Channel>,
+    pub(crate) jobs: api::control::jobs_client::JobsClient<Channel>,
     /// The warning of a manager that answered the last query without a leader.
     pub(crate) stale: Option<String>,
     /// The node that requests about containers and images are for; `None` means the engine's own.
@@ -68,6 +69,7 @@ impl Client {
             node: api::node_client(channel.clone()),
             recovery: api::recovery_client(channel.clone()),
             monitor: api::monitor_client(channel.clone()),
+            jobs: api::jobs_client(channel.clone()),
             stale: None,
             membership: api::membership_client(channel),
             target: None,

@@ -28,6 +28,7 @@ pub mod history;
 mod host;
 pub mod http;
 mod image_requests;
+mod jobs;
 pub mod limits;
 pub mod logs;
 pub mod membership;

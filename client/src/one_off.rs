@@ -191,15 +191,8 @@ pub fn of_running_at(
     }
     (own.container_name, own.restart) = (flags.container_name, flags.restart);
     (own.tty, own.stdin_open) = (flags.tty, flags.stdin_open);
-    (own.scale, own.depends_on) = (None, flags.depends_on);
-    own.deploy = own.deploy.take().map(|deploy| {
-        Box::new(compose_spec::Deploy {
-            labels: deploy.labels,
-            placement: deploy.placement,
-            resources: deploy.resources,
-            ..Default::default()
-        })
-    });
+    own.depends_on = flags.depends_on;
+    spec.leave_replicas();
     make_one_off(&mut spec, service, overrides);
     Ok(spec)
 }

@@ -10,8 +10,9 @@ use api::limits::CHUNK_BYTES;
 use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
 use api::membership::NodeOptions;
 use api::relay::STALE_HEADER;
+use cluster::jobs::{Call, Repository};
 use cluster::view::ClusterView;
-use cluster::{ManagersAction, NodeId, NodeState, Role};
+use cluster::{ManagersAction, NodeId, NodeState, Role, Timestamp};
 use tokio::time::Instant;
 use tonic::{Code, Response};
 
@@ -128,6 +129,39 @@ impl Client {
         node: NodeOptions,
     ) -> Outcome<RecoveryReply> {
         let doing = format!("cannot read {}", path.display());
+        let file = fs::read(path).doing(|| doing.clone())?;
+        self.restore_state(&file, key, node, &doing).await
+    }
+
+    /// Brings back the state and the images in a target, as they were at a time. The name of the cluster in the reply is
+    /// empty for a single machine. Also returns when the state was saved.
+    pub async fn restore_site(
+        &mut self,
+        target: Repository,
+        at: Option<Timestamp>,
+        node: NodeOptions,
+    ) -> Outcome<(RecoveryReply, Timestamp)> {
+        let (doing, mut answer) = (format!("cannot read {}", target.location), Vec::new());
+        self.stream_call(&Call::FetchSite(target, at), &doing, |part| {
+            answer.extend(part)
+        })
+        .await?;
+        let mut parts = answer.splitn(3, |byte| *byte == b'\n');
+        let mut line = || String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
+        let (saved_at, key) = (Timestamp(line().parse().unwrap_or_default()), line());
+        let reply = self
+            .restore_state(parts.next().unwrap_or_default(), key, node, &doing)
+            .await?;
+        Ok((reply, saved_at))
+    }
+
+    async fn restore_state(
+        &mut self,
+        file: &[u8],
+        key: String,
+        node: NodeOptions,
+        doing: &str,
+    ) -> Outcome<RecoveryReply> {
         let mut parts = vec![BackupPart {
             key,
             name: node.name,
@@ -135,7 +169,7 @@ impl Client {
             data_address: node.data_address,
             ..BackupPart::default()
         }];
-        for data in fs::read(path).doing(|| doing.clone())?.chunks(CHUNK_BYTES) {
+        for data in file.chunks(CHUNK_BYTES) {
             parts.push(BackupPart {
                 data: data.to_vec(),
                 ..BackupPart::default()

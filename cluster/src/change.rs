@@ -288,6 +288,8 @@ pub enum ResourceAction {
     Trust(String, crate::TrustAction),
     /// Changes the settings or the certificates of routes.
     Routes(Box<crate::routes::Action>),
+    /// Changes a job, or a target of backups.
+    Jobs(Box<crate::jobs::Action>),
 }
 
 /// An object that is deleted from the state.
@@ -365,6 +367,8 @@ pub enum Event {
     Store(NodeId),
     /// A secret, config or trusted key has changed, a source has given up credentials, or a home was forgotten.
     Files,
+    /// A job or a target of backups changed.
+    Jobs,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,
 }

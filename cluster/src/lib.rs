@@ -33,6 +33,7 @@ mod history;
 mod id;
 mod import;
 mod index;
+pub mod jobs;
 pub mod limits;
 pub mod load;
 mod managers;

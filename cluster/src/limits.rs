@@ -86,3 +86,17 @@ pub const ROUTES: usize = 10_000;
 pub const ROUTE_SETTINGS: usize = 256;
 /// Bytes of all settings of routes. Most are those of an authority's certificates.
 pub const ROUTE_SETTINGS_BYTES: usize = 64 << 10;
+/// Jobs of all stacks together. A backup counts as three.
+pub const JOBS: usize = 2_000;
+/// Results that a job keeps, beside its last success.
+pub const RUNS: usize = 20;
+/// Characters in the description of a result.
+pub const RUN_DETAIL_CHARS: usize = 600;
+/// Spans of used times that a job keeps apart.
+pub const USED_SPANS: usize = 16;
+/// The time before a run whose due times it replaces, even if the clock is set back to them.
+pub const REPLACED_MS: u64 = 3 * 3_600_000;
+/// Targets of backups.
+pub const TARGETS: usize = 32;
+/// The time limit for saving the state and the built images.
+pub const STATE_BACKUP_MS: u64 = 6 * 3_600_000;

@@ -36,7 +36,7 @@ pub struct Guard {
     pub policy: RolloutPolicy,
     /// When the rollout fails. After a failure: when it ends.
     pub deadline: Timestamp,
-    /// Since when images are being pulled. The deadline moves by that time.
+    /// Since when images are being pulled, or the data is being saved. The deadline moves by that time.
     pub paused_at: Option<Timestamp>,
     /// Why it has failed.
     pub failure: Option<String>,

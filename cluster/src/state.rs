@@ -52,6 +52,10 @@ pub struct State {
     pub routing: crate::routes::Routing,
     /// The certificates from an authority, by host.
     pub certificates: Table<String, crate::routes::Certificate>,
+    /// The records of all jobs.
+    pub jobs: Table<crate::jobs::JobKey, crate::jobs::Job>,
+    /// The targets of backups, by name.
+    pub targets: Table<String, crate::jobs::Target>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -99,6 +103,8 @@ impl PartialEq for State {
             && self.trust == other.trust
             && self.routing == other.routing
             && self.certificates == other.certificates
+            && self.jobs == other.jobs
+            && self.targets == other.targets
     }
 }
 

@@ -50,6 +50,8 @@ impl ClusterVersion {
     pub const PLATFORMS: Self = Self(0, 3);
     /// Adds [`crate::routes`].
     pub const ROUTES: Self = Self(0, 3);
+    /// Adds [`crate::jobs`].
+    pub const JOBS: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -139,6 +141,7 @@ impl crate::ServiceSpec {
             (is_confined, ClusterVersion::BOUNDARIES),
             (has_several, ClusterVersion::PLATFORMS),
             (self.has_routes(), ClusterVersion::ROUTES),
+            (self.has_jobs(), ClusterVersion::JOBS),
             (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
             (self.follows_load(), ClusterVersion::LOAD),
         ])
@@ -177,6 +180,7 @@ impl ChangeKind {
             Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
             Self::SetResource(ResourceAction::Routes(_)) => ClusterVersion::ROUTES,
+            Self::SetResource(ResourceAction::Jobs(_)) => ClusterVersion::JOBS,
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(ResourceAction::Container(

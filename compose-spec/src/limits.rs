@@ -44,3 +44,7 @@ pub(crate) const RULE_TEXT_BYTES: usize = 4_096;
 pub(crate) const ROUTES: usize = 1_000;
 /// Entries of a list or a mapping in a route.
 pub(crate) const ROUTE_ENTRIES: usize = 256;
+/// Jobs of one service.
+pub(crate) const JOBS: usize = 32;
+/// Words in the command of a job.
+pub(crate) const JOB_WORDS: usize = 256;

@@ -43,5 +43,7 @@ pub(crate) const SEARCHED_LINES: u64 = 100_000;
 pub(crate) const LINES_AT_ONCE: usize = 400;
 /// The characters of a line that are shown.
 pub(crate) const LINE_CHARS: usize = 2_000;
+/// Jobs on the page of a stack.
+pub(crate) const JOBS: usize = 50;
 /// Routes on the page of a stack.
 pub(crate) const ROUTES: usize = 50;

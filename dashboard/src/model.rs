@@ -32,6 +32,7 @@ pub(crate) struct Model {
     pub(crate) sources: Vec<SourceView>,
     pub(crate) load: LoadView,
     pub(crate) routes: client::routes::Routes,
+    pub(crate) jobs: cluster::jobs::Overview,
     pub(crate) usage: Usage,
 }
 

@@ -151,6 +151,10 @@ impl Ui {
                 {
                     self.model.send_modify(|model| model.routes = routes);
                 }
+                if let Ok(Ok(jobs)) = timeout(Duration::from_millis(STALE_MS), client.jobs()).await
+                {
+                    self.model.send_modify(|model| model.jobs = jobs);
+                }
                 if has_details {
                     self.read_details(client).await;
                 }

@@ -144,7 +144,7 @@ pub(crate) fn parse_time(text: &str) -> Result<Timestamp> {
         let local = || {
             text.parse::<jiff::civil::DateTime>()
                 .ok()?
-                .to_zoned(jiff::tz::TimeZone::system())
+                .to_zoned_datetime(jiff::tz::TimeZone::system())
                 .ok()
         };
         let at = text

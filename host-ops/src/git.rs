@@ -12,8 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub const OUTPUT_BYTES: u64 = 64 << 20;
 /// Bytes of messages that one call may print.
 const MESSAGES_BYTES: u64 = 64 << 10;
-/// The variables of the engine that `git` gets.
-const INHERITED: [&str; 8] = [
+/// The variables of the engine that `git` and other programs get.
+pub const INHERITED: [&str; 8] = [
     "PATH",
     "http_proxy",
     "https_proxy",

@@ -21,6 +21,7 @@ mod checkout;
 pub mod device;
 mod fill;
 mod receive;
+mod replace;
 mod send;
 mod unpack;
 mod walk;
@@ -29,6 +30,7 @@ pub use checkout::{Checkout, has_written_files};
 pub use device::VolumeDevice;
 pub use fill::copy_up;
 pub use receive::Incoming;
+pub use replace::{Kept, Receipt, Replacement};
 pub use send::{Sender, export};
 
 /// All named volumes of an engine. Cheap to clone.
@@ -68,7 +70,7 @@ impl Volume {
 }
 
 impl Volumes {
-    /// Opens the directory of all volumes, and completes interrupted removals.
+    /// Opens the directory of all volumes, and completes interrupted removals and restores.
     ///
     /// # Errors
     /// `<data_dir>/volumes` cannot be created.
@@ -84,6 +86,7 @@ impl Volumes {
         {
             delete(&volumes.dir.join(name))?;
         }
+        volumes.end_replacements()?;
         Ok(volumes)
     }
 

@@ -38,6 +38,12 @@ pub enum BackupError {
 }
 
 impl Backup {
+    /// Returns a new key for users.
+    #[must_use]
+    pub fn new_key() -> String {
+        format!("{KEY_PREFIX}{}", hex::encode(&random::<KEY_BYTES>()))
+    }
+
     /// Encrypts the backup with a new key. Returns the key for users, and the file.
     #[must_use]
     pub fn encrypt(self) -> (String, Vec<u8>) {

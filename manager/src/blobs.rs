@@ -279,6 +279,7 @@ pub(crate) fn referenced_digests(state: &State) -> BTreeSet<String> {
         .chain(credentials.map(str::to_owned))
         .chain(state.files.values().map(|file| file.digest.clone()))
         .chain(state.certificate_digests().cloned())
+        .chain(state.targets.values().map(|target| target.digest.clone()))
         .collect()
 }
 

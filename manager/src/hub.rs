@@ -276,6 +276,7 @@ fn messages(
             | Event::Store(_)
             | Event::Membership
             | Event::Files
+            | Event::Jobs
             | Event::SpecGone
             | Event::Source(_) => {}
         }

@@ -75,6 +75,26 @@ impl WholeState {
         .await
     }
 
+    /// Replaces the state with the backup of a single machine. The engine must restart its services afterwards.
+    pub async fn restore_machine(&self, Backup { mut state, blobs }: Backup) -> Result<(), Status> {
+        for content in blobs {
+            self.blobs.store_copy(content).await?;
+        }
+        state.leave_machine(self.clock.now());
+        self.replace(state).await
+    }
+
+    async fn replace(&self, state: State) -> Result<(), Status> {
+        let restart = Input::RestartAlone(Box::new(state));
+        let _ = self.events.send(Event::Core(Box::new(restart))).await;
+        // This request changes nothing. Its answer proves that the new state is on the disk.
+        let kind = Box::new(ChangeKind::Scale {
+            replicas: Default::default(),
+        });
+        let result = ask(&self.events, |answer| Event::Propose { kind, answer }).await?;
+        result.map(drop).map_err(|failure| failure_status(&failure))
+    }
+
     async fn restart_alone(&self, mut state: State, action: ManagersAction) -> Result<u64, Status> {
         let change = Change {
             at: self.clock.now(),
@@ -84,13 +104,6 @@ impl WholeState {
             .apply(change)
             .map_err(|refusal| api::refusal::to_status(&refusal))?;
         let epoch = state.make_epoch_unique(self.clock.now(), NodeId::of_member(self.number));
-        let restart = Input::RestartAlone(Box::new(state));
-        let _ = self.events.send(Event::Core(Box::new(restart))).await;
-        // This request changes nothing. Its answer proves that the new state is on the disk.
-        let kind = Box::new(ChangeKind::Managers(ManagersAction::Release(self.number)));
-        let result = ask(&self.events, |answer| Event::Propose { kind, answer }).await?;
-        result
-            .map(|_| epoch)
-            .map_err(|failure| failure_status(&failure))
+        self.replace(state).await.map(|()| epoch)
     }
 }

@@ -68,7 +68,9 @@ impl api::control::monitor_server::Monitor for Monitor {
     }
 
     async fn outlook(&self, _: Request<OutlookRequest>) -> Result<Response<OutlookReply>, Status> {
-        let outlook_json = api::convert::to_json(&self.state.read(scheduler::outlook).await?);
+        let judge =
+            |state: &cluster::State| scheduler::outlook(state, cluster::Timestamp(api::now_ms()));
+        let outlook_json = api::convert::to_json(&self.state.read(judge).await?);
         Ok(Response::new(OutlookReply { outlook_json }))
     }
 

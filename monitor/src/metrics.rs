@@ -1,5 +1,6 @@
 //! Serves `/metrics`. Nothing is measured between two requests.
 
+mod jobs;
 mod routes;
 
 use std::collections::BTreeMap;
@@ -85,6 +86,7 @@ impl Metrics {
             .for_each(|source| page.add_source(source));
         let read = state.read(move |state| {
             page.add_state(state);
+            page.add_jobs(state);
             page
         });
         read.await.unwrap_or_default()

@@ -1,6 +1,7 @@
 //! Decides which changes of the state deserve a message. Pure: from the state, the time and the earlier calls.
 
 mod certificates;
+mod jobs;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +36,15 @@ pub(crate) enum Event {
     CommitFailed,
     CertificateFailing,
     CertificateIssued,
+    JobFailed,
+    JobRecovered,
     Test,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Message {
     pub(crate) event: Event,
-    /// The name of the node, `STACK/SERVICE`, the name of the source, or a host.
+    /// The name of the node, `STACK/SERVICE`, a job, the name of the source, or a host.
     subject: String,
     text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,6 +114,8 @@ pub(crate) struct News {
     failing: BTreeMap<ServiceKey, Failing>,
     /// The hosts that get no new certificate.
     uncertified: BTreeSet<String>,
+    /// The jobs whose last run has failed.
+    failed_jobs: BTreeSet<cluster::jobs::JobKey>,
     /// The last result for each stack of each source, with the digest of its files. The empty name means the whole source.
     results: BTreeMap<String, BTreeMap<String, (Event, String)>>,
 }
@@ -140,6 +145,7 @@ impl News {
         self.look_at_disks(state, &mut messages);
         self.look_at_services(state, now, &mut messages);
         self.look_at_certificates(state, now, &mut messages);
+        self.look_at_jobs(state, &mut messages);
         self.results
             .retain(|source, _| state.sources.contains_key(source));
         state.sources.keys().for_each(|source| {

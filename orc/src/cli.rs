@@ -6,11 +6,11 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, audit, build, bundle, cluster, commit, completion, config, context, cp, df, diff,
-    docker, down, engine, events, exec, export, git, graph, history, image, images, import,
-    inspect, join, kill, leave, lifecycle, login, logs, ls, network, node, notify, pause, port, ps,
-    publish, pull, push, rollback, route, run, scale, secret, stats, top, trust, ui, unshare, up,
-    version, volume, volumes, wait, watch, why,
+    attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp, df,
+    diff, docker, down, engine, events, exec, export, git, graph, history, image, images, import,
+    inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node, notify, pause,
+    port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top, trust, ui,
+    unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -191,6 +191,12 @@ pub(crate) enum Command {
     /// Show and configure the HTTPS routes of all stacks
     #[command(subcommand)]
     Route(route::Command),
+    /// Show and run the scheduled jobs of a stack
+    #[command(subcommand)]
+    Job(job::Command),
+    /// Save, restore and test the data of services
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Send messages about lost nodes, failing services and commits
     #[command(subcommand)]
     Notify(notify::Command),

@@ -5,8 +5,8 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 
 use crate::cli::Command;
 use crate::command::{
-    cluster, context, docker, engine, git, image, import, network, node, notify, route, secret,
-    trust, volume,
+    backup, cluster, context, docker, engine, git, image, import, job, network, node, notify,
+    route, secret, trust, volume,
 };
 
 /// The effect of a command.
@@ -114,9 +114,23 @@ describe! {
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
         [Df, Inspect, Stats, Top, Version, Volumes, Wait, Why] => Reads;
-        groups: Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
+        groups: Backup(backup::Command), Job(job::Command),
+            Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
             Notify(notify::Command), Route(route::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
+    }
+    backup::Command {
+        [Restore, Run, Verify] => Changes;
+        [Dump, Ls] => Reads;
+        groups: Target(backup::target::Command);
+    }
+    backup::target::Command {
+        [Add, Rm] => Changes;
+        [Ls] => Reads;
+    }
+    job::Command {
+        [Run] => Changes;
+        [History, Logs, Ls] => Reads;
     }
     cluster::Command {
         [Init, Recover, Restore, Set] => Changes;

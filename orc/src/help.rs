@@ -14,7 +14,7 @@ use client::failure::Failure;
 const USAGE: u8 = 2;
 
 /// The commands by topic; clap cannot group them.
-const GROUPS: [(&str, &[&str]); 10] = [
+const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Run a stack",
         &[
@@ -57,6 +57,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "trust",
         ],
     ),
+    ("Jobs and backups", &["job", "backup"]),
     ("Monitoring", &["ui", "notify"]),
     ("Git", &["git"]),
     ("Docker", &["docker", "import"]),

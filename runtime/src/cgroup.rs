@@ -9,6 +9,7 @@ pub(crate) mod family;
 mod limit;
 mod parent;
 mod realtime;
+mod still;
 mod tree;
 pub(crate) mod unit;
 
@@ -324,6 +325,10 @@ fn hierarchies(mounts: impl Iterator<Item = MountInfo>, path: &str) -> Vec<Hiera
 /// Kills the processes of a list, where `cgroup.kill` is missing. Processes may fork meanwhile, and freezing them
 /// first does not work because frozen processes do not die. So this repeats until it finds no new process.
 pub(crate) fn kill_all(list: impl Fn() -> io::Result<Vec<Pid>>) -> io::Result<()> {
+    signal_all(Signal::KILL, list)
+}
+
+fn signal_all(signal: Signal, list: impl Fn() -> io::Result<Vec<Pid>>) -> io::Result<()> {
     let mut killed: Vec<Pid> = Vec::new();
     loop {
         let new: Vec<Pid> = list()?
@@ -334,7 +339,7 @@ pub(crate) fn kill_all(list: impl Fn() -> io::Result<Vec<Pid>>) -> io::Result<()
             return Ok(());
         }
         for pid in &new {
-            let _ = kill_process(*pid, Signal::KILL);
+            let _ = kill_process(*pid, signal);
         }
         killed.extend(new);
     }

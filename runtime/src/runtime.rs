@@ -7,6 +7,7 @@ mod changes;
 mod create;
 mod exec;
 mod explain;
+mod freeze;
 mod held;
 mod host;
 mod host_files;
@@ -27,6 +28,7 @@ mod watch;
 
 use std::sync::Arc;
 
+pub use freeze::{Frozen, Moving};
 use futures_util::Stream as FuturesStream;
 
 use crate::asyncfd;

@@ -1,4 +1,5 @@
-//! Decides whether a task may start: its dependencies must meet the conditions of `depends_on`.
+//! Decides whether a task may start: its dependencies must meet the conditions of `depends_on`, and a backup with
+//! `before_update` must be done.
 
 use cluster::compose_spec::Condition;
 use cluster::{
@@ -12,7 +13,8 @@ use crate::wait::WaitReason;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Blocker {
     service: String,
-    condition: Condition,
+    /// `None` for the backup of the service.
+    condition: Option<Condition>,
     is_stopped: bool,
     /// Why the condition is not met; empty if there is nothing to add.
     detail: String,
@@ -20,13 +22,18 @@ pub(crate) struct Blocker {
 }
 
 impl Blocker {
+    pub(crate) fn is_backup(&self) -> bool {
+        self.condition.is_none()
+    }
+
     /// Says why a new task waits: ``waiting for `db` to become healthy``.
     pub(crate) fn start_reason(&self) -> WaitReason {
         let name = &self.service;
         let condition = match self.condition {
-            Condition::Started => "to start",
-            Condition::Healthy => "to become healthy",
-            Condition::CompletedSuccessfully => "to complete",
+            Some(Condition::Started) => "to start",
+            Some(Condition::Healthy) => "to become healthy",
+            Some(Condition::CompletedSuccessfully) => "to complete",
+            None => "to be backed up",
         };
         if self.is_stopped {
             let text = format!("waiting for `{name}`, which is stopped; run `orc start {name}`");
@@ -39,9 +46,10 @@ impl Blocker {
     pub(crate) fn replacement_reason(&self) -> WaitReason {
         let name = &self.service;
         let condition = match self.condition {
-            Condition::Started => "has started",
-            Condition::Healthy => "is healthy",
-            Condition::CompletedSuccessfully => "has completed",
+            Some(Condition::Started) => "has started",
+            Some(Condition::Healthy) => "is healthy",
+            Some(Condition::CompletedSuccessfully) => "has completed",
+            None => "is backed up",
         };
         let text = format!("will be replaced once `{name}` {condition}");
         if self.is_stopped {
@@ -80,6 +88,22 @@ enum Progress {
 /// As in Docker Compose, a dependency that does not exist (`--no-deps`, a disabled profile) or has no
 /// replicas does not block.
 pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Option<Blocker> {
+    if let Some((job, has_failed)) = state.awaited_backup(key) {
+        let (name, run) = (
+            &job.service.service,
+            state.jobs.get(job).and_then(|own| own.failure()),
+        );
+        let failed = |run: &cluster::jobs::Run| {
+            format!("{}; `orc backup run {name}` tries again", run.detail)
+        };
+        return Some(Blocker {
+            service: name.clone(),
+            condition: None,
+            is_stopped: false,
+            detail: run.filter(|_| has_failed).map(failed).unwrap_or_default(),
+            permanent: has_failed,
+        });
+    }
     let mut pending = None;
     for (name, dependency) in &service.spec.compose.depends_on {
         let target = ServiceKey::new(&key.stack, name);
@@ -97,7 +121,7 @@ pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Optio
         };
         let blocker = |detail, permanent| Blocker {
             service: name.clone(),
-            condition: dependency.condition,
+            condition: Some(dependency.condition),
             is_stopped,
             detail,
             permanent,

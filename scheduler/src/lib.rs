@@ -9,12 +9,14 @@
 //! addresses and ports does a slot get? `place`: on which node does a task run? `reap`: what can be
 //! forgotten? `rollout`: has a stack reached its newest revision? `load`: how many replicas does a service need, and
 //! which get the connections? `images`: which nodes keep an image? `outlook`: what would the loss of a node cost?
+//! `jobs`: which jobs start now?
 
 mod allocate;
 mod allocations;
 mod decide;
 mod gate;
 mod images;
+mod jobs;
 pub mod limits;
 pub mod load;
 mod order;
@@ -31,6 +33,7 @@ mod wait;
 
 pub use decide::{Decision, decide, decide_all, decide_touched};
 pub use images::{Images, emulator_need};
+pub use jobs::{Timetable, check_restore};
 pub use outlook::outlook;
 pub use place::{plan_volume_move, rebalance};
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

@@ -31,3 +31,5 @@ pub const FURTHER_PREFIX: u8 = 22;
 pub const FURTHER_SUBNETS: usize = 10;
 /// The nodes that keep each image, so that any one of them may fail.
 pub(crate) const IMAGE_COPIES: usize = 2;
+/// The delay up to which a run counts as on time.
+pub const ON_TIME_MS: u64 = 10_000;

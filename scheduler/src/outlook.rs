@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::view::Outlook;
-use cluster::{NodeId, Place, Service, ServiceKey, State, Task, Timestamp};
+use cluster::{NodeId, Place, Service, ServiceKey, State, Task, Timestamp, age};
 
 use crate::decide::Round;
 use crate::images::Images;
@@ -11,7 +11,7 @@ use crate::place::{Cause, Pin, data_pins, other_node, slot_pin};
 
 /// Judges a cluster.
 #[must_use]
-pub fn outlook(state: &State) -> Outlook {
+pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     let (round, images) = (Round::new(state, Timestamp::default()), Images::of(state));
     let mut outlook = Outlook::default();
     for node in state.nodes.values() {
@@ -23,6 +23,11 @@ pub fn outlook(state: &State) -> Outlook {
         }
     }
     outlook.problems.extend(images.problems());
+    let failures = state
+        .jobs
+        .iter()
+        .filter_map(|(key, job)| job.problem(key, now));
+    outlook.problems.extend(failures);
     let mut add_loss = |node, key: &ServiceKey, effect: &str| {
         let losses = outlook.losses.entry(round.name_of(node).to_owned());
         let (losses, text) = (losses.or_default(), format!("`{key}` {effect}"));
@@ -43,7 +48,7 @@ pub fn outlook(state: &State) -> Outlook {
             let own = slot_pin(&round, &key, service, task.slot);
             let pin = pins.iter().chain(&own).find(|pin| pin.node == task.node);
             let effect = match pin {
-                Some(pin) => pin.cause.effect(),
+                Some(pin) => pin.cause.effect(state, &key, now),
                 None if nodes.len() > 1 => continue,
                 None if other_node(&round, &key, service, |node| node == task.node).is_none() => {
                     "fits on no other node".to_owned()
@@ -76,8 +81,18 @@ pub fn outlook(state: &State) -> Outlook {
 
 impl Cause {
     /// Returns what a service does when the node of this pin is lost.
-    fn effect(&self) -> String {
+    fn effect(&self, state: &State, key: &ServiceKey, now: Timestamp) -> String {
+        let has_rule = state
+            .service(key)
+            .is_some_and(|own| own.spec.backup().is_some());
         match self {
+            _ if has_rule => match state.last_backup(key) {
+                Some(at) => format!(
+                    "loses the writes since its backup {} ago",
+                    age(now.ms_since(at) / 1_000)
+                ),
+                None => "loses all its data, because no backup has succeeded yet".to_owned(),
+            },
             Self::Volume(_) => "waits for its volume".to_owned(),
             Self::Anonymous(_) => "starts without its anonymous volumes".to_owned(),
             Self::Home(place) => format!("waits for its files in `{place}`"),
@@ -99,7 +114,11 @@ fn ways(
         Cause::Home(place) => Some(place.clone()),
         _ => None,
     }));
-    let lost = pins.first().filter(|_| !places.is_empty())?.node;
+    let has_rule = service.spec.backup().is_some();
+    let lost = pins
+        .first()
+        .filter(|_| has_rule || !places.is_empty())?
+        .node;
     let name = round.name_of(lost);
     let target = backup_node(round, key, service, lost);
     // An import would replace the working directory that the node has.
@@ -134,11 +153,20 @@ fn ways(
         steps.dedup();
         steps.join("; then ")
     };
-    Some(vec![
-        wait,
-        format!("to use a backup: {}", all(&restore)),
-        format!("to start empty: {}", all(&forget)),
-    ])
+    let restore = match has_rule {
+        true => format!(
+            "`orc -p {} backup restore {} --node {target}`",
+            key.stack, key.service
+        ),
+        false => all(&restore),
+    };
+    let empty = (!places.is_empty()).then(|| format!("to start empty: {}", all(&forget)));
+    Some(
+        [wait, format!("to use a backup: {restore}")]
+            .into_iter()
+            .chain(empty)
+            .collect(),
+    )
 }
 
 /// Returns the node for a backup: the one that has the rest of the service's data, or else one that fits.

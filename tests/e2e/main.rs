@@ -32,6 +32,7 @@ mod hello;
 mod history;
 mod inherited;
 mod inspect;
+mod jobs;
 mod lifecycle;
 mod limits;
 mod logging;

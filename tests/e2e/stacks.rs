@@ -256,30 +256,35 @@ print(r.urlopen('https://localhost', context=context).read().decode())
 #[test]
 fn a_backup_restores_deleted_data() {
     let machine = Machine::with_example("backup");
+    crate::jobs::add_directory(&machine, "local");
     machine.orc(&["up", "-d", "--wait"]).ok();
-    let sql = |query: &str| {
-        machine.orc(&[
-            "exec", "-T", "db", "psql", "-U", "postgres", "-At", "-c", query,
-        ])
-    };
-    let backup = |args: &[&str]| machine.orc(&[&["run", "--rm", "-T", "backup"], args].concat());
-    sql("CREATE TABLE note (text text)").ok();
-    sql("INSERT INTO note VALUES ('keep me')").ok();
-    let name = backup(&[]).ok().to_owned();
+    let sql =
+        |query: &str| machine.orc(&["exec", "-T", "db", "psql", "-U", "postgres", "-Atc", query]);
+    sql("CREATE TABLE note (text text); INSERT INTO note VALUES ('keep me')").ok();
+    machine.run("backup run").ok();
+    machine.run("backup dump db").exits(0).says("keep me");
     sql("DROP TABLE note").ok();
-    // `down` deletes the data. The backups are in another volume.
-    machine.orc(&["rm", "-s", "-f", "db"]).ok();
-    machine.orc(&["up", "-d", "--wait"]).ok();
-    backup(&["list"]).exits(0).says(&name);
-    backup(&["restore", &name]).ok();
-    sql("TABLE note").exits(0).says("keep me");
-    assert!(
-        !machine.orc(&["logs", "nightly"]).ok().is_empty(),
-        "the first backup starts at once"
-    );
-    machine.orc(&["cp", "nightly:/backups", "out"]).ok();
-    assert!(machine.work().join("out").join(&name).is_file());
-    machine.leaves_nothing();
+    machine.run("backup verify").exits(0).says("became healthy");
+    machine
+        .run("backup restore db")
+        .exits(0)
+        .says("backup_data-before-");
+    assert_eq!(sql("TABLE note").ok(), "keep me");
+    let file = std::fs::read_to_string(machine.work().join("compose.yaml")).expect("the file");
+    machine
+        .compose(&file.replace("load: [psql", "load: [nowhere"))
+        .run("up -d")
+        .ok();
+    machine
+        .run("backup restore db")
+        .exits(1)
+        .says("stay stopped");
+    eventually("no empty database runs", || {
+        machine.container("db")["State"] == "exited"
+    });
+    machine.compose(&file).run("up -d --wait").ok();
+    machine.run("job run analyze").exits(0).says("ANALYZE");
+    crate::jobs::leaves_nothing(machine, "local");
 }
 
 #[test]

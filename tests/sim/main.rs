@@ -12,6 +12,7 @@ mod data;
 mod faults;
 mod followers;
 mod git;
+mod jobs;
 mod machine;
 mod managers;
 mod mix;

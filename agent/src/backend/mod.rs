@@ -89,6 +89,18 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns whether the container is paused. Commands in it would not run either.
     fn is_paused(&self, id: &str) -> bool;
 
+    /// Waits until no backup has frozen the container, and keeps it so while the result is held.
+    async fn moving(&self, _id: &str) -> runtime::Moving {
+        None
+    }
+
+    /// Returns the right to freeze the container. The freeze must end even if the engine dies.
+    async fn prepare_freeze(&self, _id: &str) -> Result<runtime::Frozen> {
+        Err(lacks(
+            "freeze containers; use `consistency: live` or a dump",
+        ))
+    }
+
     /// Removes the container, and kills it first if it runs. A missing container is not an error.
     async fn remove(&self, id: &str) -> Result<()>;
 

@@ -89,6 +89,14 @@ impl Backend for Runtime {
         Runtime::is_paused(self, id)
     }
 
+    async fn moving(&self, id: &str) -> runtime::Moving {
+        Runtime::moving(self, id).await
+    }
+
+    async fn prepare_freeze(&self, id: &str) -> Result<runtime::Frozen> {
+        Runtime::prepare_freeze(self, id).await
+    }
+
     async fn remove(&self, id: &str) -> Result<()> {
         Runtime::remove(self, id).await
     }

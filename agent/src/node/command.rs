@@ -27,6 +27,7 @@ pub(super) async fn exec(
     let start = first(&mut input).await?;
     let task = task_id(&start.task)?;
     let detached = start.detached;
+    let _moving = runtime.moving(&task).await;
     if runtime.is_paused(&task) {
         return Err(Status::failed_precondition("the container is paused"));
     }

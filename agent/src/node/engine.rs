@@ -29,6 +29,7 @@ impl NodeService {
             samples: Arc::default(),
             events: tools.events.clone(),
             proxies: tools.proxies.clone(),
+            runs: Default::default(),
         }
     }
 

@@ -13,13 +13,12 @@ mod logs;
 mod ports;
 mod processes;
 mod registry;
+mod service;
 mod stats;
 mod volumes;
 
 use std::pin::Pin;
-use std::sync::Arc;
 
-use ::images::{Credentials, ImageStore};
 use api::node::node_server::Node;
 use api::node::{
     BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CachePruneRequest,
@@ -35,47 +34,15 @@ use api::node::{
     WatchPullsRequest,
 };
 use futures_util::Stream;
-use overlay_net::Net;
-use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
-
-use crate::backend::Containers;
-use crate::build::Builder;
-use crate::peers::Peers;
-use crate::pull_tracker::PullTracker;
-use crate::run::Event;
 
 use command::status;
 pub use registry::log_in;
+pub use service::NodeService;
 
 type Answer<T> = Result<Response<T>, Status>;
 /// A stream of answers.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
-/// Implements `proto/node.proto`. Cheap to clone.
-#[derive(Clone)]
-pub struct NodeService {
-    pub(crate) data_dir: Arc<std::path::Path>,
-    pub(crate) runtime: Containers,
-    pub(crate) builder: Arc<Builder>,
-    pub(crate) images: ImageStore,
-    pub(crate) volumes: ::images::volume::Volumes,
-    pub(crate) net: Net,
-    pub(crate) credentials: Credentials,
-    pub(crate) manager: tonic::transport::Channel,
-    pub(crate) peers: Peers,
-    pub(crate) tracker: PullTracker,
-    pub(crate) samples: stats::Samples,
-    pub(crate) proxies: Arc<crate::routes::Proxies>,
-    /// Informs the agent's loop about signals and pauses.
-    pub(crate) events: mpsc::Sender<Event>,
-}
-
-impl std::fmt::Debug for NodeService {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeService").finish_non_exhaustive()
-    }
-}
 
 #[tonic::async_trait]
 impl Node for NodeService {
@@ -98,6 +65,7 @@ impl Node for NodeService {
     type ExportStream = Answers<ImageBytes>;
     type VolumeSendStream = Answers<VolumeChunk>;
     type VolumeReceiveStream = Answers<Done>;
+    type WorkStream = Answers<api::node::WorkProgress>;
 
     async fn logs(&self, request: Request<LogsRequest>) -> Answer<Self::LogsStream> {
         Ok(Response::new(logs::read(
@@ -380,6 +348,18 @@ impl Node for NodeService {
             self.clone(),
             request.into_inner(),
         )))
+    }
+
+    async fn work(&self, request: Request<api::node::WorkOrder>) -> Answer<Self::WorkStream> {
+        let order = api::convert::from_json(&request.get_ref().order_json, "the order")?;
+        Ok(Response::new(Box::pin(self.follow_order(order))))
+    }
+
+    async fn run_output(
+        &self,
+        request: Request<api::node::RunOutputRequest>,
+    ) -> Answer<ImageBytes> {
+        self.output_of_run(request.get_ref()).map(Response::new)
     }
 
     async fn read_host_file(&self, request: Request<HostFileRequest>) -> Answer<HostFileReply> {

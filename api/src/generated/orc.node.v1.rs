@@ -973,6 +973,26 @@ pub struct HostEntry {
     #[prost(string, optional, tag = "3")]
     pub sha256: ::core::option::Option<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkOrder {
+    #[prost(bytes = "vec", tag = "1")]
+    pub order_json: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkProgress {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    /// in the last message: a cluster::jobs::Verdict, and a text
+    #[prost(bytes = "vec", tag = "2")]
+    pub end_json: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunOutputRequest {
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub run: ::prost::alloc::string::String,
+}
 /// See `images::copy::Replace`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2031,6 +2051,50 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeWritten"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins a step of a job's run unless it has begun, and follows it. The step continues if the caller disconnects.
+        pub async fn work(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WorkOrder>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WorkProgress>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Work");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Work"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns the end of what a run has printed.
+        pub async fn run_output(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RunOutputRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImageBytes>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/RunOutput",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "RunOutput"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns a small file of the host, which a followed stack names for its variables or secrets.
         pub async fn read_host_file(
             &mut self,
@@ -2476,6 +2540,22 @@ pub mod node_server {
             tonic::Response<super::VolumeWrittenReply>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Work method.
+        type WorkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WorkProgress, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Begins a step of a job's run unless it has begun, and follows it. The step continues if the caller disconnects.
+        async fn work(
+            &self,
+            request: tonic::Request<super::WorkOrder>,
+        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+        /// Returns the end of what a run has printed.
+        async fn run_output(
+            &self,
+            request: tonic::Request<super::RunOutputRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImageBytes>, tonic::Status>;
         /// Returns a small file of the host, which a followed stack names for its variables or secrets.
         async fn read_host_file(
             &self,
@@ -4415,6 +4495,93 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VolumeWrittenSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Work" => {
+                    #[allow(non_camel_case_types)]
+                    struct WorkSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::ServerStreamingService<super::WorkOrder>
+                    for WorkSvc<T> {
+                        type Response = super::WorkProgress;
+                        type ResponseStream = T::WorkStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WorkOrder>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::work(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WorkSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/RunOutput" => {
+                    #[allow(non_camel_case_types)]
+                    struct RunOutputSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::RunOutputRequest>
+                    for RunOutputSvc<T> {
+                        type Response = super::ImageBytes;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunOutputRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::run_output(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RunOutputSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

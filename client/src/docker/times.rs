@@ -33,11 +33,11 @@ pub fn rfc3339(at: Timestamp) -> String {
     local(at).timestamp().to_string()
 }
 
-pub(super) fn local(at: Timestamp) -> jiff::Zoned {
+pub(super) fn local(at: Timestamp) -> jiff::ZonedDateTime {
     let point = jiff::Timestamp::from_millisecond(at.0.try_into().unwrap_or_default());
     point
         .unwrap_or_default()
-        .to_zoned(jiff::tz::TimeZone::system())
+        .to_zoned_datetime(jiff::tz::TimeZone::system())
 }
 
 #[cfg(test)]

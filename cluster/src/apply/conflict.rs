@@ -24,6 +24,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
         return Err(first);
     }
     state.check_routes(request)?;
+    state.check_jobs(request)?;
     for (key, service) in state
         .services()
         .filter(|(key, service)| is_unaffected(key, service, request))

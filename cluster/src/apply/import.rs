@@ -98,6 +98,10 @@ impl Step<'_> {
         state.lookup = Index::of(state);
         state.touched = Touched::everything(state);
         tasks.into_iter().for_each(|id| self.add_anonymous(id));
+        let with_jobs = self.state.services().filter(|(_, own)| own.spec.has_jobs());
+        for key in Vec::from_iter(with_jobs.map(|(key, _)| key)) {
+            self.sync_jobs(&key);
+        }
         if !self.state.lookup.routes.is_empty() {
             self.touch_routes();
         }
@@ -177,6 +181,17 @@ pub(super) fn check_import(
     }
     conflicts.extend(port_conflicts(state, import));
     conflicts.extend(route_conflicts(state, role, import));
+    conflicts.extend(worker::services(import).filter_map(|(key, service)| {
+        let to = service.spec.backup()?.to;
+        match role {
+            Role::Worker => Some(format!(
+                "only a manager can bring `{key}`, which has `x-backup`"
+            )),
+            Role::Manager => (!state.targets.contains_key(&to)).then(|| {
+                format!("`{key}` needs its target, so run `orc backup target add {to}` there first")
+            }),
+        }
+    }));
     if import.tasks.keys().any(|id| state.tasks.contains_key(id)) {
         conflicts.push("a container has the same id as one there".to_owned());
     }

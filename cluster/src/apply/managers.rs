@@ -52,6 +52,7 @@ impl Step<'_> {
             ManagersAction::Restore(candidate, number) => {
                 self.add_restored_manager(*candidate)?;
                 self.start_epoch(number)?;
+                self.distrust_jobs();
                 self.record_move(NodeId::of_member(number));
             }
         }

@@ -6,6 +6,7 @@
 mod address;
 mod allocate;
 mod autoscale;
+mod backups;
 mod certificates;
 mod claims;
 mod conflict;
@@ -15,6 +16,7 @@ mod forget;
 mod history;
 mod homes;
 mod import;
+mod jobs;
 mod kept;
 mod lost_node;
 mod managers;

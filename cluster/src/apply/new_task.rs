@@ -88,6 +88,7 @@ impl Step<'_> {
         self.state.lookup.add_task(&task);
         self.state.tasks.insert(id, task);
         self.record_homes(id);
+        self.place_run(id);
         self.touch_task(id, key, new.node);
         Ok(())
     }

@@ -73,7 +73,9 @@ impl Step<'_> {
     /// Removes a one-off with `--rm` whose container has exited.
     pub(super) fn end_one_off(&mut self, key: &ServiceKey) {
         let is_auto_remove = |service: &&Service| {
+            // The leader removes the container of a job, after it has saved its output.
             !service.removing
+                && service.spec.job_of_run(&key.stack).is_none()
                 && service
                     .spec
                     .one_off

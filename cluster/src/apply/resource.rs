@@ -25,6 +25,7 @@ impl Step<'_> {
             ResourceAction::GrantDockerApi(key, is_full) => self.grant_docker_api(key, is_full),
             ResourceAction::Trust(prefix, action) => self.change_trust(prefix, action),
             ResourceAction::Routes(action) => self.change_routing(*action),
+            ResourceAction::Jobs(action) => self.change_jobs(*action),
         }
     }
 

@@ -231,6 +231,7 @@ impl Guest<'_> {
             let names = self.contested_names(&ServiceKey::new(stack, name), service);
             needs.extend(names.iter().map(|name| Permit::new(Kind::Name, name)));
             needs.extend(self.needs_of_routes(&ServiceKey::new(stack, name), service));
+            needs.extend((service.backup()).map(|rule| Permit::new(Kind::Target, &rule.to)));
         }
         needs
     }
@@ -314,7 +315,10 @@ fn dns_names(key: &ServiceKey, spec: &ServiceSpec, network: &NetworkName) -> Vec
 
 /// Returns whether a name begins with that of a stack, as default names do.
 fn has_prefix(name: &str, stack: &StackName) -> bool {
-    (name.strip_prefix(&stack.0)).is_some_and(|rest| rest.starts_with(['_', '-']))
+    // The test of another stack would restore its backup into a volume with such a name.
+    let is_own =
+        |rest: &str| rest.starts_with(['_', '-']) && !rest.contains(crate::jobs::COPY_SUFFIX);
+    name.strip_prefix(&stack.0).is_some_and(is_own)
 }
 
 impl ServiceSpec {

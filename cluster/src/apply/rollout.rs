@@ -53,7 +53,10 @@ impl Step<'_> {
             {
                 continue;
             }
-            let is_pulling = self.state.is_pulling(name);
+            let saves = |(_, job): (_, &crate::jobs::Job)| {
+                job.update.as_ref().is_some_and(|own| !own.has_failed)
+            };
+            let is_paused = self.state.is_pulling(name) || self.state.jobs_of(name).any(saves);
             let Some(guard) = self
                 .state
                 .histories
@@ -62,7 +65,7 @@ impl Step<'_> {
             else {
                 continue;
             };
-            if is_pulling {
+            if is_paused {
                 guard.paused_at.get_or_insert(self.at);
             } else if let Some(since) = guard.paused_at.take() {
                 guard.deadline = guard.deadline.plus_ms(self.at.ms_since(since));

@@ -22,6 +22,7 @@ impl Step<'_> {
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
         let rollout = self.rollout_before(&name);
+        let update = self.update_of_request(&request);
         let keeps_addresses = self.state.tracks_data();
         let stack = self
             .state
@@ -53,6 +54,7 @@ impl Step<'_> {
             self.set_service_run(key, RunState::Stopped(request.stop_options.clone()));
         }
         changed |= self.mark_orphans(&request);
+        changed |= update.is_some_and(|update| self.await_backups(&request, &update));
         changed |= self.apply_networks(&request);
         changed |= self.apply_volumes(&request);
         changed |= self.record_request(&request, rollout);

@@ -10,6 +10,9 @@ impl Step<'_> {
         let service = stack.and_then(|stack| stack.services.get(&key.service));
         self.state.lookup.update_service(key, service);
         self.touch_routes_of(key);
+        if !key.stack.is_standalone() {
+            self.sync_jobs(key);
+        }
         self.touch_allocations(key);
     }
 

@@ -96,7 +96,11 @@ impl State {
         })
     }
 
-    fn check_one_off(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
+    pub(super) fn check_one_off(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+    ) -> Result<(), Refusal> {
         let key = spec
             .one_off
             .as_ref()

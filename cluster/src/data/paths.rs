@@ -78,7 +78,7 @@ impl ServiceSpec {
             .filter(|target| !target.is_empty())
     }
 
-    pub(super) fn per_node_targets(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn per_node_targets(&self) -> impl Iterator<Item = &str> {
         self.marked(PER_NODE_LABEL)
     }
 

@@ -53,6 +53,7 @@ pub(super) fn service_spec(
     }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
     add_route_secrets(&mut service, files)?;
+    mark_jobs(&mut service)?;
     let files = file_mounts(&service, files)?;
     let hash = container_hash(names, name, &networks, &volumes, &files)?;
     let mut spec = ServiceSpec {
@@ -77,6 +78,7 @@ pub(super) fn service_spec(
     rules.map_err(|error| error.to_string())?;
     spec.on_unhealthy()?;
     spec.check_deploy()?;
+    spec.check_backup()?;
     spec.compose.effective_pull_policy()?;
     Ok(spec)
 }
@@ -99,6 +101,17 @@ fn add_route_secrets(
     if !all.is_empty() {
         (service.extensions.0).insert(routes::SECRETS.to_owned(), secrets.into());
     }
+    Ok(())
+}
+
+/// Checks the jobs and the backup of a service, and marks it if it has any.
+fn mark_jobs(service: &mut compose_spec::Service) -> Result<(), String> {
+    let jobs = service.jobs().map_err(|error| error.to_string())?;
+    let backup = service.backup().map_err(|error| error.to_string())?;
+    match jobs.is_empty() && backup.is_none() {
+        true => service.extensions.0.remove(crate::jobs::MARK),
+        false => (service.extensions.0).insert(crate::jobs::MARK.to_owned(), true.into()),
+    };
     Ok(())
 }
 

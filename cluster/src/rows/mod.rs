@@ -125,6 +125,8 @@ enum Key {
     Trust(String),
     Routing,
     Certificate(String),
+    Job(crate::jobs::JobKey),
+    Target(String),
 }
 
 #[derive(Serialize, Deserialize)]

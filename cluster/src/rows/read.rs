@@ -104,6 +104,8 @@ impl Reader {
             Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
             Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
             Key::Trust(prefix) => _ = state.trust.unrecorded().insert(prefix, from_slice(value)?),
+            Key::Job(key) => _ = state.jobs.unrecorded().insert(key, from_slice(value)?),
+            Key::Target(name) => _ = state.targets.unrecorded().insert(name, from_slice(value)?),
             Key::Routing => state.routing = from_slice(value)?,
             Key::Certificate(host) => {
                 _ = (state.certificates.unrecorded()).insert(host, from_slice(value)?)

@@ -47,6 +47,8 @@ impl KnownRows {
         let routing = Some(&state.routing).filter(|routing| !crate::is_default(*routing));
         writer.write(&Key::Routing, routing, Vec::new());
         writer.write_table(&mut state.certificates, Key::Certificate);
+        writer.write_table(&mut state.jobs, Key::Job);
+        writer.write_table(&mut state.targets, Key::Target);
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
         writer.write_table(&mut state.stores, Key::Store);

@@ -32,9 +32,11 @@ pub(crate) enum Kind {
     Domain,
     /// `STACK/SERVICE`: a service of another stack that admits the requests of routes.
     Login,
+    /// A target of backups.
+    Target,
 }
 
-const KINDS: [(Kind, &str); 10] = [
+const KINDS: [(Kind, &str); 11] = [
     (Kind::Network, "network"),
     (Kind::Volume, "volume"),
     (Kind::Secret, "secret"),
@@ -45,6 +47,7 @@ const KINDS: [(Kind, &str); 10] = [
     (Kind::Stack, "stack"),
     (Kind::Domain, "domain"),
     (Kind::Login, "login"),
+    (Kind::Target, "target"),
 ];
 
 impl Permit {

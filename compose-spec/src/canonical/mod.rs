@@ -1,6 +1,6 @@
 //! Converts every attribute to its canonical form, whatever syntax the file uses.
 
-mod command_line;
+pub(crate) mod command_line;
 pub(crate) mod finish;
 mod lists;
 pub(crate) mod normalize;

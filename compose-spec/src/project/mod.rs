@@ -12,6 +12,7 @@ mod device;
 pub(crate) mod device_name;
 pub(crate) mod graph;
 mod hash;
+mod jobs;
 mod load_rules;
 mod log_driver;
 mod logging;
@@ -21,6 +22,7 @@ mod place;
 mod pull;
 mod routes;
 mod run;
+mod schedule;
 mod security;
 pub(crate) mod select;
 mod service;
@@ -42,6 +44,8 @@ pub use deploy::{
 };
 pub use develop::{Develop, Hook, ServiceModel, Watch};
 pub use device::{BlkioConfig, Device, DeviceRequest, ThrottleDevice, WeightDevice};
+pub(crate) use jobs::{BACKUP, JOBS};
+pub use jobs::{Backup, Consistency, Job, Keep, is_job_name};
 pub(crate) use load_rules::{AUTOSCALE, BALANCE};
 pub use load_rules::{Autoscale, Metric, RuleError};
 pub use logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_tag};
@@ -56,6 +60,7 @@ pub use routes::{Login, Route, is_host_name};
 pub use run::{
     Condition, CredentialSpec, Dependency, EnvFile, Extends, Healthcheck, Logging, Provider,
 };
+pub use schedule::Schedule;
 pub use security::SecurityOption;
 pub use service::Service;
 pub use tmpfs::TmpfsEntry;

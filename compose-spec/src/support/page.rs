@@ -54,6 +54,7 @@ The last column names the end-to-end test that proves the attribute on one node 
 Attributes that only orc has: `x-probe` checks a container from outside (`http: PORT/PATH`, `tcp: PORT` or `grpc: PORT/SERVICE`). `x-on-unhealthy` decides what happens to an unhealthy container
 whose restart policy restarts it: `restart` restarts it, `none` does not. Without it, the container is restarted only if it was healthy since its last start.
 `deploy.x-autoscale` and `deploy.x-balance` let a service [follow its load](load.md). `x-routes` gives it [a host name with HTTPS](routes.md).
+`x-jobs` runs [commands by a schedule](jobs.md), and `x-backup` [saves its data](backups.md).
 ";
 
 /// Returns the heading for a path: the section of the file, and for nested attributes of services their parent.

@@ -2,6 +2,7 @@
 
 mod graph;
 mod health;
+mod jobs;
 mod overview;
 mod parts;
 mod revisions;

@@ -76,6 +76,7 @@ impl View<'_> {
             section #graph { (self.graph(stack, services)) }
             section { @for (tone, problem) in problems.take(PROBLEMS) { article.card.problem.(tone.class()) { (problem) } } }
             section #routes { (self.routes(stack)) }
+            section #jobs { (self.jobs(stack)) }
             section #services {
                 @if !only.is_empty() { p.muted { "Only " code { (only) } " is shown. " a href=(self.link(&stack.name, Tab::Services, "")) { "Show all services" } } }
                 @for (name, health) in shown { (self.service(stack, name, &stack.services[*name], health)) }

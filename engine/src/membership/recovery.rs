@@ -58,6 +58,11 @@ impl Recovery for MembershipService {
         let state = self.check_empty().await.map_err(failed)?;
         let backup = Backup::decrypt(&whole.key, &whole.data);
         let backup = backup.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if backup.state.cluster.is_none() {
+            state.restore_machine(backup).await?;
+            self.restart.send_replace(true);
+            return Ok(Response::new(RecoveryReply::default()));
+        }
         let options = NodeOptions {
             name: whole.name,
             advertise: whole.advertise,

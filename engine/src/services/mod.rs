@@ -15,6 +15,7 @@ use client::Client;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
 use gitops::Follower;
+use jobs::Jobs;
 use manager::{Group, Manager};
 use monitor::{Metrics, Monitor};
 use tokio::net::UnixListener;
@@ -30,10 +31,8 @@ pub(crate) struct Services {
     membership: MembershipService,
     /// `None` on a worker.
     manager: Option<Manager>,
-    /// Follows repositories; `None` on a worker.
-    follower: Option<Follower>,
-    /// Scales services and sends notifications; `None` on a worker.
-    monitor: Option<Monitor>,
+    /// `None` on a worker.
+    duties: Option<Duties>,
     agent: Agent,
     /// `None` on a single machine.
     identity: Option<api::SharedIdentity>,
@@ -43,6 +42,17 @@ pub(crate) struct Services {
     stop: watch::Sender<bool>,
     /// Work that ends with the services.
     tasks: JoinSet<()>,
+}
+
+/// The work of a manager while it leads.
+#[derive(Clone)]
+struct Duties {
+    /// Follows repositories.
+    follower: Follower,
+    /// Scales services and sends notifications.
+    monitor: Monitor,
+    /// Runs jobs and backups.
+    jobs: Jobs,
 }
 
 impl Services {
@@ -127,13 +137,11 @@ impl Services {
 
     /// Starts the work of a manager that needs a client.
     fn manage(&mut self, dirs: &Dirs) -> Option<JoinHandle<()>> {
-        let (follower, monitor) = self.follower.clone().zip(self.monitor.clone())?;
+        let duties = self.duties.clone()?;
         let state = self.manager.as_ref()?.sources();
         let client = Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
         let group = self.membership.group.clone();
-        Some(tokio::spawn(manage(
-            follower, monitor, state, client, group,
-        )))
+        Some(tokio::spawn(manage(duties, state, client, group)))
     }
 
     /// Serves `/metrics` if the user has asked for that, and returns whether that is so.
@@ -176,11 +184,14 @@ impl Services {
     }
 }
 
-/// Receives webhooks. Whenever this manager is the leader, it also follows repositories, watches the cluster and orders
-/// certificates.
+/// Receives webhooks. Whenever this manager is the leader, it also follows repositories, watches the cluster, orders
+/// certificates and runs jobs.
 async fn manage(
-    follower: Follower,
-    monitor: Monitor,
+    Duties {
+        follower,
+        monitor,
+        jobs,
+    }: Duties,
     state: manager::Sources,
     client: Client,
     group: Option<Group>,
@@ -188,7 +199,8 @@ async fn manage(
     let lead = || {
         let (following, watching) = (follower.clone().run(), monitor.clone().lead(client.clone()));
         let ordering = acme::lead(state.clone(), client.clone());
-        async { _ = tokio::join!(following, watching, ordering) }
+        let running = jobs.clone().lead(client.clone());
+        async { _ = tokio::join!(following, watching, ordering, running) }
     };
     let while_leading = async {
         let Some(group) = group else {

@@ -99,10 +99,11 @@ impl Services {
 
     /// Returns the services for users that only the leader can provide.
     fn of_leader(&self) -> Router {
-        match self.follower.clone().zip(self.monitor.clone()) {
-            Some((follower, monitor)) => Router::new()
-                .with(sources_server(follower))
-                .with(api::monitor_server(monitor)),
+        match self.duties.clone() {
+            Some(duties) => Router::new()
+                .with(sources_server(duties.follower))
+                .with(api::monitor_server(duties.monitor))
+                .with(api::jobs_server(duties.jobs)),
             None => Router::new(),
         }
     }

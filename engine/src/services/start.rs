@@ -84,12 +84,11 @@ impl Services {
                 restart,
                 busy,
             },
-            follower: manager
-                .as_ref()
-                .map(|manager| Follower::new(LocalManager(manager.sources()), dirs.clone())),
-            monitor: manager
-                .as_ref()
-                .map(|manager| monitor::Monitor::new(manager.sources())),
+            duties: manager.as_ref().map(|manager| super::Duties {
+                follower: Follower::new(LocalManager(manager.sources()), dirs.clone()),
+                monitor: monitor::Monitor::new(manager.sources()),
+                jobs: jobs::Jobs::new(manager, dirs.data.clone()),
+            }),
             manager,
             agent,
             identity,

@@ -1,35 +1,15 @@
-# A database with nightly backups that can be restored.
+# A database with a nightly dump, a weekly test of that dump, and a job. It needs the program `restic`.
 #
+#     orc backup target add local "$HOME/backups"    # better: another disk, S3 or SFTP
 #     orc up -d --wait
 #     orc exec db psql -U postgres -c 'CREATE TABLE note (text text)' -c "INSERT INTO note VALUES ('keep me')"
-#     orc run --rm backup                    # create a backup now
-#     orc run --rm backup list
-#     orc run --rm backup restore latest     # or a name from the list
-#     orc cp nightly:/backups .              # copy the backups out of the volume
-#     orc down                               # keeps data and backups; `-v` deletes both
-#
-# Backups have their own volume. The newest KEEP backups are kept.
+#     orc backup run                                 # create a backup now
+#     orc backup ls
+#     orc backup restore db
+#     orc job run db/analyze
+#     orc down                                       # keeps the data; `-v` deletes it, but no backup
 
 name: backup
-
-x-backup: &backup
-  image: postgres:17
-  user: postgres
-  init: true # the shell alone would ignore the stop signal
-  environment:
-    PGHOST: db
-    PGUSER: postgres
-    PGPASSFILE: /run/secrets/pgpass
-    KEEP: ${KEEP:-14}
-    EVERY: ${EVERY:-86400} # seconds
-  secrets:
-    - {source: pgpass, uid: "999", mode: 0400} # PostgreSQL refuses files that others can read
-  configs:
-    - {source: script, target: /usr/local/bin/backup, mode: 0555}
-  volumes: ["backups:/backups"]
-  depends_on:
-    db: {condition: service_healthy}
-    owner: {condition: service_completed_successfully}
 
 services:
   db:
@@ -45,53 +25,17 @@ services:
       interval: 10s
       start_period: 1m
       start_interval: 500ms
-
-  nightly:
-    <<: *backup
-    entrypoint: [backup, forever]
-    restart: unless-stopped
-
-  backup:
-    <<: *backup
-    profiles: [tools] # not part of `up`
-    entrypoint: [backup]
-    command: [now]
-
-  # A new volume belongs to root if its directory is not in the image.
-  owner:
-    image: postgres:17
-    command: [chown, "postgres:", /backups]
-    network_mode: none
-    volumes: ["backups:/backups"]
-
-configs:
-  # `$$` becomes `$` in the shell.
-  script:
-    content: |
-      #!/usr/bin/env bash
-      set -euo pipefail
-      now() {
-          name=$$(date -u +%Y%m%d-%H%M%S-%N).dump
-          # A backup gets its final name when it is complete.
-          pg_dump --format custom --file "/backups/.$$name"
-          mv "/backups/.$$name" "/backups/$$name"
-          list | head -n -"$$KEEP" | while read -r old; do rm "/backups/$$old"; done
-          echo "$$name"
-      }
-      list() { ls /backups; }
-      restore() {
-          name=$$1
-          if [ "$$name" = latest ]; then name=$$(list | tail -n 1); fi
-          pg_restore --clean --if-exists --single-transaction --dbname postgres "/backups/$$name"
-          echo "restored $$name"
-      }
-      forever() { while true; do now; sleep "$$EVERY"; done; }
-      "$$@"
+    x-backup:
+      to: local
+      schedule: "0 3 * * *"
+      keep: {last: 3, daily: 14}
+      verify: "0 4 * * sun"
+      # Without this, orc pauses the database for a moment and saves its files.
+      consistency:
+        dump: [pg_dump, -U, postgres, postgres]
+        load: [psql, -U, postgres, -q, -v, ON_ERROR_STOP=1, --single-transaction, -f, "-"]
+    x-jobs:
+      analyze: {schedule: "30 2 * * *", timezone: Europe/Berlin, exec: true, command: [psql, -U, postgres, -c, ANALYZE]}
 
 volumes:
   data:
-  backups:
-
-secrets:
-  pgpass:
-    environment: PGPASS

@@ -78,6 +78,7 @@ configs:
             - {alert: ReplicasMissing, expr: orc_service_replicas_ready < orc_service_replicas_wanted, for: 2m}
             - {alert: KeepsRestarting, expr: "increase(orc_container_restarts_total[10m]) > 3"}
             - {alert: MemoryNearLimit, expr: orc_container_memory_bytes / orc_container_memory_limit_bytes > 0.9, for: 5m}
+            - {alert: BackupLate, expr: 'time() - orc_job_last_success_timestamp_seconds{name="backup"} > 26 * 3600', for: 1h}
             - {alert: NodeLost, expr: orc_node_ready == 0, for: 30s}
             - {alert: NoLeader, expr: orc_raft_has_leader == 0, for: 30s, labels: {severity: page}}
             - {alert: CertificateExpires, expr: orc_certificate_expiry_timestamp_seconds - time() < 86400}

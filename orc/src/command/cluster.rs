@@ -49,7 +49,7 @@ pub(crate) enum Command {
         /// File to create
         file: PathBuf,
     },
-    /// Make this empty machine the only manager of the cluster in a backup
+    /// Make this empty machine the only manager of the cluster in a backup, or bring back a whole site
     Restore(Box<recovery::RestoreArgs>),
     /// Make this manager the only one, after most managers were lost
     Recover {

@@ -302,7 +302,7 @@ fn parse_time(text: &str, now_ms: u64) -> Option<u64> {
         return u64::try_from(time.as_millisecond()).ok();
     }
     if let Ok(local) = text.parse::<jiff::civil::DateTime>() {
-        let time = local.to_zoned(jiff::tz::TimeZone::system()).ok()?;
+        let time = local.to_zoned_datetime(jiff::tz::TimeZone::system()).ok()?;
         return u64::try_from(time.timestamp().as_millisecond()).ok();
     }
     let ago: compose_spec::Duration = serde_json::from_value(text.into()).ok()?;

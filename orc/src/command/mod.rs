@@ -2,6 +2,7 @@
 
 pub(crate) mod attach;
 pub(crate) mod audit;
+pub(crate) mod backup;
 pub(crate) mod build;
 pub(crate) mod bundle;
 pub(crate) mod cluster;
@@ -28,6 +29,7 @@ pub(crate) mod image;
 pub(crate) mod images;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod job;
 pub(crate) mod join;
 pub(crate) mod kill;
 pub(crate) mod leave;
@@ -166,6 +168,8 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Audit(args) => run_async(audit::run(&args, global, output)),
         Command::Bundle(args) => run_async(bundle::run(&args, global, output)),
         Command::Ui(args) => run_async(ui::run(&args, global, output)),
+        Command::Backup(command) => run_async(backup::run(&command, global, output)),
+        Command::Job(command) => run_async(job::run(&command, global, output)),
         Command::Route(command) => run_async(route::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),

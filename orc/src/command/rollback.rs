@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use client::cluster::{ApplyStack, History, Revision, RevisionOrigin};
 use serde_json::json;
 
+use super::backup::restore::RevisionData;
 use super::history::{StackFlags, no_history};
 use super::ps::Format;
 use super::up;
@@ -33,6 +34,9 @@ pub(crate) struct Args {
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
+    /// Also restore the last backups of the data that the revision had written, after a confirmation
+    #[arg(long)]
+    with_data: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -40,7 +44,7 @@ pub(crate) struct Args {
     revision: Option<String>,
 }
 
-/// Restores a revision with its images, secrets and configs. Volumes keep their data.
+/// Restores a revision with its images, secrets and configs. Without `--with-data`, volumes keep their data.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
     let stack = project::stack(global, output)?.name;
@@ -59,6 +63,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         &history::running_services(Some(&found)),
         &history::services_of(&found, target),
     );
+    let data = match args.with_data {
+        true => Some(RevisionData::find(&mut client, &stack, target).await?),
+        false => None,
+    };
+    data.iter().for_each(|data| data.show(output));
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         output.data(up::plan_text(&reply));
@@ -67,9 +76,22 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let changed = changes
         .into_iter()
         .filter(|(name, change)| *change != ServiceChange::Removed && put.selects(name));
-    let changed: BTreeSet<String> = changed.map(|(name, _)| name).collect();
+    let mut changed: BTreeSet<String> = changed.map(|(name, _)| name).collect();
     let request = StackRequest::restoring(put);
     request.check_ports(&mut client, output).await?;
+    if let Some(data) = data {
+        global.confirm("Stop the stack, and restore this data? [y/N] ")?;
+        // A refusal must come before the data is replaced.
+        client.apply(&request.put, true).await?;
+        let stopped = data
+            .restore(&mut client, &mut watch, &request.put, output)
+            .await?;
+        changed.extend(
+            stopped
+                .into_iter()
+                .filter(|name| target.services.contains_key(name)),
+        );
+    }
     let goal = if args.detach {
         Goal::Created
     } else {
@@ -81,7 +103,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let new = client.history(&stack).await?;
     let newest = new.as_ref().and_then(|history| history.newest());
     let newest = newest.filter(|new| found.newest().is_none_or(|old| old.number != new.number));
-    show_result(args.format, &stack, newest, target, output);
+    show_result(args, &stack, newest, target, output);
     Ok(())
 }
 
@@ -100,21 +122,25 @@ fn target_of<'a>(args: &Args, found: &'a History, stack: &str) -> Outcome<&'a Re
 
 /// Prints the new revision, and says that volumes keep their data. Without a new revision, nothing has changed.
 fn show_result(
-    format: Format,
+    args: &Args,
     stack: &str,
     new: Option<&Revision>,
     target: &Revision,
     output: &Output,
 ) {
     let volumes = history::volumes_of(target);
-    let volumes: Vec<String> = volumes.into_iter().map(|name| name.0).collect();
+    let volumes = volumes.into_iter().filter(|_| !args.with_data);
+    let volumes: Vec<String> = volumes.map(|name| name.0).collect();
     let old = format!("r{}", target.number);
     let new = new.map(|new| format!("r{}", new.number));
-    match (format, new) {
+    match (args.format, new) {
         (Format::Json, new) => output.line(
             &json!({"stack": stack, "revision": new, "restores": old, "volumes": volumes})
                 .to_string(),
         ),
+        (Format::Table, None) if args.with_data => {
+            output.note(&format!("the stack has the data of {old}"))
+        }
         (Format::Table, None) => {
             output.note(&format!("nothing to do: the stack runs {old} already"))
         }

@@ -92,7 +92,7 @@ fn describe(process: &Process, now_ms: u64) -> [String; 4] {
     let began = began.map_or_else(
         || "?".to_owned(),
         |time| {
-            time.to_zoned(jiff::tz::TimeZone::system())
+            time.to_zoned_datetime(jiff::tz::TimeZone::system())
                 .strftime(format)
                 .to_string()
         },

@@ -48,7 +48,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
     let of_routes = problems_of_routes(client.clone(), &view, &args.services);
-    let ((outlook, problems), of_routes) = tokio::join!(risks(&mut client), of_routes);
+    let of_jobs = problems_of_jobs(client.clone(), &view, &args.services);
+    let ((outlook, problems), of_routes, of_jobs) =
+        tokio::join!(risks(&mut client), of_routes, of_jobs);
     let ports = Unreachable::find(&client, &view).await;
     let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook, &ports))?;
     advise_sync(&client, &stack.name, &mut found).await;
@@ -65,6 +67,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     problems
         .iter()
         .chain(&of_routes)
+        .chain(&of_jobs)
         .for_each(|problem| output.warning(problem));
     if args.format == Format::Json {
         let object = |replica: &Explanation| {
@@ -80,6 +83,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     if found.is_empty() {
         output.line(match (problems.is_empty(), of_routes.is_empty()) {
+            (true, true) if !of_jobs.is_empty() => {
+                "all containers are running, but jobs have failed"
+            }
             (true, true) => "everything is running as configured",
             (true, false) => "all containers are running, but routes have problems",
             (false, _) => "all containers are running, but the cluster has problems",
@@ -160,7 +166,12 @@ async fn risks(client: &mut Client) -> (Outlook, Vec<String>) {
     let (outlook, problems) = tokio::join!(client.outlook(), other.node_problems());
     let outlook = outlook.unwrap_or_default();
     let problems = problems.into_iter().flatten().map(|problem| problem.text);
-    let problems = problems.chain(outlook.problems.iter().cloned()).collect();
+    // The stack's own jobs are reported by themselves.
+    let others = outlook
+        .problems
+        .iter()
+        .filter(|text| !text.starts_with("job `"));
+    let problems = problems.chain(others.cloned()).collect();
     (outlook, problems)
 }
 
@@ -178,6 +189,19 @@ async fn problems_of_routes(mut client: Client, view: &StackView, names: &[Strin
         .filter(|name| names.is_empty() || names.contains(name));
     let keys = Vec::from_iter(services.map(|name| ServiceKey::new(&view.name, name)));
     routes.problems_for(&keys, Timestamp(now_ms()))
+}
+
+/// Returns the failures of the jobs of some services, or of all.
+async fn problems_of_jobs(mut client: Client, view: &StackView, names: &[String]) -> Vec<String> {
+    let Ok(Ok(overview)) = tokio::time::timeout(client::limits::NODE_ANSWER, client.jobs()).await
+    else {
+        return Vec::new();
+    };
+    let jobs = overview
+        .of(&view.name)
+        .filter(|own| names.is_empty() || names.contains(&own.key.service.service));
+    jobs.filter_map(|own| own.job.problem(&own.key, Timestamp(now_ms())))
+        .collect()
 }
 
 /// Returns the last lines of the logs of some tasks.

@@ -33,6 +33,9 @@ pub(crate) enum Request {
     /// Asks for the listener of [`crate::ContainerConfig::api_sockets`]. Has one descriptor, a socket to send it through.
     /// Replies: `Done` or `Failed`.
     ApiSocket,
+    /// Stops all processes until the connection closes, or at most for this time. Replies: `Done` or `Failed`, and `Failed`
+    /// when the time is over.
+    Freeze { ms: u64 },
     /// Connects to the container's streams. Has descriptors for output and error, and with `stdin` a third one to
     /// read input from. Replies: `Done` or `Failed`. The shim closes the connection when the container exits.
     Attach {

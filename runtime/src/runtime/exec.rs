@@ -179,7 +179,7 @@ impl Runtime {
         .await
     }
 
-    async fn request(
+    pub(super) async fn request(
         &self,
         id: &str,
         request: &Request,

@@ -22,6 +22,8 @@ pub(super) struct Entry {
     pub(super) id: String,
     /// Held while the container is created, started or removed.
     pub(super) lock: Arc<tokio::sync::Mutex<()>>,
+    /// Written while a backup has frozen the container, and read by those who need it to move.
+    pub(super) motion: Arc<tokio::sync::RwLock<()>>,
     pub(super) state: watch::Sender<FoundState>,
     /// Kept for samples, because it takes longer to find than to read.
     pub(super) cgroup: OnceLock<Option<Cgroup>>,
@@ -35,6 +37,7 @@ impl Entry {
         Entry {
             id: id.to_owned(),
             lock: Arc::default(),
+            motion: Arc::default(),
             state,
             cgroup: OnceLock::new(),
             early_attach: Mutex::default(),

@@ -1,6 +1,7 @@
 //! Serves one container while it runs: a single loop around poll(2) that handles all events.
 
 mod exit;
+mod freeze;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -53,6 +54,8 @@ pub(super) struct Running {
     lease_check: Option<Instant>,
     /// When to kill the container, once it got its stop signal because its lease is ending. See [`crate::uptime_ms`].
     lease_kill_ms: Option<u64>,
+    /// The connection that has frozen the container, and when that ends.
+    frozen: Option<(u64, Instant)>,
     /// Children that exited before it was known which exec they belong to: pid and exit code.
     early_exits: Vec<(u32, i32)>,
 }
@@ -107,6 +110,7 @@ impl Running {
             main_exit: None,
             lease_check: bundle.config.leased.map(|_| Instant::now()),
             lease_kill_ms: None,
+            frozen: None,
             early_exits: Vec::new(),
         })
     }
@@ -253,6 +257,7 @@ impl Running {
                 self.attached
                     .retain(|attachment| attachment.connection != id);
                 self.kill_execs_of(id);
+                self.thaw_if(|(connection, _)| connection == id);
             }
         }
     }

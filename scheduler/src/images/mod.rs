@@ -106,6 +106,21 @@ impl<'a> Images<'a> {
         own().all(is_done).then(problems)
     }
 
+    /// Returns the images that services run, each with the nodes that have it. Each node creates `orc/demo` itself.
+    #[must_use]
+    pub fn running(&self) -> BTreeMap<String, Vec<NodeId>> {
+        let is_own = |own: &&Wanted<'_>| own.reason == Use::Runs && !needed::is_built_in(own.spec);
+        let with_nodes = |own: &Wanted<'_>| {
+            let users = self.round.state.tasks_of(&own.key).map(|task| task.node);
+            let nodes = self.holders_of(own.image).chain(users);
+            (
+                own.image.to_owned(),
+                nodes.filter(|node| !self.round.is_lost(*node)).collect(),
+            )
+        };
+        self.wanted.iter().filter(is_own).map(with_nodes).collect()
+    }
+
     /// Returns the problems of the images that services run.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
         self.shared().filter_map(|wanted| self.problem(wanted))

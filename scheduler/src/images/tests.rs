@@ -287,7 +287,7 @@ fn the_outlook_names_the_cost_of_a_loss_and_an_import_takes_over_before_or_after
             .unwrap();
         bench.converge();
         bench.set_node(1, cluster::Availability::Active, &[]);
-        let losses = crate::outlook(&bench.state).losses;
+        let losses = crate::outlook(&bench.state, Default::default()).losses;
         assert_eq!(
             json!(losses),
             json!({"b": ["`hello/db` waits for its volume", "`hello/model` fits on no other node"]})
@@ -299,7 +299,8 @@ fn the_outlook_names_the_cost_of_a_loss_and_an_import_takes_over_before_or_after
         }
         bench.converge();
         assert!(!places(&bench).contains(&"db-1 on a".to_owned()));
-        let ways = &crate::outlook(&bench.state).ways[&crate::testing::key("db")];
+        let ways =
+            &crate::outlook(&bench.state, Default::default()).ways[&crate::testing::key("db")];
         assert_eq!(
             ways[1],
             "to use a backup: `orc volume import hello_data BACKUP.tar --node a`"

@@ -175,7 +175,7 @@ pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Ve
 }
 
 /// Returns the node that has the volumes of a slot: those that templates name, or else the anonymous ones. For those, the slot
-/// does not wait for a node that is lost.
+/// waits for a lost node only if it has backups.
 pub(crate) fn slot_pin(
     round: &Round<'_>,
     key: &ServiceKey,
@@ -196,9 +196,9 @@ pub(crate) fn slot_pin(
         .state
         .slot_home(key, service, slot)
         .filter(|_| !service.spec.is_global())?;
-    let node = volume
-        .node
-        .filter(|node| !round.is_lost(*node) || volume.tracking.moving.is_some())?;
+    let node = volume.node.filter(|node| {
+        !round.is_lost(*node) || volume.tracking.moving.is_some() || service.spec.backup().is_some()
+    })?;
     Some(Pin {
         node,
         cause: Cause::Anonymous(volume.spec.name.clone()),

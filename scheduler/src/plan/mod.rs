@@ -2,6 +2,7 @@
 //! state, with simulated agents that always succeed.
 
 mod cause;
+mod jobs;
 mod routes;
 mod simulate;
 #[cfg(test)]
@@ -115,6 +116,10 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
     planner.state.touched = Default::default();
     planner.state.apply(change)?;
     planner.note_spec_changes(state);
+    planner
+        .plan
+        .steps
+        .extend(jobs::steps(state, &mut planner.state));
     for _ in 0..PLANNED_ROUNDS {
         let touched = planner.state.take_touched();
         let mut decision = decide(&planner.state, &touched, now);

@@ -38,6 +38,9 @@ impl ServicePass<'_> {
         slot: u32,
         vacancy: Vacancy<'_>,
     ) -> bool {
+        if round.state.is_spent_run(self.key, &self.service.spec) {
+            return false;
+        }
         let (beside, replaces) = match vacancy {
             Vacancy::Empty | Vacancy::Lost(_) => (None, None),
             Vacancy::Beside(task) => (Some(task.id), None),

@@ -259,7 +259,11 @@ impl ServicePass<'_> {
         if task.gate == Gate::Open {
             return;
         }
-        if let Some(blocker) = self.gate(round) {
+        // The backup before an update may need the old version to run.
+        let blocker = self
+            .gate(round)
+            .filter(|own| !(own.is_backup() && self.is_former(task)));
+        if let Some(blocker) = blocker {
             let reason = blocker.start_reason();
             return self.add_wait(round, task.slot, Some(task), task.created_at, reason);
         }

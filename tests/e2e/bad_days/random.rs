@@ -25,6 +25,7 @@ services:
     environment: [POSTGRES_PASSWORD=x]
     volumes: ['data:/var/lib/postgresql/data']
     ports: ['5432:5432']
+    x-backup: {to: vault, schedule: '0 0 29 2 *'}
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 1m, start_interval: 200ms}
   built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], x-routes: [shop.localhost], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
   pulled: {<<: *web, image: 'nginx:1', ports: ['8082:80']}
@@ -44,12 +45,13 @@ enum Step {
     Drain,
     Move,
     Prune,
+    Backup,
     PowerCut,
     Partition,
     FullDisk,
 }
 
-use Step::{Drain, FullDisk, Move, Partition, PowerCut, Prune, Release, Rollback, Scale};
+use Step::{Backup, Drain, FullDisk, Move, Partition, PowerCut, Prune, Release, Rollback, Scale};
 
 struct Scenario {
     cluster: Cluster,
@@ -143,6 +145,7 @@ impl Scenario {
                     .ok()
             }
             _ if self.broken.is_some() => self.repair(),
+            Backup => _ = self.run("-p shop backup run").ok(),
             _ => self.break_machine(node, step),
         }
     }
@@ -166,6 +169,7 @@ impl Scenario {
         match self.broken.take() {
             Some((node, PowerCut)) => {
                 self.cluster.plug_in(node);
+                self.cluster.on(node).install_packages(&["restic"]);
                 self.cluster
                     .on(node)
                     .shell("mount -o loop disk.img \"$ORC_DATA_DIR\"")
@@ -302,6 +306,7 @@ fn start() -> Scenario {
     let outside = cluster.take_last();
     for machine in (1..=NODES).map(|node| cluster.on(node)) {
         crate::survive::disk::mount_disk(machine, 4_000, "");
+        machine.install_packages(&["restic"]);
         machine.file("shop/compose.yaml", SHOP).file(
             "shop/app/Dockerfile",
             "FROM nginx:1\nCOPY index.html /usr/share/nginx/html/\n",
@@ -309,6 +314,7 @@ fn start() -> Scenario {
     }
     cluster.on(1).serve_images();
     cluster.create_with_managers(3, 1);
+    crate::jobs::add_directory(cluster.on(1), "vault");
     cluster
         .on(1)
         .run(&format!("{FILE} up -d --wait db pulled global"))
@@ -339,8 +345,8 @@ fn start() -> Scenario {
 
 #[test]
 fn services_and_rows_survive_random_bad_days() {
-    const STEPS: [Step; 9] = [
-        Release, Rollback, Scale, Drain, Move, Prune, PowerCut, Partition, FullDisk,
+    const STEPS: [Step; 10] = [
+        Release, Rollback, Scale, Drain, Move, Prune, Backup, PowerCut, Partition, FullDisk,
     ];
     let steps = number_from("ORC_BAD_STEPS");
     let (alone, mut scenario, mut open) = (steps.map(|_| alone()), start(), Vec::new());

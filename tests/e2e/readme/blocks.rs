@@ -27,6 +27,8 @@ enum Kind {
     Next,
     /// YAML that is quoted from the Compose file of the block before it.
     Quote,
+    /// A line that the command before it prints. Words with digits may differ.
+    Output,
 }
 
 /// Returns the lines of all blocks of a page.
@@ -40,10 +42,10 @@ pub(super) fn lines(page: &'static str) -> Vec<Line> {
             let (prompt, text) = (line.trim().split_once("$ "))
                 .filter(|(prompt, _)| prompt.chars().all(char::is_alphanumeric))
                 .unwrap_or(("", line.trim()));
-            let kind = if fence == Some("yaml") {
-                Kind::Quote
-            } else {
-                next
+            let kind = match fence {
+                Some("yaml") => Kind::Quote,
+                Some("text") => Kind::Output,
+                _ => next,
             };
             lines.push(Line {
                 heading,
@@ -78,6 +80,11 @@ impl Section {
                 .filter(|line| line.heading == heading)
                 .collect(),
         )
+    }
+
+    /// Returns all lines of a page.
+    pub(super) fn whole(page: &'static str) -> Self {
+        Self(lines(page).into())
     }
 
     /// Runs the lines on one machine.
@@ -122,7 +129,11 @@ pub(super) struct Shell<'a> {
 impl<'a> Shell<'a> {
     /// Replaces a text that readers must replace, too.
     pub(super) fn fill_in(&mut self, placeholder: &'static str, value: &str) {
-        assert!(placeholder.ends_with("...") || placeholder.ends_with('…'));
+        assert!(
+            ["...", "…", "example.org"]
+                .iter()
+                .any(|mark| placeholder.contains(mark))
+        );
         self.placeholders.push((placeholder, value.to_owned()));
     }
 
@@ -195,10 +206,10 @@ impl<'a> Shell<'a> {
         }
     }
 
-    fn run(&self, line: &Line) -> Outcome {
+    fn run(&mut self, line: &Line) -> Outcome {
         let mut command = match line.kind {
             Kind::Quote => format!("grep -F -- '{}' compose.yaml", line.text),
-            Kind::First | Kind::Next => line.text.to_owned(),
+            Kind::First | Kind::Next | Kind::Output => line.text.to_owned(),
         };
         for (placeholder, value) in &self.placeholders {
             command = command.replace(placeholder, value);
@@ -207,6 +218,22 @@ impl<'a> Shell<'a> {
         let outcome = self
             .machine(line.prompt)
             .shell(&self.script(&format!("{command}\n{save}")));
+        let printed = format!("{}{}", outcome.stderr, outcome.stdout);
+        while let Some(shown) = self.lines.pop_front_if(|next| next.kind == Kind::Output) {
+            let is_shown = |text: &str| {
+                let mut words = text.split_whitespace();
+                let mut wanted = shown
+                    .text
+                    .split_whitespace()
+                    .filter(|word| !word.contains(char::is_numeric));
+                wanted.all(|word| words.any(|own| own == word))
+            };
+            assert!(
+                printed.lines().any(is_shown),
+                "`{command}` does not print `{}`:\n{printed}",
+                shown.text
+            );
+        }
         Outcome { command, ..outcome }
     }
 

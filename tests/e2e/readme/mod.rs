@@ -5,6 +5,7 @@ mod blocks;
 mod cluster;
 mod machine;
 mod others;
+mod tutorial;
 
 use blocks::Section;
 

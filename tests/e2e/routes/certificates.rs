@@ -9,14 +9,14 @@ use super::{WEB, certify, curl, expect, route, set_hosts};
 use crate::support::{Cluster, Machine, Receiver, alone, eventually, eventually_some};
 
 /// The authority with its own DNS server. Both end with their machine.
-struct Pebble<'a> {
+pub(crate) struct Pebble<'a> {
     machine: &'a Machine,
     _servers: Child,
 }
 
 impl<'a> Pebble<'a> {
     /// Starts an authority at an address. All names lead it to `target`, where it asks for proofs on `port`.
-    fn start(
+    pub(crate) fn start(
         machine: &'a Machine,
         address: &str,
         (target, port): (&str, u16),
@@ -43,7 +43,7 @@ impl<'a> Pebble<'a> {
         Self { machine, _servers }
     }
 
-    fn flags(&self, address: &str) -> String {
+    pub(crate) fn flags(&self, address: &str) -> String {
         let roots = self.machine.work().join("pebble.crt");
         format!(
             "--acme-directory https://{address}:14000/dir --acme-ca {}",
@@ -51,7 +51,7 @@ impl<'a> Pebble<'a> {
         )
     }
 
-    fn count(&self, text: &str) -> usize {
+    pub(crate) fn count(&self, text: &str) -> usize {
         let log = std::fs::read_to_string(self.machine.work().join("pebble.log")).expect("a log");
         log.matches(text).count()
     }

@@ -7,6 +7,7 @@ mod one_machine;
 
 use serde_json::Value;
 
+pub(crate) use self::certificates::Pebble;
 use crate::support::Machine;
 
 /// A service that repeats each WebSocket message, and answers other requests with their path and headers.
@@ -86,7 +87,7 @@ fn certify(machine: &Machine, name: &str, subjects: &str) {
 }
 
 /// Gives a machine these lines as `/etc/hosts`. The file `hosts` changes them later.
-fn set_hosts(machine: &Machine, lines: &str) {
+pub(crate) fn set_hosts(machine: &Machine, lines: &str) {
     machine.file("hosts", &format!("127.0.0.1 localhost\n{lines}\n"));
     machine.shell("mount --bind hosts /etc/hosts").ok();
 }

@@ -26,7 +26,7 @@ pub(super) fn is_default() -> bool {
 }
 
 /// Skips a scenario that chooses its own nodes or user.
-pub(super) fn skip_own_setup() {
+pub(crate) fn skip_own_setup() {
     if is_default() {
         skip::kernel_lacks("nodes or a user of their own");
     }

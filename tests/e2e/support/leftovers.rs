@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 16] = [
+const KEPT_FILES: [&str; 18] = [
     "agent.redb",
     "blobs",
     "build",
@@ -23,7 +23,9 @@ const KEPT_FILES: [&str; 16] = [
     "engine.log.1",
     "format-1",
     "images",
+    "jobs",
     "manager",
+    "restic",
     "run",
     "start.lock",
     "version",
@@ -31,8 +33,9 @@ const KEPT_FILES: [&str; 16] = [
 ];
 
 /// Directories in the data directory that must be empty.
-const EMPTY_DIRECTORIES: [&str; 8] = [
+const EMPTY_DIRECTORIES: [&str; 9] = [
     "git",
+    "jobs",
     "run/git",
     "containers",
     "volumes",

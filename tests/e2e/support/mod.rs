@@ -24,6 +24,7 @@ mod wait;
 pub(crate) use browser::{Browser, Dashboard};
 pub(crate) use cluster::Cluster;
 pub(crate) use docker::{Dockerd, tools};
+pub(crate) use follower::skip_own_setup;
 pub(crate) use git::{GitDaemon, GitServer};
 pub(crate) use http::{Response, get};
 pub(crate) use images::conda;

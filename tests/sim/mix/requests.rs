@@ -31,6 +31,7 @@ impl Requests<'_> {
     /// Returns a request of this kind, if the state has an object for it.
     pub(super) fn create(&mut self, kind: Kind) -> Option<ChangeKind> {
         use ChangeKind::{Managers, Membership, SetResource};
+        use ResourceAction::GrantDockerApi;
         let stack = StackName(self.rng.choose(&[MANUAL, FOLLOWED]).to_owned());
         let (node, spare) = (node_of(self.rng.index(SPARE_HOST)), node_of(SPARE_HOST));
         let (volume, network) = (VolumeName("extra".into()), NetworkName("extra".into()));
@@ -64,13 +65,11 @@ impl Requests<'_> {
             Kind::RemoveFile => SetResource(ResourceAction::RemoveFile(key)),
             Kind::Data => SetResource(ResourceAction::Data(DataAction::Add(volume, node))),
             Kind::Container => SetResource(self.container()),
-            Kind::GrantDockerApi => SetResource(ResourceAction::GrantDockerApi(
-                self.service(|_| true)?,
-                false,
-            )),
-            Kind::Trust | Kind::Routes | Kind::Permit if self.is_old() => return None,
+            Kind::GrantDockerApi => SetResource(GrantDockerApi(self.service(|_| true)?, false)),
+            Kind::Trust | Kind::Routes | Kind::Jobs | Kind::Permit if self.is_old() => return None,
             Kind::Trust => SetResource(self.trust()),
             Kind::Routes => SetResource(self.routes()),
+            Kind::Jobs => SetResource(crate::jobs::toggle_target(self.state)),
             Kind::Follow => follow(),
             Kind::Rename => self.on_source(SourceAction::Rename(format!("in-{node}")))?,
             Kind::Unfollow => self.on_source(SourceAction::Unfollow)?,

@@ -73,6 +73,7 @@ impl Up {
         }
         let mut up = Self::check(client, request, output).await?;
         up.check_variables(request).await?;
+        up.client.check_jobs(&request.put, output).await;
         beside_docker::warn_of_volumes(&mut up.client, &request.put, output).await?;
         crate::project::mention_attributes_without_effect(loaded, output);
         let images = NeededImages {

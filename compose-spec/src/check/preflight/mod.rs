@@ -11,7 +11,7 @@ use std::fmt::Display;
 
 use crate::Metric;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::project::{AUTOSCALE, BALANCE, Project, Service};
+use crate::project::{AUTOSCALE, BACKUP, BALANCE, JOBS, Project, ROUTES, RuleError, Service};
 use crate::yaml::node::Node;
 
 pub use resources::cpu_numbers;
@@ -48,6 +48,8 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
         checker.check_sysctls();
         checker.check_logging();
         checker.check_load_rules();
+        checker.check_jobs(project);
+        checker.check_misspelled();
         checker.check_routes(project, &mut routes);
     }
     findings.extend(routes.lone_shares(project, tree));
@@ -100,6 +102,48 @@ impl Checker<'_> {
             });
         }
         text
+    }
+
+    fn add_rule_error(&mut self, error: &RuleError) {
+        let path = Vec::from_iter(error.path.iter().map(String::as_str));
+        let message = format!("`{}` {}", self.attribute(&path), error.reason);
+        self.add(&path, message, "");
+    }
+
+    fn check_jobs(&mut self, project: &Project) {
+        let (service, backup) = (self.service, self.service.backup());
+        for error in service.jobs().err().iter().chain(backup.as_ref().err()) {
+            self.add_rule_error(error);
+        }
+        let has_device = |key: &&String| {
+            let options = project.volumes.get(*key).map(|own| &own.driver_opts);
+            options.is_some_and(|own| own.contains_key("device"))
+        };
+        let written = service.volumes.iter().filter(|mount| !mount.read_only);
+        let mut sources = written.filter_map(|mount| mount.source.as_ref());
+        if let (Ok(Some(_)), Some(key)) = (backup, sources.find(has_device)) {
+            let message = format!("`x-backup` cannot restore volume `{key}`, which has a `device`");
+            self.add(
+                &[BACKUP],
+                message,
+                "mount its directory as a path of the host",
+            );
+        }
+    }
+
+    /// Warns of keys that resemble orc's own. Any key with `x-` is valid, so they would pass without a word.
+    fn check_misspelled(&mut self) {
+        for key in self.service.extensions.0.keys() {
+            let resembles =
+                |own: &&str| own != key && own.trim_end_matches('s') == key.trim_end_matches('s');
+            if let Some(own) = [ROUTES, JOBS, BACKUP].into_iter().find(resembles) {
+                let message = format!("`{}` has no effect", self.attribute(&[key]));
+                let place = self.tree.locate(&["services", self.name, key]);
+                let warning = Diagnostic::warning(Code::Suspicious, place, message);
+                self.findings
+                    .push(warning.hint(format!("did you mean `{own}`?")));
+            }
+        }
     }
 
     fn check_load_rules(&mut self) {

@@ -45,12 +45,7 @@ impl Seen {
 impl Checker<'_> {
     pub(super) fn check_routes(&mut self, project: &Project, seen: &mut Seen) {
         let routes = self.service.routes().unwrap_or_else(|error| {
-            let path = Vec::from_iter(error.path.iter().map(String::as_str));
-            self.add(
-                &path,
-                format!("`{}` {}", self.attribute(&path), error.reason),
-                "",
-            );
+            self.add_rule_error(&error);
             Vec::new()
         });
         if routes.iter().any(|route| route.redirect.is_none()) {

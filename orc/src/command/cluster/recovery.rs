@@ -7,6 +7,7 @@ use client::cluster::Timestamp;
 use client::failure::{Failure, Outcome};
 use client::membership::short_address;
 
+use crate::command::backup::restore::site;
 use crate::command::join::{NodeFlags, secret_from, show_done};
 use crate::command::{images, lifecycle};
 use crate::global::Global;
@@ -17,7 +18,7 @@ use crate::output::Output;
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     node: NodeFlags,
-    /// Key that `orc cluster backup` printed; `-` reads it from standard input
+    /// Key that `orc cluster backup` or `orc backup target add` printed; `-` reads it from standard input
     #[arg(
         long,
         env = "ORC_BACKUP_KEY",
@@ -25,8 +26,15 @@ pub(crate) struct RestoreArgs {
         default_value = "-"
     )]
     key: String,
+    /// Bring back everything from the location of a target, with images and data; `--env-file` gives the keys of its server
+    #[arg(long, value_name = "LOCATION", conflicts_with = "file")]
+    from: Option<String>,
+    /// Take the last backups before this time, such as `2h` or `2026-01-02T03:04:05Z`
+    #[arg(long, value_name = "TIME", requires = "from", conflicts_with = "file")]
+    at: Option<String>,
     /// File from `orc cluster backup`
-    file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
 }
 
 pub(super) async fn backup(client: &mut Client, file: &Path, output: &Output) -> Outcome {
@@ -52,7 +60,24 @@ pub(super) async fn restore(
     output: &Output,
 ) -> Outcome {
     let key = secret_from(&args.key, "key")?;
-    let restored = client.restore(&args.file, key, args.node.options()).await?;
+    let Some(file) = &args.file else {
+        let target = (args.from.as_deref().unwrap_or_default(), key);
+        let restored = site(
+            client,
+            target,
+            args.at.as_deref(),
+            args.node.options(),
+            global,
+            output,
+        )
+        .await;
+        // The state may be back although some data is not.
+        if client.jobs().await.is_ok_and(|own| !own.targets.is_empty()) {
+            args.node.install_service(client, global, output).await?;
+        }
+        return restored;
+    };
+    let restored = client.restore(file, key, args.node.options()).await?;
     let text = format!("{} restored", restored.cluster);
     let note = format!("{} leads", restored.name);
     show_done("cluster", &text, &note, output);

@@ -65,7 +65,8 @@ impl Running {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let drained = self.main_exit.as_ref().map(|exited| exited.deadline);
-        [drained, self.lease_check, self.next_exec_deadline()]
+        let thaw = self.frozen.map(|(_, until)| until);
+        [drained, thaw, self.lease_check, self.next_exec_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -73,6 +74,7 @@ impl Running {
 
     pub(super) fn enforce_deadlines(&mut self) {
         self.enforce_exec_deadlines(Instant::now());
+        self.thaw_if(|(_, until)| until <= Instant::now());
         if self
             .lease_check
             .take_if(|at| *at <= Instant::now())

@@ -39,6 +39,7 @@ impl Running {
         let done = match request {
             Request::Signal { signal } => self.signal(signal),
             Request::Resize(size) => self.resize(size),
+            Request::Freeze { ms } => self.freeze(connection, ms),
             Request::ApiSocket => api_socket::send(self.api_socket.as_ref(), fds)
                 .map_err(|error| Failure::new(format!("cannot pass on its socket: {error}"))),
             Request::Attach {

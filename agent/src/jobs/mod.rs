@@ -1,0 +1,191 @@
+//! Performs the steps of runs that the leader orders. A step belongs to this node, so it survives a change of leader.
+//!
+//! ```text
+//! <data_dir>/jobs/<job>/<run>/
+//!   output, output.1   the newest output of the run
+//!   began-<service>    exists once a command has begun, so that no restart of the engine repeats it
+//!   switch-<service>   tells whether restored data is in its place
+//! ```
+
+mod command;
+mod output;
+mod restore;
+mod save;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use api::node::WorkProgress;
+use backup::Restic;
+use cluster::jobs::{JobKey, Order, Repository, Step, Verdict};
+use futures_util::Stream;
+use images::volume::Replacement;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use crate::NodeService;
+
+/// The newest run of each job. The next run of the job ends what is left of it.
+pub(crate) type Runs = Arc<Mutex<BTreeMap<JobKey, Run>>>;
+
+#[derive(Default)]
+pub(crate) struct Run {
+    id: String,
+    /// The progress of each step that has begun, by its name.
+    steps: BTreeMap<String, watch::Receiver<WorkProgress>>,
+    work: JoinSet<()>,
+    /// The restored files that wait for their places, by service.
+    fetched: BTreeMap<String, Replacement>,
+}
+
+/// A step at work.
+#[derive(Clone)]
+struct Work {
+    node: NodeService,
+    job: JobKey,
+    run: String,
+    progress: watch::Sender<WorkProgress>,
+}
+
+/// The end of a step that has not succeeded.
+struct Failure(Verdict, String);
+
+/// The result of a step, in words.
+type Done<T = String> = Result<T, Failure>;
+
+impl<E: std::error::Error> From<E> for Failure {
+    fn from(error: E) -> Self {
+        failed(crate::chain(&error))
+    }
+}
+
+fn failed(text: impl Into<String>) -> Failure {
+    Failure(Verdict::Failed, text.into())
+}
+
+impl NodeService {
+    fn runs(&self) -> MutexGuard<'_, BTreeMap<JobKey, Run>> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins a step unless it has begun, and returns its progress.
+    pub(crate) fn follow_order(
+        &self,
+        order: Order,
+    ) -> impl Stream<Item = Result<WorkProgress, Status>> + use<> {
+        let Order {
+            job,
+            run,
+            timeout_ms,
+            step,
+        } = order;
+        let (progress, mut followed) = watch::channel(WorkProgress::default());
+        let work = Work {
+            node: self.clone(),
+            job: job.clone(),
+            run: run.clone(),
+            progress,
+        };
+        match name_of(&step) {
+            None => drop(tokio::spawn(work.perform(step, timeout_ms))),
+            Some(name) => {
+                let mut runs = self.runs();
+                let own = runs.entry(job).or_default();
+                if own.id != run {
+                    let old = std::mem::replace(
+                        own,
+                        Run {
+                            id: run,
+                            ..Run::default()
+                        },
+                    );
+                    tokio::task::spawn_blocking(|| drop(old));
+                }
+                let begin = || {
+                    own.work.spawn(work.perform(step, timeout_ms));
+                    followed
+                };
+                followed = own.steps.entry(name).or_insert_with(begin).clone();
+            }
+        }
+        followed.mark_changed();
+        futures_util::stream::unfold(followed, async |mut followed| {
+            followed.changed().await.ok()?;
+            let progress = followed.borrow_and_update().clone();
+            Some((Ok(progress), followed))
+        })
+    }
+}
+
+/// Returns the name by which a repeated order finds its step, or `None` if it can simply be done again.
+fn name_of(step: &Step) -> Option<String> {
+    Some(match step {
+        Step::Check(_) | Step::Cancel | Step::DropOutput => return None,
+        Step::KeepOutput(_) | Step::Exec(..) | Step::Save(_) => String::new(),
+        Step::Fetch(fetch) => format!("fetch {}", fetch.service),
+        Step::Switch(service) => format!("switch {service}"),
+        Step::Load(service, ..) => format!("load {service}"),
+    })
+}
+
+impl Work {
+    async fn perform(self, step: Step, timeout_ms: u64) {
+        let work = Box::pin(self.dispatch(step));
+        let end = match tokio::time::timeout(Duration::from_millis(timeout_ms), work).await {
+            Ok(Ok(text)) => (Verdict::Succeeded, text),
+            Ok(Err(Failure(verdict, text))) => (verdict, text),
+            Err(_) => (Verdict::Failed, "it has reached its time limit".to_owned()),
+        };
+        self.progress
+            .send_modify(|own| own.end_json = api::convert::to_json(&end));
+    }
+
+    async fn dispatch(&self, step: Step) -> Done {
+        match step {
+            Step::Check(repository) => self.restic(repository, "").check().await?,
+            Step::KeepOutput(task) => self.keep_output(task).await?,
+            Step::Cancel => self.end_run(|run| run.id == self.run).await?,
+            Step::DropOutput => {
+                self.end_run(|_| true).await?;
+                tokio::fs::remove_dir_all(self.node.job_directory(&self.job.to_string())).await?;
+            }
+            Step::Exec(task, command) => self.exec(task, command).await?,
+            Step::Save(save) => return self.save(&save).await,
+            Step::Fetch(fetch) => self.fetch(*fetch).await?,
+            Step::Switch(service) => return self.switch(&service).await,
+            Step::Load(service, task, command, repository, snapshot) => {
+                self.begin_once(&service)?;
+                self.load(task, command, (repository, &snapshot)).await?;
+            }
+        }
+        Ok(String::new())
+    }
+
+    async fn end_run(&self, is_meant: impl Fn(&Run) -> bool) -> Done<()> {
+        let ended = {
+            let mut runs = self.node.runs();
+            runs.get(&self.job)
+                .is_some_and(is_meant)
+                .then(|| runs.remove(&self.job))
+        };
+        Ok(tokio::task::spawn_blocking(|| drop(ended)).await?)
+    }
+
+    fn show(&self, text: String) {
+        self.progress.send_modify(|own| own.text = text);
+    }
+
+    /// Returns a repository whose progress shows after a verb.
+    fn restic(&self, repository: Repository, verb: &'static str) -> Restic {
+        let this = self.clone();
+        let restic = Restic::new(repository, &self.node.data_dir);
+        restic.showing(move |bytes| this.show(format!("{verb} {bytes}")))
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.node.run_directory(&self.job.to_string(), &self.run)
+    }
+}

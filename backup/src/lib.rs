@@ -1,0 +1,228 @@
+//! Saves and restores files with the program `restic`.
+//!
+//! A backup is a snapshot whose tags describe it (`labels`). It counts only once it has the tag `complete`, which it gets
+//! after everything is known to be in it. So no crash can leave a partial backup that looks like a good one.
+//!
+//! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete.
+
+mod labels;
+mod limits;
+mod program;
+mod retention;
+mod view;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cluster::jobs::{Repository, Snapshot};
+use cluster::step::Transfer;
+use serde_json::Value;
+
+pub use labels::name_of_mount;
+pub use program::{Error, Running};
+pub use retention::{begins_day, expired};
+pub use view::{Source, View};
+
+/// The result of a call of `restic`.
+pub type Result<T = ()> = std::result::Result<T, Error>;
+
+/// A repository, as this node reaches it.
+#[derive(Clone)]
+pub struct Restic {
+    repository: Repository,
+    cache: PathBuf,
+    /// The longest pause between two attempts at a server that is worth waiting for.
+    patience_ms: i64,
+    progress: Arc<dyn Fn(Transfer) + Send + Sync>,
+}
+
+/// A new snapshot.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+pub struct Written {
+    #[serde(rename = "snapshot_id")]
+    pub id: String,
+    /// The size of its files.
+    #[serde(rename = "total_bytes_processed")]
+    pub bytes: u64,
+    /// The bytes that the repository lacked, after compression.
+    #[serde(rename = "data_added_packed")]
+    pub sent_bytes: u64,
+    /// The last complaint about a file, if one could not be read.
+    pub unread: Option<String>,
+}
+
+impl Restic {
+    /// Creates the access to a repository for the engine with this data directory.
+    #[must_use]
+    pub fn new(repository: Repository, data_dir: &Path) -> Self {
+        Self {
+            repository,
+            cache: data_dir.join("restic"),
+            patience_ms: limits::PATIENCE_MS,
+            progress: Arc::new(drop),
+        }
+    }
+
+    /// Reports the progress of long calls to a function.
+    #[must_use]
+    pub fn showing(self, progress: impl Fn(Transfer) + Send + Sync + 'static) -> Self {
+        let progress = Arc::new(progress);
+        Self { progress, ..self }
+    }
+
+    /// Checks the program, the server and the key. A user is waiting, so the first failure counts.
+    pub async fn check(&self) -> Result {
+        let this = Self {
+            patience_ms: 0,
+            ..self.clone()
+        };
+        let check = async {
+            this.check_version().await?;
+            this.run(&["cat", "config", "--no-lock"]).await.map(drop)
+        };
+        let late = |_| Error::new(format!("{} does not answer", self.repository.location));
+        tokio::time::timeout(limits::CHECK, check)
+            .await
+            .map_err(late)?
+    }
+
+    async fn check_version(&self) -> Result {
+        // The first versions with distinct exit codes also print this as JSON.
+        let reply = self.run(&["version"]).await?;
+        let version = reply.first().and_then(|own| own["version"].as_str());
+        let numbers = version
+            .unwrap_or_default()
+            .split('.')
+            .map_while(|own| own.parse::<u32>().ok());
+        match numbers.ge(limits::OLDEST_RESTIC) {
+            true => Ok(()),
+            false => Err(Error::new(
+                "`restic` is too old; install 0.17 or later, or run `restic self-update`",
+            )),
+        }
+    }
+
+    /// Creates the repository.
+    pub async fn create(&self) -> Result {
+        self.run(&["init"]).await.map(drop)
+    }
+
+    /// Returns all snapshots, the oldest first.
+    pub async fn list(&self) -> Result<Vec<Snapshot>> {
+        self.check_version().await?;
+        let reply = self.run(&["snapshots", "--no-lock"]).await?;
+        let entries = reply.iter().filter_map(Value::as_array).flatten();
+        let mut all = Vec::from_iter(entries.map(labels::read));
+        all.sort_by_key(|own| own.at);
+        Ok(all)
+    }
+
+    /// Does the same before a backup, and creates a missing repository. The marker of its target must exist, or else an
+    /// unmounted disk would be filled in its place.
+    pub async fn list_or_create(&self, marker: &Repository) -> Result<Vec<Snapshot>> {
+        match self.list().await {
+            Err(error) if error.is_missing() => {
+                Self {
+                    repository: marker.clone(),
+                    ..self.clone()
+                }
+                .check()
+                .await?;
+                self.create().await.map(|()| Vec::new())
+            }
+            listed => listed,
+        }
+    }
+
+    /// Saves the files of a view. Files that have not changed since the last snapshot of the series are not read.
+    pub async fn save(&self, view: &View, labels: &Snapshot) -> Result<Written> {
+        let mut args = labels::backup_arguments(labels);
+        args.push("--".to_owned());
+        args.extend(view.sources.iter().map(|own| own.name.clone()));
+        let mut attempt = self.start(&args, Some(view)).await?.written().await;
+        if attempt.as_ref().is_err_and(Error::is_locked) {
+            self.run(&["unlock"]).await?;
+            attempt = self.start(&args, Some(view)).await?.written().await;
+        }
+        attempt
+    }
+
+    /// Begins to save the input of the returned call as one file. Its end may be an accident, so the snapshot needs
+    /// [`Restic::complete`], like any other.
+    pub async fn save_input(&self, name: &str, labels: &Snapshot) -> Result<Running> {
+        // The input cannot be repeated after a refusal.
+        self.run(&["unlock"]).await?;
+        let mut args = labels::backup_arguments(labels);
+        args.extend(["--stdin", "--stdin-filename", name].map(str::to_owned));
+        self.start(&args, None).await
+    }
+
+    /// Lets a snapshot count. Returns its new id.
+    pub async fn complete(&self, id: &str) -> Result<String> {
+        let reply = self
+            .run_alone(&["tag", "--add", labels::COMPLETE, id])
+            .await?;
+        let new = reply.iter().find_map(|own| own["new_snapshot_id"].as_str());
+        // Version 0.17 does not print it.
+        Ok(new.unwrap_or(id).to_owned())
+    }
+
+    /// Removes snapshots. With `prune`, also the data that no other snapshot has.
+    pub async fn forget(&self, ids: &[&str], prune: bool) -> Result {
+        for some in ids.chunks(limits::FORGOTTEN_AT_ONCE) {
+            let flags = if prune {
+                &["forget", "--prune"][..]
+            } else {
+                &["forget"]
+            };
+            self.run_alone(&[flags, some].concat()).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores one entry of a snapshot's top directory into a directory. This keeps the owner of the entry itself.
+    pub async fn restore(&self, id: &str, name: &str, directory: &Path) -> Result {
+        let (entry, target) = (format!("/{name}"), directory.to_string_lossy());
+        let args = [
+            "restore",
+            id,
+            "--no-lock",
+            "--sparse",
+            "--include",
+            &entry,
+            "--target",
+            &target,
+        ];
+        self.run(&args).await?;
+        match directory.join(name).symlink_metadata() {
+            Ok(_) => Ok(()),
+            Err(_) => Err(Error::new(format!("the backup lacks `{name}`"))),
+        }
+    }
+
+    /// Begins to print one file of a snapshot.
+    pub async fn read(&self, id: &str, name: &str) -> Result<Running> {
+        self.start(&["dump", "--no-lock", id, &format!("/{name}")], None)
+            .await
+    }
+
+    async fn run(&self, args: &[&str]) -> Result<Vec<Value>> {
+        self.start(args, None).await?.finish().await
+    }
+
+    /// Runs a call that needs the repository for itself. A process that was killed has left its lock.
+    async fn run_alone(&self, args: &[&str]) -> Result<Vec<Value>> {
+        match self.run(args).await {
+            Err(error) if error.is_locked() => {
+                self.run(&["unlock"]).await?;
+                self.run(&[args, &["--retry-lock", limits::LOCK_WAIT]].concat())
+                    .await
+            }
+            result => result,
+        }
+    }
+}
+
+/// The name of the file in the backup of a dump.
+pub const DUMP: &str = "dump";

@@ -1,0 +1,20 @@
+//! The limits of calls of `restic`.
+
+use std::time::Duration;
+
+/// The first version whose exit codes tell a missing repository from a lock.
+pub(crate) const OLDEST_RESTIC: [u32; 2] = [0, 17];
+/// The time for a check of a target.
+pub(crate) const CHECK: Duration = Duration::from_secs(20);
+/// `restic` doubles its pauses for a quarter of an hour. It reaches this one after about 20 s without the server.
+pub(crate) const PATIENCE_MS: i64 = 10_000;
+/// The wait for another user of a repository.
+pub(crate) const LOCK_WAIT: &str = "1m";
+/// Bytes in a line of output. The list of all snapshots is one line.
+pub(crate) const LINE_BYTES: u64 = 32 << 20;
+/// Lines of output that a call keeps, beside those of progress.
+pub(crate) const REPLIES: usize = 16;
+/// Snapshots on one command line.
+pub(crate) const FORGOTTEN_AT_ONCE: usize = 1_000;
+/// The newest backups before updates that stay, whatever `keep` says. A rollback may need them.
+pub(crate) const BEFORE_UPDATES: usize = 5;

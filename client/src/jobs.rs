@@ -1,0 +1,214 @@
+//! Requests about jobs and backups. The leader does the work, so it continues when a command ends.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::control::{FollowRunRequest, JobsCall, ListJobsRequest};
+use api::convert::{from_json, to_json};
+use api::node::RunOutputRequest;
+use cluster::jobs::{Action, Call, Cause, JobKey, Overview, Run, Verdict};
+use cluster::{ApplyStack, ResourceAction};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::engine::service::Service;
+use crate::failure::{Failure, Outcome};
+use crate::limits::ENGINE_START;
+use crate::progress::{Board, Status};
+use crate::refusal::{Kind, refusal, refusal_in_one_line};
+use crate::report::Report;
+use crate::{Client, Reply, incompatible_reply};
+
+impl Client {
+    /// Returns all jobs and targets.
+    pub async fn jobs(&mut self) -> Outcome<Overview> {
+        let doing = "cannot list the jobs";
+        match self.jobs.list_jobs(ListJobsRequest {}).await {
+            // An older engine has none.
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Overview::default()),
+            Err(status) => Err(self.explain_refusal(doing, refusal(doing, &status)).await),
+            Ok(reply) => read(&reply.into_inner().data),
+        }
+    }
+
+    /// Changes jobs or targets.
+    pub async fn change_jobs(&mut self, action: Action) -> Outcome {
+        let action = ResourceAction::Jobs(Box::new(action));
+        self.set_resource(&action, "cannot change the jobs")
+            .await
+            .map(drop)
+    }
+
+    /// Makes a call, and passes on each part of its answer.
+    pub async fn stream_call(
+        &mut self,
+        call: &Call,
+        doing: &str,
+        mut take: impl FnMut(Vec<u8>),
+    ) -> Outcome {
+        let failed = |status| refusal_in_one_line(doing, &status);
+        let mut parts = match self
+            .jobs
+            .call(JobsCall {
+                call_json: to_json(call),
+            })
+            .await
+        {
+            Ok(parts) => parts.into_inner(),
+            Err(status) => return Err(self.explain_refusal(doing, failed(status)).await),
+        };
+        while let Some(part) = parts.message().await.map_err(failed)? {
+            take(part.data);
+        }
+        Ok(())
+    }
+
+    /// Makes a call whose answer is a value.
+    pub async fn call<T: DeserializeOwned>(&mut self, call: &Call, doing: &str) -> Outcome<T> {
+        let mut json = Vec::new();
+        self.stream_call(call, doing, |part| json.extend(part))
+            .await?;
+        read(&json)
+    }
+
+    /// Starts a run, and returns its number.
+    pub async fn start_job(&mut self, key: &JobKey, cause: Cause) -> Outcome<u64> {
+        self.change_jobs(Action::Start(key.clone(), cause)).await?;
+        let overview = self.jobs().await?;
+        let job = overview.job(key).map(|view| &view.job);
+        // A due time may have been skipped since.
+        let mut runs = job
+            .iter()
+            .flat_map(|job| job.history.iter().chain(&job.running));
+        let run = runs.rfind(|run| !matches!(run.cause, Cause::Due(_)));
+        run.map(|run| run.number)
+            .ok_or_else(|| Failure::new(format!("job `{key}` was removed")))
+    }
+
+    /// Shows the progress of a run in a line with this label, and returns the run when it has ended.
+    pub async fn follow_run(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        label: &str,
+        output: &dyn Report,
+    ) -> Outcome<Run> {
+        let board = Board::new(output.progress(), [label].into_iter());
+        let follow = async {
+            let mut heard_at = Instant::now();
+            loop {
+                let show = |text| {
+                    heard_at = Instant::now();
+                    board.show(label, &key.name, text, Status::Working);
+                };
+                match self.await_run(key, number, show).await {
+                    Ok(run) => break Ok(run),
+                    // The next leader continues the run, but the request fails at once until the election has ended.
+                    Err(status)
+                        if Kind::of(&status) == Kind::Unavailable
+                            && heard_at.elapsed() < ENGINE_START =>
+                    {
+                        tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
+                            .await;
+                    }
+                    Err(status) => {
+                        break Err(refusal(&format!("cannot follow job `{key}`"), &status));
+                    }
+                }
+            }
+        };
+        let with_result = async {
+            let run = follow.await?;
+            let verdict = run.verdict().unwrap_or(Verdict::Unknown);
+            // The caller's error has the reason, in full.
+            let (status, note) = match verdict {
+                Verdict::Succeeded => (Status::Done, run.detail.clone()),
+                _ => (Status::Failed, String::new()),
+            };
+            board.show(label, &format!("{} {verdict}", key.name), note, status);
+            Ok(run)
+        };
+        board.during(with_result).await
+    }
+
+    async fn await_run(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        mut show: impl FnMut(String),
+    ) -> Result<Run, tonic::Status> {
+        let request = FollowRunRequest {
+            job_json: to_json(key),
+            number,
+        };
+        let mut messages = self.jobs.follow_run(request).await?.into_inner();
+        let mut text = String::new();
+        let ended = loop {
+            match messages.message().await {
+                // A step that has just begun or ended has no text.
+                Ok(Some(message)) if message.run_json.is_empty() => {
+                    text = Some(message.text)
+                        .filter(|new| !new.is_empty())
+                        .unwrap_or(text);
+                }
+                Ok(Some(message)) => return from_json(&message.run_json, "the run"),
+                Ok(None) => break tonic::Status::unavailable("the leader has changed"),
+                Err(status) => break status,
+            }
+            show(text.clone());
+        };
+        // The stream may have been quiet for long.
+        show(text);
+        Err(ended)
+    }
+
+    /// Returns the end of what a run has printed.
+    pub async fn run_output(&mut self, key: &JobKey, run: &Run) -> Outcome<Vec<u8>> {
+        let Some((_, node)) = run.place else {
+            return Ok(Vec::new());
+        };
+        let mut client = self.on(node);
+        let request = client.request(RunOutputRequest {
+            job: key.to_string(),
+            run: run.id(),
+        });
+        let reply = client.node.run_output(request).await;
+        Ok(reply
+            .or_refused("cannot read the output of the run from its node")?
+            .data)
+    }
+
+    /// Warns about what would keep the jobs and backups of a request from running at night.
+    pub(crate) async fn check_jobs(&mut self, put: &ApplyStack, output: &dyn Report) {
+        let specs = put
+            .spec
+            .services
+            .iter()
+            .filter(|(name, spec)| put.selects(name) && spec.has_jobs());
+        if specs.clone().next().is_none() {
+            return;
+        }
+        if self
+            .site
+            .dirs()
+            .is_some_and(|dirs| Service::of(dirs).is_some() && Service::installed(dirs).is_none())
+        {
+            output.note("schedules continue after a reboot only with `orc engine install`");
+        }
+        let targets = BTreeSet::from_iter(specs.filter_map(|(_, spec)| Some(spec.backup()?.to)));
+        if !targets.is_empty() {
+            // The request itself is refused for a target that does not exist.
+            let problems = self
+                .call::<Vec<String>>(&Call::Check(targets), "cannot check the targets")
+                .await;
+            problems
+                .iter()
+                .flatten()
+                .for_each(|text| output.warning(text));
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(json: &[u8]) -> Outcome<T> {
+    from_json(json, "the answer").map_err(|status| incompatible_reply(&status))
+}

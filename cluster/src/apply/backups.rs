@@ -1,0 +1,339 @@
+//! The parts of backups that change the state: targets, updates that wait for a backup, restores, and the copies for tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_spec::Consistency;
+
+use crate::apply::decision::service_mut;
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::jobs::{BACKUP, Cause, JobKey, Location, Snapshot, Target, WaitingUpdate};
+use crate::{
+    ApplyStack, Event, FoundVolume, Home, NodeId, Refusal, RevisionOrigin, RunState, Service,
+    ServiceKey, StackName, State, StopOptions, Timestamp, Version, VolumeName, limits,
+};
+
+impl State {
+    /// Refuses a backup without its target, and too many jobs.
+    pub(super) fn check_jobs(&self, request: &ApplyStack) -> Result<(), Refusal> {
+        let services = request.spec.services.iter();
+        let own = Vec::from_iter(
+            services.filter(|(name, spec)| spec.has_jobs() && request.selects(name)),
+        );
+        // A rollback must be able to restore whatever ran before.
+        if own.is_empty() || request.note.origin == RevisionOrigin::Rollback {
+            return Ok(());
+        }
+        let others = self.jobs.len() - self.jobs_of(&request.spec.name).count();
+        let new = own.iter().map(|(_, spec)| {
+            spec.compose.jobs().map_or(0, |all| all.len()) + 3 * spec.backup().iter().count()
+        });
+        if others + new.sum::<usize>() > limits::JOBS {
+            return Err(conflict(format!(
+                "there would be more than {} jobs, which is the limit",
+                limits::JOBS
+            )));
+        }
+        let mut targets = own
+            .iter()
+            .filter_map(|(name, spec)| Some((name, spec.backup()?.to)));
+        match targets.find(|(_, to)| !self.targets.contains_key(to)) {
+            Some((name, to)) => Err(conflict_with_hint(
+                format!("service `{name}` sends its backups to `{to}`, which is not a target"),
+                &format!("run `orc backup target add {to} LOCATION`"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a target with this name can be stored.
+    ///
+    /// # Errors
+    /// The name is invalid, there are too many targets, or some nodes are too old.
+    pub fn check_target(&self, name: &str) -> Result<(), Refusal> {
+        let action = crate::jobs::Action::Target(name.to_owned(), None);
+        self.check_change(&crate::ChangeKind::SetResource(
+            crate::ResourceAction::Jobs(Box::new(action)),
+        ))?;
+        if !compose_spec::is_job_name(name) {
+            return Err(conflict(
+                "the name of a target has 1 to 40 lower-case letters, digits, `-` and `_`"
+                    .to_owned(),
+            ));
+        }
+        match self.targets.len() >= limits::TARGETS && !self.targets.contains_key(name) {
+            true => Err(conflict(format!(
+                "there are {} targets, which is the limit",
+                limits::TARGETS
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the backup that the new containers of a service wait for, and whether it has failed.
+    #[must_use]
+    pub fn awaited_backup<'a>(&'a self, key: &'a ServiceKey) -> Option<(&'a JobKey, bool)> {
+        self.jobs_of(&key.stack).find_map(|(job, own)| {
+            let update = own.update.as_ref()?;
+            update
+                .services
+                .contains(&key.service)
+                .then_some((job, update.has_failed))
+        })
+    }
+
+    /// Prepares the backup of a single machine for another machine. Its services wait for their data there.
+    pub fn leave_machine(&mut self, at: Timestamp) {
+        let version = Version(self.index.0 + 1);
+        let mut step = Step {
+            state: self,
+            at,
+            version,
+            events: BTreeSet::new(),
+        };
+        step.distrust_volumes();
+        step.distrust_jobs();
+        for node in Vec::from_iter(step.state.nodes.keys().copied()) {
+            step.forget_node(node);
+        }
+        self.index = version;
+    }
+}
+
+impl Step<'_> {
+    pub(super) fn set_target(
+        &mut self,
+        name: String,
+        target: Option<Target>,
+    ) -> Result<(), Refusal> {
+        let key = JobKey::of_target(&name).service;
+        match target {
+            Some(target) => {
+                self.state.check_target(&name)?;
+                self.state.targets.insert(name, target);
+            }
+            None => {
+                let uses = |own: &Service| {
+                    !own.removing && own.spec.backup().is_some_and(|rule| rule.to == name)
+                };
+                if let Some((user, _)) = self.state.services().find(|(_, own)| uses(own)) {
+                    let message = format!("{} sends its backups to `{name}`", user.describe());
+                    return Err(conflict_with_hint(message, "change its `x-backup` first"));
+                }
+                let object = format!("target `{name}`");
+                self.state
+                    .targets
+                    .remove(&name)
+                    .ok_or(Refusal::NotFound { object })?;
+            }
+        }
+        self.sync_jobs(&key);
+        self.events.insert(Event::Files);
+        Ok(())
+    }
+
+    /// Returns the update that a request begins, if its stack has a backup that may have to come first.
+    pub(super) fn update_of_request(&self, request: &ApplyStack) -> Option<WaitingUpdate> {
+        let (state, stack) = (&*self.state, &request.spec.name);
+        let revision = state.histories.get(stack)?.newest()?.number;
+        let mut specs = request.spec.services.values();
+        if !specs.any(|spec| spec.has_jobs()) && state.jobs_of(stack).next().is_none() {
+            return None;
+        }
+        let is_new = |(name, spec): &(&String, &std::sync::Arc<crate::ServiceSpec>)| {
+            let old = state.service(&ServiceKey::new(stack, name));
+            let is_replaced = |old: &Service| {
+                old.spec.hash != spec.hash || request.force_recreate.contains(*name)
+            };
+            request.selects(name) && old.is_none_or(|old| is_replaced(old) && !request.no_recreate)
+        };
+        let services = request.spec.services.iter().filter(is_new);
+        let services = services.map(|(name, _)| name.clone()).collect();
+        Some(WaitingUpdate {
+            revision,
+            services,
+            has_failed: false,
+        })
+    }
+
+    /// Makes an update wait for each backup with `before_update`. Any service may migrate the data of another.
+    /// Returns whether that changes something.
+    pub(super) fn await_backups(&mut self, request: &ApplyStack, update: &WaitingUpdate) -> bool {
+        let (stack, mut changed) = (&request.spec.name, false);
+        for (name, rule) in self.state.backups_of(stack) {
+            let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
+            let task = self.state.task_with_data(&key.service);
+            let is_dump = matches!(rule.consistency, Consistency::Dump { .. });
+            let is_possible =
+                task.is_ok_and(|task| task.has_run() && (task.is_alive() || !is_dump));
+            let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
+                continue;
+            };
+            let old = job.update.clone();
+            match &mut job.update {
+                _ if request.note.origin == RevisionOrigin::Rollback => job.update = None,
+                Some(waiting) => {
+                    waiting.services.extend(update.services.iter().cloned());
+                    waiting.has_failed = false;
+                }
+                None => {
+                    job.update =
+                        (is_possible && !update.services.is_empty()).then(|| update.clone())
+                }
+            }
+            let is_new = job.update != old;
+            self.release_update(&key, is_new);
+            changed |= is_new;
+        }
+        changed
+    }
+
+    /// Makes the scheduler look at a stack again, if the wait for one of its backups has changed.
+    pub(super) fn release_update(&mut self, key: &JobKey, has_changed: bool) {
+        if has_changed && self.state.stacks.contains_key(&key.service.stack) {
+            self.touch_services_of(&key.service.stack);
+            self.touch_stack(&key.service.stack);
+        }
+    }
+
+    fn restore_of(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+    ) -> Result<(Snapshot, NodeId, Vec<Location>), Refusal> {
+        let Cause::Restore(snapshot, node) = self.running(key, number)?.cause.clone() else {
+            return Err(conflict(format!("job `{key}` is not a restore")));
+        };
+        let found = self
+            .state
+            .destinations(&key.service, &snapshot)
+            .map_err(conflict)?;
+        Ok((
+            *snapshot,
+            node,
+            found.into_iter().map(|(_, place)| place).collect(),
+        ))
+    }
+
+    /// Stops the services on the data of a restore. While a dump is loaded, their dependents must not write either.
+    pub(super) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
+        let (snapshot, _, places) = self.restore_of(key, number)?;
+        let mut held = self.state.users_of_data(&key.service, &places);
+        let mut next = Vec::from_iter(held.iter().filter(|_| snapshot.is_dump()).cloned());
+        while let Some(own) = next.pop() {
+            let dependents = self.state.dependents(&own).map(|(key, _)| key.clone());
+            next.extend(dependents.filter(|key| held.insert(key.clone())));
+        }
+        // A finished migration must not run again, and a one-off ends by itself.
+        held.retain(|key| {
+            let runs = |own: &Service| {
+                own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
+            };
+            let tasks = Vec::from_iter(self.state.tasks_of(key));
+            let is_done = !tasks.is_empty() && tasks.iter().all(|task| task.has_completed());
+            self.state.service(key).is_some_and(runs) && !is_done
+        });
+        for service in &held {
+            self.set_service_run(service, RunState::Stopped(StopOptions::default()));
+        }
+        self.running(key, number)?.stopped.extend(held);
+        Ok(())
+    }
+
+    /// Makes the node of a restore the home of the data. An old node keeps its copy.
+    pub(super) fn switch_to_restored(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        kept: &[VolumeName],
+    ) -> Result<(), Refusal> {
+        let (snapshot, node, places) = self.restore_of(key, number)?;
+        self.running(key, number)?.has_switched = true;
+        let (old, users) = (
+            self.state.node_with_data(&key.service),
+            self.state.users_of_data(&key.service, &places),
+        );
+        let found = |name: &VolumeName| FoundVolume {
+            name: name.clone(),
+            last_move: 0,
+        };
+        kept.iter()
+            .for_each(|name| self.add_found(node, &found(name)));
+        for place in &places {
+            let Location::Volume(name, _) = place else {
+                continue;
+            };
+            self.add_found(node, &found(name));
+            let members = BTreeSet::from_iter(self.state.nodes.keys().copied());
+            self.change_volume(name, |volume| {
+                if volume.spec.has_one_home() {
+                    volume.further_nodes.extend(volume.node.replace(node));
+                    volume
+                        .further_nodes
+                        .retain(|other| *other != node && members.contains(other));
+                } else {
+                    volume.add_node(node);
+                }
+                volume.tracking.is_restored = false;
+            });
+        }
+        for user in users.iter().filter(|_| old != Some(node)) {
+            let left = self.state.homes_outside(user, &places);
+            let moves = |home: &&mut Home| {
+                home.service == user.service && Some(home.node) == old && !left.contains(home)
+            };
+            let homes = self.state.homes.get_mut(&user.stack).into_iter().flatten();
+            homes.filter(moves).for_each(|home| home.node = node);
+            if let Some(service) = service_mut(self.state, user).filter(|own| own.home.is_some()) {
+                service.home = Some(node);
+            }
+            self.move_home(user, node);
+            self.touch_service(user);
+        }
+        if snapshot.is_dump() {
+            self.start_again(&key.service);
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_again(&mut self, key: &ServiceKey) {
+        let is_stopped = |own: &Service| !own.removing && matches!(own.run, RunState::Stopped(_));
+        if self.state.service(key).is_some_and(is_stopped) {
+            self.set_service_run(key, RunState::Started);
+            self.request_start(key);
+            self.start_former(key);
+        }
+    }
+
+    pub(super) fn start_copy(
+        &mut self,
+        stack: &StackName,
+        backups: &BTreeMap<String, Snapshot>,
+        only_dumps: bool,
+    ) -> Result<(), Refusal> {
+        let mut request = self.state.copy_of(stack, backups);
+        let dumps = backups
+            .iter()
+            .filter(|(_, own)| only_dumps && own.is_dump());
+        request.services = dumps.map(|(name, _)| name.clone()).collect();
+        self.apply_stack(request)
+    }
+
+    /// Removes the copy of a stack with all its data, also if only its volumes exist.
+    pub(super) fn remove_copy(&mut self, copy: &StackName) {
+        let prefix = format!("{copy}_");
+        for (_, volume) in self
+            .state
+            .volumes
+            .select_mut(|own| own.spec.name.0.starts_with(&prefix))
+        {
+            (volume.stack, volume.tracking.is_undeclared) = (copy.clone(), false);
+        }
+        self.forget_homes(|stack, _| stack == copy);
+        let options = StopOptions {
+            signal: None,
+            grace_ms: Some(0),
+        };
+        // It fails only if there is nothing to remove.
+        let _ = self.remove_stack(copy, true, None, &options);
+    }
+}

@@ -1,0 +1,366 @@
+//! Keeps the records of jobs, and begins and ends their runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::jobs::{Action, BACKUP, Cause, Job, JobKey, MARK, RESTORE, Run, Verdict, Work};
+use crate::{Event, OneOff, Refusal, RunState, Service, ServiceKey, ServiceSpec, TaskId, limits};
+
+impl Step<'_> {
+    pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
+        match action {
+            Action::Begin(key, schedule, due) => {
+                let job = self.job(&key)?;
+                if job.schedule == Some(schedule) && !std::mem::replace(&mut job.has_begun, true) {
+                    job.used.add(due);
+                }
+            }
+            Action::Start(key, cause) => self.start_run(&key, cause)?,
+            Action::Place(key, number, task) => {
+                let node = self.state.tasks.get(&task).map(|own| own.node);
+                let node = node.ok_or_else(|| conflict("the container was removed".to_owned()))?;
+                self.running(&key, number)?
+                    .place
+                    .get_or_insert((task, node));
+            }
+            Action::Hold(key, number) => self.hold_for_restore(&key, number)?,
+            Action::Switch(key, number, kept) => self.switch_to_restored(&key, number, &kept)?,
+            Action::Copy(key, number, backups, only_dumps) => {
+                self.running(&key, number)?;
+                self.start_copy(&key.service.stack, &backups, only_dumps)?;
+            }
+            Action::Finish(key, number, verdict, detail) => {
+                self.running(&key, number)?;
+                self.finish_run(&key, verdict, detail);
+            }
+            Action::Stop(services) => {
+                self.set_run(&services, &crate::RunAction::Stop(Default::default()))?
+            }
+            Action::Target(name, target) => self.set_target(name, target)?,
+        }
+        self.events.insert(Event::Jobs);
+        Ok(())
+    }
+
+    fn job(&mut self, key: &JobKey) -> Result<&mut Job, Refusal> {
+        let object = format!("job `{key}`");
+        self.state
+            .jobs
+            .get_mut(key)
+            .ok_or(Refusal::NotFound { object })
+    }
+
+    pub(super) fn running(&mut self, key: &JobKey, number: u64) -> Result<&mut Run, Refusal> {
+        let run = self
+            .job(key)?
+            .running
+            .as_mut()
+            .filter(|run| run.number == number);
+        run.ok_or_else(|| conflict(format!("run {number} of job `{key}` has ended")))
+    }
+
+    /// Makes the records of a service or a target match its declarations.
+    pub(super) fn sync_jobs(&mut self, key: &ServiceKey) {
+        let mut declared = self.state.declared_jobs(key);
+        let known = self
+            .state
+            .jobs
+            .range(JobKey::new(key, "")..)
+            .map(|(own, _)| own);
+        let known = known.take_while(|own| own.service == *key);
+        let names = known
+            .map(|own| own.name.clone())
+            .chain(declared.keys().cloned());
+        for name in BTreeSet::from_iter(names) {
+            let key = JobKey::new(key, &name);
+            let Some(work) = declared.remove(&name) else {
+                // The record goes first, because the end of its run changes services, and so leads here again.
+                let job = self.state.jobs.remove(&key).unwrap_or_default();
+                job.running.inspect(|run| self.clean_up_after(&key, run));
+                self.release_update(&key, job.update.is_some());
+                self.events.insert(Event::Jobs);
+                continue;
+            };
+            let old = self.state.jobs.get(&key);
+            let mut new = old.cloned().unwrap_or_default();
+            if new.schedule != work.schedule() {
+                (new.schedule, new.has_begun) = (work.schedule(), false);
+            }
+            let guards = matches!(work, Work::Backup(rule) if rule.before_update);
+            let is_released = new.update.take_if(|_| !guards).is_some();
+            if old != Some(&new) {
+                self.state.jobs.insert(key.clone(), new);
+                self.release_update(&key, is_released);
+                self.events.insert(Event::Jobs);
+            }
+        }
+    }
+
+    fn start_run(&mut self, key: &JobKey, mut cause: Cause) -> Result<(), Refusal> {
+        let missing = || Refusal::NotFound {
+            object: format!("job `{key}`"),
+        };
+        let work = self.state.work_of(key).ok_or_else(missing)?;
+        if matches!(work, Work::Restore(_)) != matches!(cause, Cause::Restore(..)) {
+            let message = "a restore needs a backup".to_owned();
+            return Err(conflict_with_hint(message, "use `orc backup restore`"));
+        }
+        let (obstacle, began_at) = (self.obstacle(key, &work, &cause), self.at);
+        let job = self.job(key)?;
+        match (&cause, &obstacle) {
+            (Cause::Due(due), _) if job.used.until(*due).is_some() => {
+                return Err(conflict(format!("job `{key}` has had that run")));
+            }
+            (Cause::Due(due), _) => job.used.add(*due),
+            (_, Some(reason)) => {
+                return Err(conflict(format!("job `{key}` cannot start: {reason}")));
+            }
+            (_, None) => {}
+        }
+        if let Some(update) = job.update.as_mut().filter(|_| obstacle.is_none()) {
+            (update.has_failed, cause) = (false, Cause::Update);
+        }
+        job.count += 1;
+        let run = Run {
+            number: job.count,
+            cause,
+            began_at,
+            place: None,
+            stopped: BTreeSet::new(),
+            has_switched: false,
+            end: None,
+            detail: String::new(),
+        };
+        if let Some(detail) = obstacle {
+            job.record(Run {
+                end: Some((Verdict::Skipped, began_at)),
+                detail,
+                ..run
+            });
+            return Ok(());
+        }
+        job.is_outdated = false;
+        let (number, is_awaited) = (job.running.insert(run).number, job.update.is_some());
+        self.release_update(key, is_awaited);
+        if let Work::Command(own) = work
+            && !own.is_exec
+            && let Err(refusal) = self.create_run_container(key, number, own.command)
+        {
+            self.finish_run(key, Verdict::Failed, format!("it cannot start: {refusal}"));
+        }
+        Ok(())
+    }
+
+    /// Returns why a run cannot begin now, although nothing has failed.
+    fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
+        let (state, stack) = (&*self.state, &key.service.stack);
+        let runs = |key: &JobKey| state.jobs.get(key).is_some_and(|own| own.running.is_some());
+        let other_runs = |name| runs(&JobKey::new(&key.service, name));
+        let is_stopped = state
+            .service(&key.service)
+            .is_some_and(|own| own.run != RunState::Started);
+        let verifies = |(key, job): (&JobKey, &Job)| {
+            job.running.is_some() && matches!(state.work_of(key), Some(Work::Verify(_)))
+        };
+        Some(
+            match work {
+                _ if runs(key) => "its previous run has not ended",
+                Work::Command(_) if is_stopped && *cause != Cause::Command => {
+                    "the service is stopped"
+                }
+                Work::Backup(rule)
+                    if is_stopped
+                        && matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
+                        && matches!(cause, Cause::Due(_)) =>
+                {
+                    "the service is stopped"
+                }
+                Work::Command(job)
+                    if !job.is_exec && state.awaited_backup(&key.service).is_some() =>
+                {
+                    "its new version waits for a backup"
+                }
+                Work::Command(_) | Work::Backup(_) if self.is_being_restored(&key.service) => {
+                    "its data is being restored"
+                }
+                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
+                Work::Verify(_)
+                    if state.stacks.contains_key(&stack.copy())
+                        || state.jobs_of(stack).any(verifies) =>
+                {
+                    "another test of the stack has not ended"
+                }
+                _ => return None,
+            }
+            .to_owned(),
+        )
+    }
+
+    fn is_being_restored(&self, service: &ServiceKey) -> bool {
+        let job = self.state.jobs.get(&JobKey::new(service, RESTORE));
+        let run = job.and_then(|own| own.running.as_ref());
+        run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
+    }
+
+    fn create_run_container(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        command: Vec<String>,
+    ) -> Result<(), Refusal> {
+        let service = self.find_active_service(&key.service)?;
+        let (spec, home) = (spec_of_run(key, &service.spec, command), service.home);
+        let name = key.container(number);
+        self.state.check_one_off(&name, &spec)?;
+        self.create_one_off(name.clone(), spec, false)?;
+        if let Some(created) = self
+            .state
+            .service(&name)
+            .filter(|_| home.is_some())
+            .cloned()
+        {
+            self.store_service(&name, Service { home, ..created });
+        }
+        Ok(())
+    }
+
+    /// Records the task of a run's container.
+    pub(super) fn place_run(&mut self, id: TaskId) {
+        let Some(task) = self.state.tasks.get(&id) else {
+            return;
+        };
+        let key = task.spec.job_of_run(&task.service.stack);
+        let job = key.and_then(|key| self.state.jobs.get_mut(&key));
+        if let Some(run) = job.and_then(|own| own.running.as_mut()) {
+            run.place.get_or_insert((id, task.node));
+        }
+    }
+
+    fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
+        let Some(job) = self.state.jobs.get_mut(key) else {
+            return;
+        };
+        let Some(run) = job.running.take() else {
+            return;
+        };
+        let is_awaited = run.cause == Cause::Update;
+        if is_awaited && verdict == Verdict::Succeeded {
+            job.update = None;
+        }
+        job.update
+            .iter_mut()
+            .for_each(|update| update.has_failed = is_awaited);
+        let run = Run {
+            end: Some((verdict, self.at)),
+            detail: detail.chars().take(limits::RUN_DETAIL_CHARS).collect(),
+            ..run
+        };
+        job.record(run.clone());
+        if let Some(Work::Backup(rule)) = self
+            .state
+            .work_of(key)
+            .filter(|_| verdict == Verdict::Succeeded)
+            && let Some(of_state) = self.state.jobs.get_mut(&JobKey::of_target(&rule.to))
+        {
+            of_state.is_outdated = true;
+        }
+        self.release_update(key, is_awaited);
+        self.clean_up_after(key, &run);
+    }
+
+    /// Prepares the jobs of a state from a backup. The due times since then may have had their runs.
+    pub(super) fn distrust_jobs(&mut self) {
+        for key in Vec::from_iter(self.state.jobs.keys().cloned()) {
+            self.finish_run(
+                &key,
+                Verdict::Skipped,
+                "the state was restored from a backup".to_owned(),
+            );
+            if let Some(job) = self.state.jobs.get_mut(&key) {
+                (job.has_begun, job.is_outdated) = (false, false);
+            }
+        }
+    }
+
+    /// Removes what a run has created, and starts what it has stopped.
+    fn clean_up_after(&mut self, key: &JobKey, run: &Run) {
+        let name = key.container(run.number);
+        let is_own = |own: &&Service| {
+            !own.removing && own.spec.job_of_run(&name.stack).as_ref() == Some(key)
+        };
+        if let Some(container) = self.state.service(&name).filter(is_own).cloned() {
+            self.store_service(
+                &name,
+                Service {
+                    removing: true,
+                    ..container
+                },
+            );
+        }
+        let has_no_dump = matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
+            && run.has_switched
+            && run.verdict() != Some(Verdict::Succeeded);
+        match has_no_dump {
+            // Its clients would take the empty database for the real one, and so would the next backup.
+            true => self.set_service_run(&key.service, RunState::Stopped(Default::default())),
+            false => run
+                .stopped
+                .iter()
+                .for_each(|service| self.start_again(service)),
+        }
+        if key.name == crate::jobs::VERIFY
+            && !matches!(self.state.work_of(key), Some(Work::Command(_)))
+        {
+            self.remove_copy(&key.service.stack.copy());
+        }
+    }
+}
+
+impl Job {
+    fn record(&mut self, run: Run) {
+        if run.verdict() == Some(Verdict::Succeeded) {
+            self.last_success = Some(run.clone());
+        }
+        self.history.push(run);
+        if self.history.len() > limits::RUNS {
+            // Skipped times must not push out the failure that explains them.
+            let failure = self.failure().map(|run| run.number);
+            self.history
+                .remove(usize::from(Some(self.history[0].number) == failure));
+        }
+    }
+}
+
+/// Returns the container of a run. It is not a replica, so it has no ports, names or health checks.
+fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -> ServiceSpec {
+    let mut spec = ServiceSpec::clone(service);
+    spec.leave_replicas();
+    let own = &mut spec.compose;
+    own.command = Some(command)
+        .filter(|words| !words.is_empty())
+        .or(own.command.take());
+    (own.container_name, own.mac_address, own.ports) = Default::default();
+    (own.pre_start, own.post_start, own.pre_stop) = Default::default();
+    own.restart = Some("no".to_owned());
+    own.healthcheck = Some(compose_spec::Healthcheck {
+        disable: true,
+        ..Default::default()
+    });
+    // A late run after a reboot waits for the database. It must not run again when that restarts.
+    own.depends_on
+        .values_mut()
+        .for_each(|own| own.restart = false);
+    own.extensions.0 = [(MARK.to_owned(), key.name.as_str().into())].into();
+    // Proxies such as Traefik would send requests to a container with the labels of the service.
+    own.labels.clear();
+    for attachment in spec.networks.values_mut() {
+        (attachment.mac, attachment.aliases) = Default::default();
+    }
+    spec.one_off = Some(OneOff {
+        service: key.service.service.clone(),
+        auto_remove: true,
+        standalone: None,
+    });
+    spec
+}

@@ -1,0 +1,230 @@
+//! The copy of a stack that tests its backups. It has their data, and no way to the outside or to the real data.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use compose_spec::{Mount, MountKind, VolumeOptions};
+
+use super::{Destination, Location, Snapshot};
+use crate::{
+    ApplyStack, Attachment, NetworkName, NetworkSpec, PathKind, RunState, ServiceKey, ServiceSpec,
+    StackName, State, VolumeName, VolumeSpec,
+};
+
+/// The name of a project has no capital letters, so no file can take the copy's name.
+pub(crate) const SUFFIX: &str = "-VERIFY";
+
+impl StackName {
+    /// Returns the name of the copy that tests the backups of this stack.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self(format!("{self}{SUFFIX}"))
+    }
+
+    /// Returns the volume of this copy that holds the backup of a service.
+    #[must_use]
+    pub fn restored_volume(&self, service: &str) -> VolumeName {
+        VolumeName(format!("{self}_restored.{service}"))
+    }
+}
+
+impl Snapshot {
+    /// Returns the places of its mounts in the copy of a stack. A part of a volume can be a file as well as a directory.
+    #[must_use]
+    pub fn in_copy(&self, key: &ServiceKey) -> Vec<Destination> {
+        let volume = key.stack.copy().restored_volume(&key.service);
+        let place = |index: usize| Location::Volume(volume.clone(), index.to_string());
+        (self.mounts.iter().enumerate())
+            .map(|(index, saved)| (saved.clone(), place(index)))
+            .collect()
+    }
+}
+
+impl State {
+    /// Returns the request for the copy of a stack with these backups, by service.
+    pub(crate) fn copy_of(
+        &self,
+        stack: &StackName,
+        backups: &BTreeMap<String, Snapshot>,
+    ) -> ApplyStack {
+        let mut request = ApplyStack::empty(&stack.copy());
+        let network = NetworkSpec {
+            name: NetworkName(format!("{}_default", stack.copy())),
+            compose: compose_spec::Network {
+                internal: true,
+                ..Default::default()
+            },
+        };
+        // The real place of each restored mount, and its place in the copy. Other services may share it.
+        let mut moved = Vec::new();
+        for (name, snapshot) in backups {
+            let key = ServiceKey::new(stack, name);
+            let real = self.destinations(&key, snapshot).unwrap_or_default();
+            let find = |(saved, copy): Destination| {
+                Some((real.iter().find(|(own, _)| *own == saved)?.1.clone(), copy))
+            };
+            moved.extend(snapshot.in_copy(&key).into_iter().filter_map(find));
+        }
+        let services = self
+            .stacks
+            .get(stack)
+            .into_iter()
+            .flat_map(|own| &own.services);
+        for (name, service) in services {
+            let runs = service.run == RunState::Started && service.size() > 0 && !service.orphan;
+            if service.removing
+                || service.spec.one_off.is_some()
+                || !(runs || backups.contains_key(name))
+            {
+                continue;
+            }
+            let mut spec = cut_off(&service.spec, &network.name);
+            let own = backups
+                .get(name)
+                .map(|own| own.in_copy(&ServiceKey::new(stack, name)));
+            move_mounts(
+                &mut spec,
+                &request.spec.name,
+                own.unwrap_or_default(),
+                &moved,
+            );
+            for (key, name) in &spec.volumes {
+                let (name, compose) = (name.clone(), Default::default());
+                request
+                    .spec
+                    .volumes
+                    .insert(key.clone(), VolumeSpec { name, compose });
+            }
+            request.spec.services.insert(name.clone(), Arc::new(spec));
+        }
+        request.spec.networks.insert("default".to_owned(), network);
+        request.origin = self.stacks.get(stack).and_then(|own| own.origin);
+        request
+    }
+}
+
+/// Returns a spec for one replica in a network, without anything else that leads out of its container.
+fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
+    let mut spec = real.clone();
+    let own = &mut spec.compose;
+    let is_inside =
+        |mode: &String| mode == "none" || mode == "shareable" || mode.starts_with("service:");
+    for mode in [&mut own.network_mode, &mut own.pid, &mut own.ipc] {
+        mode.take_if(|mode| !is_inside(mode));
+    }
+    own.extensions
+        .0
+        .retain(|key, _| ["x-probe", "x-on-unhealthy"].contains(&key.as_str()));
+    own.volumes_from
+        .retain(|owner| !owner.starts_with("container:"));
+    (own.ports, own.networks, own.external_links, own.devices) = Default::default();
+    (own.container_name, own.mac_address, own.logging, own.scale) = Default::default();
+    (own.privileged, own.use_api_socket) = (false, false);
+    // Proxies such as Traefik would send real requests to a container with the same labels.
+    own.labels.clear();
+    let mode = real.is_job().then(|| "replicated-job".to_owned());
+    let mut deploy = own.deploy.take().unwrap_or_default();
+    deploy.labels.retain(|name, _| name.starts_with("orc."));
+    // The constraints say which nodes may get the secrets.
+    own.deploy = Some(Box::new(compose_spec::Deploy {
+        mode,
+        labels: deploy.labels,
+        placement: deploy.placement,
+        ..Default::default()
+    }));
+    let aliases = real
+        .networks
+        .values()
+        .flat_map(|own| own.aliases.iter().cloned());
+    let attachment = Attachment {
+        aliases: aliases.chain(real.compose.container_name.clone()).collect(),
+        ..Attachment::default()
+    };
+    spec.networks.clear();
+    if spec.compose.network_mode.is_none() {
+        spec.networks.insert(network.clone(), attachment);
+    }
+    // Sockets and devices of the host lead out, even through a mount that is read-only.
+    spec.compose
+        .volumes
+        .retain(|mount| match (mount.kind, mount.source.as_deref()) {
+            (MountKind::Bind, Some(path)) => match real.path_kind(mount) {
+                PathKind::Host => path.starts_with("/etc/") || path.starts_with("/usr/"),
+                PathKind::Runtime => false,
+                PathKind::Data | PathKind::Shared | PathKind::PerNode => true,
+            },
+            _ => true,
+        });
+    spec
+}
+
+/// Gives a service its `own` restored mounts, and those that it shares. Its other volumes are empty, and its other paths
+/// read-only.
+fn move_mounts(
+    spec: &mut ServiceSpec,
+    copy: &StackName,
+    mut own: Vec<Destination>,
+    moved: &[(Location, Location)],
+) {
+    let real = spec.clone();
+    let mut restored = Vec::new();
+    spec.volumes.clear();
+    spec.compose.volumes.retain_mut(|mount| {
+        let shared = real.location_of(mount).and_then(|location| {
+            moved
+                .iter()
+                .find_map(|(real, copy)| Some((copy.clone(), real.way_to(&location)?.to_owned())))
+        });
+        let saved = own
+            .extract_if(.., |(saved, _)| *Path::new(&mount.target) == saved.target)
+            .next();
+        if let Some((place, rest)) = shared.or(saved.map(|(_, place)| (place, Default::default())))
+        {
+            restored.push((mount.target.clone(), mount.read_only, place, rest));
+            return false;
+        }
+        mount.read_only |= mount.kind == MountKind::Bind;
+        if let Some((key, name)) = mount
+            .source
+            .as_ref()
+            .and_then(|key| real.volumes.get_key_value(key))
+        {
+            spec.volumes
+                .insert(key.clone(), VolumeName(format!("{copy}_{name}")));
+        }
+        true
+    });
+    // The image declares the remaining ones.
+    restored.extend(
+        own.into_iter()
+            .map(|(saved, place)| (saved.target, false, place, Default::default())),
+    );
+    for (target, read_only, place, rest) in restored {
+        let Location::Volume(name, inner) = place else {
+            continue;
+        };
+        let subpath = Path::new(&inner)
+            .join(rest)
+            .to_string_lossy()
+            .trim_end_matches('/')
+            .to_owned();
+        spec.bundles.retain(|bundle| bundle.target != target);
+        spec.volumes.insert(name.0.clone(), name.clone());
+        spec.compose.volumes.push(Mount {
+            kind: MountKind::Volume,
+            source: Some(name.0),
+            target,
+            read_only,
+            volume: Some(VolumeOptions {
+                subpath: Some(subpath),
+                nocopy: true,
+                ..Default::default()
+            }),
+            consistency: None,
+            bind: None,
+            tmpfs: None,
+            image: None,
+        });
+    }
+}

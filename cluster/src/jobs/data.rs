@@ -1,0 +1,345 @@
+//! Backups, and the places of a service's data that they come from and return to.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use compose_spec::{Mount, MountKind};
+use serde::{Deserialize, Serialize};
+
+use super::{BACKUP, JobKey};
+use crate::{
+    NodeId, PathKind, ServiceKey, ServiceSpec, State, Task, Timestamp, VolumeName, anonymous_name,
+    has_template,
+};
+
+/// A backup of one service, or of the state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Snapshot {
+    /// Its id in restic.
+    pub id: String,
+    /// When its last pass began.
+    pub at: Timestamp,
+    /// The cluster or machine that has written it. Each removes only its own.
+    pub series: String,
+    /// Whether it counts. The others are first passes, or remains of failures.
+    pub is_complete: bool,
+    /// The revision of the stack that had written the data.
+    pub revision: u64,
+    /// Whether an update has waited for it.
+    pub is_before_update: bool,
+    /// The mounts that it holds, or that its dump replaces.
+    pub mounts: Vec<Saved>,
+    /// The size of its files.
+    pub bytes: u64,
+    /// Further words about it.
+    pub notes: Vec<String>,
+}
+
+/// A mount in a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    /// The path in the container.
+    pub target: String,
+    /// Set for a dump: the user, group and mode of the empty directory that the service starts on.
+    pub empty: Option<(u32, u32, u32)>,
+}
+
+/// The files of a mount on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Location {
+    /// A volume, and a path in it that may be empty.
+    Volume(VolumeName, String),
+    /// A path of the host.
+    Host(String),
+}
+
+/// A mount in a backup, and the place that it is restored to.
+pub type Destination = (Saved, Location);
+
+impl Snapshot {
+    /// Returns the id as restic prints it.
+    #[must_use]
+    pub fn short_id(&self) -> &str {
+        self.id.get(..8).unwrap_or(&self.id)
+    }
+
+    /// Returns whether it holds the output of a command, instead of files.
+    #[must_use]
+    pub fn is_dump(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.empty.is_some())
+    }
+}
+
+impl Location {
+    /// Returns the way from this location to another that it contains.
+    pub(crate) fn way_to<'a>(&self, other: &'a Self) -> Option<&'a Path> {
+        match (self, other) {
+            (Self::Volume(a, top), Self::Volume(b, path)) if a == b => {
+                Path::new(path).strip_prefix(top).ok()
+            }
+            (Self::Host(top), Self::Host(path)) => Path::new(path).strip_prefix(top).ok(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether two locations share files.
+    pub(crate) fn meets(&self, other: &Self) -> bool {
+        self.way_to(other).or(other.way_to(self)).is_some()
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the location of a named volume or a path, if it can hold lasting files.
+    pub(crate) fn location_of(&self, mount: &Mount) -> Option<Location> {
+        let source = mount.source.as_ref()?;
+        match (mount.kind, self.path_kind(mount)) {
+            (MountKind::Volume, _) => {
+                let inner = mount.volume.as_ref().and_then(|own| own.subpath.as_deref());
+                let inner = inner.unwrap_or_default().trim_matches('/').to_owned();
+                Some(Location::Volume(self.volumes.get(source)?.clone(), inner))
+            }
+            (MountKind::Bind, PathKind::Data | PathKind::Shared) => {
+                Some(Location::Host(source.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the paths in the container whose mounts hold no data: sockets, caches of a node, and the like.
+    #[must_use]
+    pub fn targets_without_data(&self) -> BTreeSet<String> {
+        let binds = self
+            .binds()
+            .filter(|(mount, _)| self.location_of(mount).is_none());
+        let binds = binds.map(|(mount, _)| mount.target.as_str());
+        binds
+            .chain(self.per_node_targets())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    fn is_shared_path(&self, mount: &Mount) -> bool {
+        mount.kind == MountKind::Bind && self.path_kind(mount) == PathKind::Shared
+    }
+
+    /// Checks that a backup can hold all data of the service.
+    pub(crate) fn check_backup(&self) -> Result<(), String> {
+        let freezes = self
+            .backup()
+            .is_some_and(|rule| matches!(rule.consistency, compose_spec::Consistency::Freeze(_)));
+        if let Some(mount) = self
+            .compose
+            .volumes
+            .iter()
+            .find(|mount| freezes && !mount.read_only && self.is_shared_path(mount))
+        {
+            return Err(format!(
+                "`x-backup` cannot pause the writers of `{}` on other nodes; set `consistency: live`",
+                mount.target
+            ));
+        }
+        let is_templated = |mount: &&Mount| match self.location_of(mount) {
+            Some(Location::Volume(VolumeName(text), _) | Location::Host(text)) => {
+                has_template(&text)
+            }
+            None => false,
+        };
+        let mut written = self.compose.volumes.iter().filter(|mount| !mount.read_only);
+        match written
+            .find(is_templated)
+            .filter(|_| self.backup().is_some())
+        {
+            Some(mount) => Err(format!(
+                "`x-backup` saves one set of data, but a template gives each replica its own `{}`",
+                mount.target
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+impl State {
+    /// Returns the container whose mounts a backup reads: one that runs, or else one that was created.
+    ///
+    /// # Errors
+    /// The reason why there is none now.
+    pub fn task_with_data(&self, key: &ServiceKey) -> Result<&Task, String> {
+        let tasks = self
+            .tasks_of(key)
+            .filter(|task| task.is_wanted() && task.container().is_some());
+        let tasks = Vec::from_iter(tasks);
+        let best = tasks
+            .iter()
+            .max_by_key(|task| (self.is_up(task.node), task.is_alive(), task.has_run()));
+        let task = best.ok_or("the service has no container")?;
+        if !self.is_up(task.node) {
+            let name = self.name_of_node(task.node).unwrap_or_default();
+            return Err(format!("its node {name} is down"));
+        }
+        let has_own = |other: &&Task| {
+            let is_cache = |name: &VolumeName| {
+                let mut caches = other.spec.per_node_targets();
+                caches.any(|path| {
+                    anonymous_name(key, other.slot, other.volume_renewals, path) == name.0
+                })
+            };
+            other.slot != task.slot && !other.status.volumes.iter().all(is_cache)
+        };
+        match tasks.iter().any(has_own) {
+            true => Err("each replica has anonymous volumes of its own; give them a name, or list them in `orc.per-node`".to_owned()),
+            false => Ok(task),
+        }
+    }
+
+    /// Returns where the mounts of a backup belong today. A mount within another one needs no place of its own.
+    ///
+    /// # Errors
+    /// The service no longer has one of the mounts.
+    pub fn destinations(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<Destination>, String> {
+        let service = self.service(key).ok_or("the service was removed")?;
+        let anonymous = self.slot_volumes(key, service, 1);
+        let find = |saved: &Saved| {
+            let mut mounts = service.spec.compose.volumes.iter();
+            let declared = mounts.find(|mount| *Path::new(&mount.target) == saved.target);
+            let unnamed = anonymous.iter().find_map(|(owner, volume)| {
+                let name = &volume.spec.name;
+                (name.0 == anonymous_name(key, 1, owner.generation, &saved.target))
+                    .then(|| Location::Volume(name.clone(), String::new()))
+            });
+            let found = declared
+                .and_then(|mount| service.spec.location_of(mount))
+                .or(unnamed);
+            found
+                .map(|location| (saved.clone(), location))
+                .ok_or_else(|| {
+                    format!(
+                        "the backup has `{}`, where `{}` mounts no data now",
+                        saved.target, key.service
+                    )
+                })
+        };
+        let all: Vec<Destination> = snapshot.mounts.iter().map(find).collect::<Result<_, _>>()?;
+        let is_covered = |index: usize, inner: &Location| {
+            let mut others = all.iter().enumerate();
+            others.any(|(other, (_, outer))| {
+                outer.way_to(inner).is_some() && (outer != inner || other < index)
+            })
+        };
+        let own = all
+            .iter()
+            .enumerate()
+            .filter(|(index, (_, own))| !is_covered(*index, own));
+        Ok(own.map(|(_, destination)| destination.clone()).collect())
+    }
+
+    /// Returns the node that has the data of a service, even if it is lost.
+    #[must_use]
+    pub fn node_with_data(&self, key: &ServiceKey) -> Option<NodeId> {
+        let service = self.service(key)?;
+        let named = service
+            .spec
+            .volumes
+            .values()
+            .filter_map(|name| self.volumes.get(name));
+        let mut volumes = named.chain(self.slot_home(key, service, 1));
+        let homes = self.homes_of(key, &service.spec);
+        (volumes.find_map(|volume| volume.node.filter(|_| volume.spec.has_one_home())))
+            .or(homes.first().map(|home| home.node))
+            .or_else(|| self.tasks_of(key).map(|task| task.node).next())
+    }
+
+    /// Returns when the last good backup of a service began.
+    #[must_use]
+    pub fn last_backup(&self, key: &ServiceKey) -> Option<Timestamp> {
+        Some(
+            self.jobs
+                .get(&JobKey::new(key, BACKUP))?
+                .last_success
+                .as_ref()?
+                .began_at,
+        )
+    }
+
+    /// Returns the path of a service's repository in its target. A restricted source has a directory of its own, so that
+    /// it cannot reach the backups of an earlier stack by taking its name.
+    #[must_use]
+    pub fn repository_of(&self, key: &ServiceKey) -> String {
+        match self
+            .owner_of(&key.stack)
+            .filter(|(_, source, _)| source.settings.restricted)
+        {
+            Some((_, source, _)) => format!("sources/{}/{key}", source.first_name),
+            None => format!("stacks/{key}"),
+        }
+    }
+
+    /// Returns the name under which this cluster or machine writes backups. A restored one keeps it.
+    #[must_use]
+    pub fn series(&self) -> String {
+        format!("orc-{:08x}", self.salt)
+    }
+
+    /// Returns a service, and all others that mount one of these places on its node.
+    #[must_use]
+    pub fn users_of_data(&self, key: &ServiceKey, places: &[Location]) -> BTreeSet<ServiceKey> {
+        let home = self.node_with_data(key);
+        let uses = |(other, service): &(ServiceKey, &crate::Service)| {
+            let mounts = service.spec.compose.volumes.iter();
+            let mut own = mounts
+                .filter_map(|mount| Some((mount.read_only, service.spec.location_of(mount)?)));
+            // A monitor that reads all of `/` is not a user of the data.
+            let shares = own.any(|(read_only, own)| {
+                places
+                    .iter()
+                    .any(|place| place.way_to(&own).is_some() || !read_only && place.meets(&own))
+            });
+            let borrows = other.stack == key.stack
+                && service
+                    .spec
+                    .compose
+                    .volumes_from
+                    .iter()
+                    .any(|own| own.split(':').any(|part| part == key.service));
+            let is_everywhere = service
+                .spec
+                .compose
+                .volumes
+                .iter()
+                .any(|mount| service.spec.is_shared_path(mount));
+            (shares || borrows) && (is_everywhere || self.node_with_data(other) == home)
+        };
+        self.services()
+            .filter(uses)
+            .map(|(other, _)| other)
+            .chain([key.clone()])
+            .collect()
+    }
+
+    /// Returns the written paths of a service that a restore of these places does not bring to another node.
+    #[must_use]
+    pub fn homes_outside(&self, key: &ServiceKey, places: &[Location]) -> Vec<crate::Home> {
+        let is_restored = |home: &crate::Home| {
+            let spec = &self.service(key)?.spec;
+            let own = spec.location_of(
+                spec.compose
+                    .volumes
+                    .iter()
+                    .find(|mount| mount.target == home.target)?,
+            )?;
+            Some(places.iter().any(|place| place.way_to(&own).is_some()))
+        };
+        let homes = self.homes.get(&key.stack).into_iter().flatten();
+        homes
+            .filter(|home| {
+                home.service == key.service && home.is_written && is_restored(home) == Some(false)
+            })
+            .cloned()
+            .collect()
+    }
+}

@@ -1,0 +1,351 @@
+//! Jobs: the work that the leader starts by a schedule or for a user. Backups, restores and their tests are jobs, too.
+//!
+//! The specs declare them. The state has a record for each, with the due times that are used up and the last runs.
+
+mod copy;
+mod data;
+mod orders;
+mod times;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use compose_spec::{Backup, Schedule};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
+pub use self::data::{Destination, Location, Saved, Snapshot};
+pub use self::orders::{Call, Fetch, Order, Repository, Save, Step};
+pub use self::times::UsedTimes;
+pub use self::view::{JobView, Overview};
+use crate::{NodeId, ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
+
+/// The extension of a spec whose `x-jobs` and `x-backup` count. They meant nothing to earlier releases. In the container of
+/// a run, it holds the name of the job.
+pub(crate) const MARK: &str = "x-has-jobs";
+/// The job of `x-backup` that saves the data.
+pub const BACKUP: &str = "backup";
+/// The job that brings it back.
+pub const RESTORE: &str = "restore";
+/// The job that tests the backups of a stack.
+pub const VERIFY: &str = "verify";
+/// The job of a target that saves the state and the built images.
+const STATE: &str = "state";
+
+/// A job. Prints as `stack/service/name`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobKey {
+    /// The service. The job of a target has the target's name here, in [`StackName::standalone`].
+    pub service: ServiceKey,
+    /// The name in `x-jobs`, or one of the constants of this module.
+    pub name: String,
+}
+
+/// The record of a job. It exists as long as its declaration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Job {
+    /// The declared schedule.
+    pub schedule: Option<Schedule>,
+    /// Whether the leader has used up the times from before that schedule.
+    pub has_begun: bool,
+    /// The times that start no further run.
+    pub used: UsedTimes,
+    /// The number of the last run.
+    pub count: u64,
+    /// The run that has not ended.
+    pub running: Option<Run>,
+    /// The last runs that have ended, the oldest first.
+    pub history: Vec<Run>,
+    /// The last run that has succeeded, however old.
+    pub last_success: Option<Run>,
+    /// Whether a service has a newer backup than the state that this job has saved.
+    pub is_outdated: bool,
+    /// The update that waits for this backup.
+    pub update: Option<WaitingUpdate>,
+}
+
+/// An update that waits for a backup with `before_update`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingUpdate {
+    /// The revision that has written the data.
+    pub revision: u64,
+    /// The services whose new containers must not start.
+    pub services: BTreeSet<String>,
+    /// Whether the backup has failed. The next one ends the wait, if it succeeds.
+    pub has_failed: bool,
+}
+
+/// One run of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// Counts the runs of the job, from 1.
+    pub number: u64,
+    /// The reason for the run.
+    pub cause: Cause,
+    /// When it began.
+    pub began_at: Timestamp,
+    /// The container that does the work, or whose data is saved, with its node. It is chosen once.
+    pub place: Option<(TaskId, NodeId)>,
+    /// The services that a restore has stopped. They start again when the run ends, however that happens.
+    pub stopped: BTreeSet<ServiceKey>,
+    /// Whether the restored data is in its place.
+    pub has_switched: bool,
+    /// The result, and when it was known.
+    pub end: Option<(Verdict, Timestamp)>,
+    /// The result in words. It quotes no output of a container.
+    pub detail: String,
+}
+
+/// The reason for a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// This time of the schedule has come.
+    Due(Timestamp),
+    /// A user has asked for it.
+    Command,
+    /// An update waits for this backup.
+    Update,
+    /// A service has a newer backup than the state.
+    Backup,
+    /// A user has asked for this backup on this node.
+    Restore(Box<Snapshot>, NodeId),
+}
+
+/// The result of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The work is done.
+    Succeeded,
+    /// The work is not done, or only in part.
+    Failed,
+    /// The run did not start, for a harmless reason.
+    Skipped,
+    /// The node or its engine was lost during the run.
+    Unknown,
+}
+
+/// The place that backups go to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// A directory, or an address in the syntax of restic.
+    pub location: String,
+    /// The blob with its [`Repository`].
+    pub digest: String,
+}
+
+/// A change of jobs. Those with a number concern the running run, and are refused for any other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Uses up the last due time of a new schedule, which lies before its declaration.
+    Begin(JobKey, Schedule, Timestamp),
+    /// Begins a run. A due time is refused if it is used up.
+    Start(JobKey, Cause),
+    /// Chooses the container of a run, once.
+    Place(JobKey, u64, TaskId),
+    /// Stops the services that use the data of a restore.
+    Hold(JobKey, u64),
+    /// Records that the restored data is in its place, and that the replaced data is in these volumes.
+    Switch(JobKey, u64, Vec<crate::VolumeName>),
+    /// Starts the copy of a stack on these backups, by service. With `true`, only the services that load a dump start.
+    Copy(JobKey, u64, BTreeMap<String, Snapshot>, bool),
+    /// Ends a run.
+    Finish(JobKey, u64, Verdict, String),
+    /// Stops services for a rollback with data. Like that, it also works on a followed stack.
+    Stop(Vec<ServiceKey>),
+    /// Adds, replaces or removes a target.
+    Target(String, Option<Target>),
+}
+
+/// The work of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Runs an entry of `x-jobs`.
+    Command(compose_spec::Job),
+    /// Saves the data of the service.
+    Backup(Backup),
+    /// Brings it back.
+    Restore(Backup),
+    /// Tests the backups of the stack.
+    Verify(Backup),
+    /// Saves the state in a target.
+    State,
+}
+
+impl Work {
+    pub(crate) fn schedule(&self) -> Option<Schedule> {
+        match self {
+            Self::Command(job) => job.schedule.clone(),
+            Self::Backup(rule) => Some(rule.schedule.clone()),
+            Self::Restore(_) => None,
+            Self::Verify(rule) => rule.verify.clone(),
+            // Backups of services start it, too.
+            Self::State => Some(Schedule::utc("17 3 * * *")),
+        }
+    }
+
+    /// Returns the time limit of a run.
+    #[must_use]
+    pub fn timeout_ms(&self) -> u64 {
+        match self {
+            Self::Command(job) => job.timeout_ms,
+            Self::Backup(rule) | Self::Restore(rule) | Self::Verify(rule) => rule.timeout_ms,
+            Self::State => crate::limits::STATE_BACKUP_MS,
+        }
+    }
+}
+
+impl JobKey {
+    /// Creates the key of a service's job.
+    #[must_use]
+    pub fn new(service: &ServiceKey, name: &str) -> Self {
+        let (service, name) = (service.clone(), name.to_owned());
+        Self { service, name }
+    }
+
+    /// Returns the job that saves the state in a target.
+    #[must_use]
+    pub fn of_target(target: &str) -> Self {
+        Self::new(&ServiceKey::new(&StackName::standalone(), target), STATE)
+    }
+
+    /// Returns the name that commands take within the stack: `web/report`.
+    #[must_use]
+    pub fn short(&self) -> String {
+        format!("{}/{}", self.service.service, self.name)
+    }
+
+    /// Returns the one-off of a run.
+    #[must_use]
+    pub fn container(&self, number: u64) -> ServiceKey {
+        let name = format!("{}-{}-run-{number}", self.service.service, self.name);
+        ServiceKey::new(&self.service.stack, &name)
+    }
+}
+
+impl fmt::Display for JobKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.service.stack.is_standalone() {
+            true => f.write_str(&self.short()),
+            false => write!(f, "{}/{}", self.service, self.name),
+        }
+    }
+}
+
+impl Run {
+    /// Returns the result, once the run has ended.
+    #[must_use]
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.end.map(|(verdict, _)| verdict)
+    }
+
+    /// Returns the name under which nodes know the run. Numbers alone begin again after `down`.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("{}-{}", self.began_at.0, self.number)
+    }
+}
+
+impl ServiceSpec {
+    /// Returns whether the spec declares jobs or a backup.
+    #[must_use]
+    pub fn has_jobs(&self) -> bool {
+        self.one_off.is_none() && self.compose.extensions.0.contains_key(MARK)
+    }
+
+    /// Returns the rule for backups. A worker must not get the keys of a target by bringing a stack.
+    #[must_use]
+    pub fn backup(&self) -> Option<Backup> {
+        let counts = self.has_jobs() && self.brought_by().is_none();
+        counts.then(|| self.compose.backup().ok()?)?
+    }
+
+    /// Returns the job that this one-off is a run of.
+    #[must_use]
+    pub fn job_of_run(&self, stack: &StackName) -> Option<JobKey> {
+        let service = ServiceKey::new(stack, &self.one_off.as_ref()?.service);
+        let name = self.compose.extensions.0.get(MARK)?.as_str()?;
+        Some(JobKey::new(&service, name))
+    }
+
+    /// Drops the attributes that describe the replicas of a service as a group, for a one-off.
+    pub fn leave_replicas(&mut self) {
+        let own = &mut self.compose;
+        own.scale = None;
+        own.deploy = own.deploy.take().map(|deploy| {
+            Box::new(compose_spec::Deploy {
+                labels: deploy.labels,
+                placement: deploy.placement,
+                resources: deploy.resources,
+                ..Default::default()
+            })
+        });
+    }
+}
+
+impl State {
+    /// Returns the jobs that a service or a target declares, by name.
+    pub(crate) fn declared_jobs(&self, key: &ServiceKey) -> BTreeMap<String, Work> {
+        if key.stack.is_standalone() {
+            let target = self.targets.get(&key.service);
+            return target
+                .map(|_| (STATE.to_owned(), Work::State))
+                .into_iter()
+                .collect();
+        }
+        let service = self
+            .service(key)
+            .filter(|own| !own.removing && own.spec.has_jobs());
+        let Some(spec) = service.map(|own| &own.spec) else {
+            return BTreeMap::new();
+        };
+        // A spec with an invalid job is refused.
+        let jobs = spec.compose.jobs().unwrap_or_default().into_iter();
+        let mut all = BTreeMap::from_iter(jobs.map(|(name, job)| (name, Work::Command(job))));
+        if let Some(rule) = spec.backup() {
+            all.insert(BACKUP.to_owned(), Work::Backup(rule.clone()));
+            all.insert(RESTORE.to_owned(), Work::Restore(rule.clone()));
+            all.insert(VERIFY.to_owned(), Work::Verify(rule));
+        }
+        all
+    }
+
+    /// Returns the work of a job.
+    #[must_use]
+    pub fn work_of(&self, key: &JobKey) -> Option<Work> {
+        self.declared_jobs(&key.service).remove(&key.name)
+    }
+
+    /// Returns the jobs of a stack.
+    pub fn jobs_of<'a>(
+        &'a self,
+        stack: &'a StackName,
+    ) -> impl Iterator<Item = (&'a JobKey, &'a Job)> {
+        let first = JobKey::new(&ServiceKey::new(stack, ""), "");
+        (self.jobs.range(first..)).take_while(move |(key, _)| key.service.stack == *stack)
+    }
+
+    /// Returns whether a one-off is the container of a run that has had its task. It gets no second one.
+    #[must_use]
+    pub fn is_spent_run(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        spec.job_of_run(&key.stack).is_some_and(|job| {
+            let run = self.jobs.get(&job).and_then(|own| own.running.as_ref());
+            run.is_none_or(|run| run.place.is_some())
+        })
+    }
+
+    /// Returns the services of a stack with backups, by name, with their rules.
+    #[must_use]
+    pub fn backups_of(&self, stack: &StackName) -> BTreeMap<String, Backup> {
+        let keys = self.jobs_of(stack).filter(|(key, _)| key.name == BACKUP);
+        let rule =
+            |key: &ServiceKey| Some((key.service.clone(), self.service(key)?.spec.backup()?));
+        keys.filter_map(|(key, _)| rule(&key.service)).collect()
+    }
+}

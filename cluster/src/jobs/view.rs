@@ -1,0 +1,210 @@
+//! Jobs as users see them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, Job, JobKey, Run, Verdict, Work};
+use crate::{NodeId, StackName, State, Timestamp, age};
+
+/// All jobs and targets. It holds no command and no key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The jobs, by key.
+    pub jobs: Vec<JobView>,
+    /// The location of each target.
+    pub targets: BTreeMap<String, String>,
+    /// See [`State::series`].
+    pub series: String,
+    /// The names of the nodes; empty on a single machine.
+    pub nodes: BTreeMap<NodeId, String>,
+}
+
+/// A job with its record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobView {
+    /// The job.
+    pub key: JobKey,
+    /// Its record.
+    pub job: Job,
+    /// The next due time.
+    pub next: Option<Timestamp>,
+    /// The target, if the job belongs to backups.
+    pub target: Option<String>,
+    /// The node with the data of such a job's service, or else the only node.
+    pub home: Option<NodeId>,
+}
+
+impl Job {
+    /// Returns the first due time after `now` that is not used up.
+    #[must_use]
+    pub fn next(&self, now: Timestamp) -> Option<Timestamp> {
+        let schedule = self.schedule.as_ref()?;
+        let mut next = Timestamp(schedule.next(now.0)?);
+        while let Some(end) = self.used.until(next) {
+            next = Timestamp(schedule.next(end.0)?);
+        }
+        Some(next)
+    }
+
+    /// Returns the last run that did work, if it went wrong.
+    #[must_use]
+    pub fn failure(&self) -> Option<&Run> {
+        let mut runs = self.history.iter().rev();
+        let last = runs.find(|run| run.verdict() != Some(Verdict::Skipped));
+        last.filter(|run| run.verdict() != Some(Verdict::Succeeded))
+    }
+
+    /// Describes that run, with the command that shows more.
+    #[must_use]
+    pub fn problem(&self, key: &JobKey, now: Timestamp) -> Option<String> {
+        let (run, stack) = (self.failure()?, &key.service.stack);
+        let ago = age(now.ms_since(run.end?.1) / 1_000);
+        let more = match run.place.is_some() {
+            true => format!("; see `orc -p {stack} job logs {}`", key.short()),
+            false => String::new(),
+        };
+        Some(format!(
+            "job `{key}` failed {ago} ago: {}{more}",
+            run.detail
+        ))
+    }
+}
+
+impl JobView {
+    /// Returns whether the job saves the data of a service. An entry of `x-jobs` may have the same name.
+    #[must_use]
+    pub fn is_backup(&self) -> bool {
+        self.target.is_some() && self.key.name == super::BACKUP
+    }
+
+    /// Returns whether listings show the job. Restores and tests appear once they have a schedule or a run.
+    #[must_use]
+    pub fn is_listed(&self) -> bool {
+        self.target.is_none() || self.job.schedule.is_some() || self.job.count > 0
+    }
+
+    /// Returns the present run or the last one in a few words: `failed 2h ago`.
+    #[must_use]
+    pub fn last_text(&self, now: Timestamp) -> String {
+        let since = |at| age(now.ms_since(at) / 1_000);
+        match (
+            &self.job.running,
+            self.job.history.last().and_then(|run| run.end),
+        ) {
+            (Some(run), _) => format!("running for {}", since(run.began_at)),
+            (None, Some((verdict, at))) => format!("{verdict} {} ago", since(at)),
+            (None, None) => "never".to_owned(),
+        }
+    }
+
+    /// Returns the schedule, with its time zone unless that is UTC.
+    #[must_use]
+    pub fn schedule_text(&self) -> String {
+        match &self.job.schedule {
+            Some(own) if own.timezone == "UTC" => own.pattern.clone(),
+            Some(own) => format!("{} {}", own.pattern, own.timezone),
+            None => "by hand".to_owned(),
+        }
+    }
+
+    /// Returns the time until the next run: `in 4m`.
+    #[must_use]
+    pub fn next_text(&self, now: Timestamp) -> String {
+        let text = |at: Timestamp| format!("in {}", age(at.ms_since(now) / 1_000));
+        self.next.map(text).unwrap_or_default()
+    }
+}
+
+impl Overview {
+    /// Returns the jobs of a stack, and those that save the state in its targets.
+    pub fn of<'a>(&'a self, stack: &'a StackName) -> impl Iterator<Item = &'a JobView> {
+        let is_own = move |view: &&JobView| view.key.service.stack == *stack;
+        let own = self.jobs.iter().filter(is_own);
+        let of_targets = self.jobs.iter().filter(move |view| {
+            view.key.service.stack.is_standalone()
+                && self
+                    .jobs
+                    .iter()
+                    .filter(is_own)
+                    .any(|own| own.target == view.target)
+        });
+        own.chain(of_targets)
+    }
+
+    /// Returns a job.
+    #[must_use]
+    pub fn job(&self, key: &JobKey) -> Option<&JobView> {
+        self.jobs.iter().find(|view| view.key == *key)
+    }
+}
+
+impl State {
+    /// Returns all jobs and targets.
+    #[must_use]
+    pub fn jobs_overview(&self, now: Timestamp) -> Overview {
+        let only = self
+            .nodes
+            .keys()
+            .next()
+            .filter(|_| self.nodes.len() == 1)
+            .copied();
+        let home = |key: &crate::ServiceKey| {
+            self.node_with_data(key)
+                .filter(|id| self.nodes.contains_key(id))
+                .or(only)
+        };
+        let view = |(key, job): (&JobKey, &Job)| {
+            let target = self.work_of(key).and_then(|work| match work {
+                Work::Command(_) => None,
+                Work::Backup(rule) | Work::Restore(rule) | Work::Verify(rule) => Some(rule.to),
+                Work::State => Some(key.service.service.clone()),
+            });
+            JobView {
+                key: key.clone(),
+                job: job.clone(),
+                next: job.next(now),
+                home: target.as_ref().and_then(|_| home(&key.service)),
+                target,
+            }
+        };
+        let targets = self.targets.iter();
+        let nodes = self.nodes.values().filter(|_| self.cluster.is_some());
+        Overview {
+            jobs: self.jobs.iter().map(view).collect(),
+            targets: targets
+                .map(|(name, own)| (name.clone(), own.location.clone()))
+                .collect(),
+            series: self.series(),
+            nodes: nodes
+                .map(|node| (node.id, node.name().to_owned()))
+                .collect(),
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Skipped => "skipped",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Due(_) => "schedule",
+            Self::Command | Self::Restore(..) => "command",
+            Self::Update => "update",
+            Self::Backup => "backup",
+        })
+    }
+}

@@ -1,0 +1,14 @@
+# The changes for a server, as in docs/tutorial.md: a built image, HTTPS, backups, and no password in the repository.
+
+services:
+  app:
+    image: !reset null
+    build: .
+    volumes: !reset []
+    ports: !reset []
+    x-routes: [guestbook.example.org:8000]
+  db:
+    x-backup: {to: offsite, schedule: "0 * * * *", before_update: true, verify: "30 4 * * sun"}
+
+secrets:
+  db-password: !override {external: true}

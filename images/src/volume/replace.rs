@@ -1,0 +1,412 @@
+//! Replaces volumes and paths of the host with restored files, all of them or none, and keeps the old files.
+//!
+//! The new files wait beside their places. A plan on the disk lists them, so that the next engine can finish after a crash:
+//! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::{DATA, FILLING, Volumes, delete};
+use crate::{Error, Result, inside};
+
+const FETCH: &str = ".fetch-";
+const SWITCH: &str = ".switch-";
+
+/// New files for several places. Dropping it removes those that are not in their places.
+#[derive(Debug)]
+pub struct Replacement {
+    volumes: Volumes,
+    id: String,
+    items: Vec<Item>,
+}
+
+/// The new place of replaced files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kept {
+    Volume(String),
+    Path(PathBuf),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Item {
+    /// The new file or directory, alone in a temporary directory.
+    new: PathBuf,
+    /// The volume, if the place is in one.
+    volume: Option<String>,
+    /// The place is `inner` below `root`. Containers may have put links into `inner`.
+    root: PathBuf,
+    inner: PathBuf,
+    kept: Kept,
+    /// The path of the old files afterwards.
+    old: PathBuf,
+}
+
+impl Volumes {
+    /// Begins a replacement with a unique id.
+    #[must_use]
+    pub fn replacement(&self, id: &str) -> Replacement {
+        Replacement {
+            volumes: self.clone(),
+            id: id.to_owned(),
+            items: Vec::new(),
+        }
+    }
+
+    pub(super) fn end_replacements(&self) -> Result<()> {
+        for name in self.names()? {
+            let Some(id) = name.strip_prefix(FETCH).or(name.strip_prefix(SWITCH)) else {
+                continue;
+            };
+            let mut found = self.replacement(id);
+            let plan = fs::read(self.dir.join(&name)).unwrap_or_default();
+            found.items = serde_json::from_slice(&plan).unwrap_or_default();
+            if name.starts_with(SWITCH)
+                && let Err(error) = found.move_all()
+            {
+                tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Replacement {
+    /// Adds a volume, or a path in it. Returns the directory in which the caller must create `entry`. The old files get
+    /// `suffix` behind their name.
+    ///
+    /// # Errors
+    /// The name is invalid, or an I/O error.
+    pub fn add_volume(
+        &mut self,
+        name: &str,
+        inner: &str,
+        entry: &str,
+        suffix: &str,
+    ) -> Result<PathBuf> {
+        let (directory, kept) = (self.volumes.dir_of(name)?, format!("{name}{suffix}"));
+        let data = self.volumes.dir_of(&kept)?.join(DATA);
+        let (root, inner, old) = match inner {
+            "" => (directory, DATA.into(), data),
+            inner => (directory.join(DATA), inner.into(), data.join(entry)),
+        };
+        let new = self.staging(&self.volumes.dir).join(entry);
+        self.add(Item {
+            new,
+            volume: Some(name.to_owned()),
+            root,
+            inner,
+            kept: Kept::Volume(kept),
+            old,
+        })
+    }
+
+    /// Does the same for a path of the host.
+    ///
+    /// # Errors
+    /// The path is the top of a file system, or an I/O error.
+    pub fn add_path(&mut self, path: &Path, entry: &str, suffix: &str) -> Result<PathBuf> {
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let device = |path: &Path| fs::metadata(path).ok().map(|own| own.dev());
+        let is_below =
+            |(parent, _): &(&Path, _)| device(&path).is_none() || device(&path) == device(parent);
+        let Some((parent, name)) = path.parent().zip(path.file_name()).filter(is_below) else {
+            let reason = "it is the top of a file system; mount a directory below it";
+            return Err(Error::file("cannot replace", &path)(io::Error::other(
+                reason,
+            )));
+        };
+        fs::create_dir_all(parent).map_err(Error::file("cannot create", parent))?;
+        let old = parent.join(format!("{}{suffix}", name.to_string_lossy()));
+        let new = self.staging(parent).join(entry);
+        self.add(Item {
+            new,
+            volume: None,
+            root: parent.into(),
+            inner: name.into(),
+            kept: Kept::Path(old.clone()),
+            old,
+        })
+    }
+
+    fn staging(&self, parent: &Path) -> PathBuf {
+        parent.join(format!(".restoring-{}-{}", self.id, self.items.len()))
+    }
+
+    fn plan(&self, stage: &str) -> PathBuf {
+        self.volumes.dir.join(format!("{stage}{}", self.id))
+    }
+
+    fn add(&mut self, item: Item) -> Result<PathBuf> {
+        let directory = item.directory().to_owned();
+        self.items.push(item);
+        let create = || {
+            host_ops::file::replace(&self.plan(FETCH), &serde_json::to_vec(&self.items)?)?;
+            DirBuilder::new().mode(0o700).create(&directory)
+        };
+        create().map_err(Error::file("cannot create", &directory))?;
+        Ok(directory)
+    }
+
+    /// Returns the paths that will be replaced.
+    pub fn places(&self) -> impl Iterator<Item = PathBuf> {
+        self.items.iter().map(|item| item.root.join(&item.inner))
+    }
+
+    /// Writes the new files to their disks. This can take long, so call it while the services still run.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn sync(&self) -> Result<()> {
+        self.items
+            .iter()
+            .try_for_each(|item| sync(item.directory()))
+    }
+
+    /// Returns the means to learn the result of [`Replacement::switch`], also after a crash.
+    #[must_use]
+    pub fn receipt(&self) -> Receipt {
+        let entry = |item: &Item| {
+            (
+                item.root.join(&item.inner),
+                inode(&item.new),
+                item.old.clone(),
+                item.kept.clone(),
+            )
+        };
+        Receipt(self.items.iter().map(entry).collect())
+    }
+
+    /// Puts the new files in their places.
+    ///
+    /// # Errors
+    /// An I/O error. All places have their old files again then.
+    pub fn switch(self) -> Result<()> {
+        let plan = self.plan(SWITCH);
+        let commit =
+            fs::rename(self.plan(FETCH), &plan).and_then(|()| host_ops::file::sync_parent(&plan));
+        commit.map_err(Error::file("cannot write", &plan))?;
+        self.move_all()
+    }
+
+    fn move_all(&self) -> Result<()> {
+        let moved = self
+            .items
+            .iter()
+            .try_for_each(|item| item.apply(&self.volumes));
+        for item in self.items.iter().rev().filter(|_| moved.is_err()) {
+            if let Err(error) = item.undo(&self.volumes) {
+                tracing::error!("cannot bring back `{}`: {error}", item.old.display());
+            }
+        }
+        moved.and(self.items.iter().try_for_each(|item| sync(&item.root)))
+    }
+}
+
+/// Each place, the inode of its new files, and the path and name of its old ones afterwards.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Receipt(Vec<(PathBuf, Option<u64>, PathBuf, Kept)>);
+
+impl Receipt {
+    /// Returns where the old files are, unless there were none; `None` if the new files are not in their places.
+    #[must_use]
+    pub fn kept(self) -> Option<Vec<Kept>> {
+        let has_switched = self.0.iter().all(|(place, new, ..)| inode(place) == *new);
+        let with_files = self
+            .0
+            .into_iter()
+            .filter(|(_, _, old, _)| inode(old).is_some());
+        let mut kept = Vec::from_iter(with_files.map(|(.., kept)| kept));
+        kept.dedup();
+        has_switched.then_some(kept)
+    }
+}
+
+fn inode(path: &Path) -> Option<u64> {
+    path.symlink_metadata().ok().map(|own| own.ino())
+}
+
+fn sync(directory: &Path) -> Result<()> {
+    let synced = File::open(directory).and_then(|own| Ok(rustix::fs::syncfs(own)?));
+    synced.map_err(Error::file("cannot sync", directory))
+}
+
+impl Item {
+    fn directory(&self) -> &Path {
+        self.new.parent().unwrap_or(&self.new)
+    }
+
+    fn has_old_files(&self) -> bool {
+        self.old.symlink_metadata().is_ok()
+    }
+
+    /// Opens the directory with the place, and creates it if it is missing. Also returns the name in it.
+    fn place(&self) -> io::Result<(OwnedFd, &Path)> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root = rustix::fs::open(&self.root, flags, Mode::empty())?;
+        let (mut parent, mut way) = (root.try_clone()?, PathBuf::new());
+        for part in self.inner.parent().into_iter().flatten() {
+            // The next call fails if it matters.
+            let _ = rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o755));
+            way.push(part);
+            parent = inside::open(&root, &way, flags)?;
+        }
+        Ok((parent, self.inner.file_name().ok_or(Errno::INVAL)?.as_ref()))
+    }
+
+    /// Moves the old files away, and the new ones in. Each step can be repeated.
+    fn apply(&self, volumes: &Volumes) -> Result<()> {
+        if self.new.symlink_metadata().is_err() {
+            return Ok(());
+        }
+        if let Some(name) = &self.volume {
+            volumes.create(name, &Default::default())?;
+            // The next container would repeat an interrupted copy from its image, and delete the new files first.
+            let _ = fs::remove_file(volumes.dir_of(name)?.join(FILLING));
+        }
+        let path = self.root.join(&self.inner);
+        let failed = |error: Errno| Error::file("cannot replace", &path)(error);
+        let (parent, name) = self.place().map_err(Error::file("cannot open", &path))?;
+        // An empty directory is not worth keeping.
+        if !matches!(
+            rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
+            Ok(()) | Err(Errno::NOENT)
+        ) {
+            if let Kept::Volume(kept) = &self.kept {
+                volumes.create(kept, &Default::default())?;
+            }
+            rustix::fs::renameat(&parent, name, CWD, &self.old).map_err(failed)?;
+        }
+        rustix::fs::renameat(CWD, &self.new, &parent, name).map_err(failed)
+    }
+
+    fn undo(&self, volumes: &Volumes) -> io::Result<()> {
+        let (parent, name) = self.place()?;
+        if self.new.symlink_metadata().is_err() {
+            rustix::fs::renameat(&parent, name, CWD, &self.new)?;
+        }
+        if rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
+            match self.has_old_files() {
+                true => rustix::fs::renameat(CWD, &self.old, &parent, name)?,
+                false => rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755))?,
+            }
+        }
+        if let Kept::Volume(kept) = &self.kept
+            && volumes
+                .get(kept)
+                .is_ok_and(|own| own.is_some_and(|own| !own.has_files()))
+        {
+            volumes.remove(kept).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        // Without its plan, a missing new file cannot pass for one that is in its place.
+        let _ = fs::rename(self.plan(SWITCH), self.plan(FETCH));
+        if self
+            .items
+            .iter()
+            .all(|item| delete(item.directory()).is_ok())
+        {
+            let _ = fs::remove_file(self.plan(FETCH));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns volumes and a replacement of the volume `a`, of `b/in/side`, and of the path `db`. Each holds a file `f`.
+    fn prepare(top: &Path) -> (Volumes, Replacement, [PathBuf; 3]) {
+        let volumes = Volumes::open(top).unwrap();
+        let data = |name| volumes.create(name, &Default::default()).unwrap().path;
+        let places = [data("a"), data("b").join("in/side"), top.join("db")];
+        let mut new = volumes.replacement("1");
+        let staged = [
+            new.add_volume("a", "", "x", "-old").unwrap().join("x"),
+            new.add_volume("b", "in/side", "x", "-old")
+                .unwrap()
+                .join("x"),
+            new.add_path(&places[2], "x", "-old").unwrap().join("x"),
+        ];
+        for (all, text) in [(&places, "old"), (&staged, "new")] {
+            for directory in all {
+                fs::create_dir_all(directory).unwrap();
+                fs::write(directory.join("f"), text).unwrap();
+            }
+        }
+        (volumes, new, places)
+    }
+
+    fn assert_all(top: &Path, places: &[PathBuf], expected: &str) {
+        for place in places {
+            assert_eq!(
+                fs::read_to_string(place.join("f")).unwrap(),
+                expected,
+                "{place:?}"
+            );
+        }
+        let entries = [top, &top.join("volumes")].map(|own| fs::read_dir(own).unwrap());
+        let mut names = entries
+            .into_iter()
+            .flatten()
+            .map(|own| own.unwrap().file_name());
+        assert_eq!(
+            names.find(|name| name.to_string_lossy().starts_with('.')),
+            None
+        );
+    }
+
+    #[test]
+    fn after_a_crash_at_any_step_all_places_are_old_or_all_are_new() {
+        for moved in [None, Some(0), Some(1), Some(2), Some(3)] {
+            let top = tempfile::tempdir().unwrap();
+            let (top, (volumes, new, places)) = (top.path(), prepare(top.path()));
+            let receipt = new.receipt();
+            if let Some(count) = moved {
+                fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+                new.items[..count]
+                    .iter()
+                    .for_each(|item| item.apply(&volumes).unwrap());
+            }
+            std::mem::forget(new);
+            Volumes::open(top).unwrap();
+            assert_all(top, &places, moved.map_or("old", |_| "new"));
+            assert_eq!(receipt.kept().map(|all| all.len()), moved.map(|_| 3));
+            let kept =
+                ["volumes/a-old/_data", "volumes/b-old/_data/x", "db-old"].map(|own| top.join(own));
+            assert_all(top, &kept[..moved.map_or(0, |_| 3)], "old");
+        }
+    }
+
+    #[test]
+    fn a_place_that_cannot_be_replaced_leaves_all_as_they_were() {
+        let top = tempfile::tempdir().unwrap();
+        let (top, (volumes, new, places)) = (top.path(), prepare(top.path()));
+        fs::create_dir_all(top.join("db-old/taken")).unwrap();
+        new.switch().unwrap_err();
+        assert_all(top, &places, "old");
+        assert_eq!(volumes.list().unwrap().len(), 2);
+    }
+
+    #[test]
+    fn a_link_of_a_container_does_not_lead_out_of_its_volume() {
+        let top = tempfile::tempdir().unwrap();
+        let (top, (_, new, places)) = (top.path(), prepare(top.path()));
+        let inner = places[1].parent().unwrap();
+        fs::rename(inner, top.join("host")).unwrap();
+        std::os::unix::fs::symlink(top.join("host"), inner).unwrap();
+        new.switch().unwrap_err();
+        assert_all(top, &[top.join("host/side")], "old");
+    }
+}

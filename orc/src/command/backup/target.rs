@@ -1,0 +1,141 @@
+//! `orc backup target`: the places that backups go to.
+
+use client::cluster::Timestamp;
+use client::cluster::jobs::{Action, Call, JobKey, Repository};
+use client::failure::Outcome;
+use serde_json::json;
+
+use crate::command::job::Listing;
+use crate::command::join::{secret_from, show_done};
+use crate::global::Global;
+use crate::output::Output;
+use crate::output::table::Table;
+use crate::project;
+
+/// The subcommands of `orc backup target`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Check a place from all nodes, and add it or change its settings; `--env-file` gives the keys of its server
+    Add {
+        /// Key of the backups that are there already; `-` reads it from standard input [default: a new one]
+        #[arg(long, env = "ORC_BACKUP_KEY", hide_env_values = true)]
+        key: Option<String>,
+        /// Name for `to` in `x-backup`
+        name: String,
+        /// Absolute path, `s3:https://HOST/BUCKET` or `sftp:USER@HOST:/PATH`
+        location: String,
+    },
+    /// List the targets
+    #[command(alias = "list")]
+    Ls(Listing),
+    /// Forget a target and its key; its backups stay
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the target
+        name: String,
+    },
+}
+
+pub(super) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
+    let mut client = global.connect().await?;
+    match command {
+        Command::Add {
+            key,
+            name,
+            location,
+        } => {
+            client.restart_if_outdated(output).await?;
+            let key = key
+                .as_deref()
+                .map(|flag| secret_from(flag, "key"))
+                .transpose()?;
+            let target = settings(location, key.unwrap_or_default(), global, output)?;
+            add(&mut client, name, target, output).await
+        }
+        Command::Rm { name } => {
+            client
+                .change_jobs(Action::Target(name.clone(), None))
+                .await?;
+            show_done(
+                name,
+                "removed",
+                "its backups stay, and need their key",
+                output,
+            );
+            Ok(())
+        }
+        Command::Ls(listing) => {
+            let (overview, now) = (client.jobs().await?, Timestamp(client::now_ms()));
+            let (mut table, mut rows) =
+                (Table::new(&["NAME", "LOCATION", "STATE SAVED"]), Vec::new());
+            for (name, location) in &overview.targets {
+                let view = overview.job(&JobKey::of_target(name));
+                let saved_at = view.and_then(|own| {
+                    Some(client::docker::rfc3339(
+                        own.job.last_success.as_ref()?.began_at,
+                    ))
+                });
+                rows.push(json!({"Name": name, "Location": location, "StateSavedAt": saved_at}));
+                table.row([
+                    name.clone(),
+                    location.clone(),
+                    view.map(|own| own.last_text(now)).unwrap_or_default(),
+                ]);
+            }
+            listing.format.listing(&rows, &table, output)
+        }
+    }
+}
+
+/// Returns a target with the variables of `--env-file`.
+pub(super) fn settings(
+    location: &str,
+    key: String,
+    global: &Global,
+    output: &Output,
+) -> Outcome<Repository> {
+    let mut request = project::request(global, &[])?;
+    let paths = std::mem::take(&mut request.env_files);
+    let lines = client::one_off::variables(&paths, &request, output)?;
+    let pairs = lines.iter().filter_map(|line| line.split_once('='));
+    let variables = pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    Ok(Repository {
+        location: location.to_owned(),
+        key,
+        variables,
+    })
+}
+
+pub(super) async fn add(
+    client: &mut client::Client,
+    name: &str,
+    target: Repository,
+    output: &Output,
+) -> Outcome {
+    let (doing, location) = (
+        format!("cannot add target `{}`", name.escape_debug()),
+        target.location.clone(),
+    );
+    let call = Call::AddTarget(name.to_owned(), target);
+    let show_key = |key: Vec<u8>| {
+        output.line(&format!(
+            "Key (shown only once): {}",
+            String::from_utf8_lossy(&key)
+        ));
+        output.note("Keep it away from these machines. Without it, the backups cannot be read.");
+    };
+    client.stream_call(&call, &doing, show_key).await?;
+    show_done(name, "added", &location, output);
+    if client.jobs().await?.nodes.len() > 1 {
+        let problems: Vec<String> = client
+            .call(
+                &Call::Check([name.to_owned()].into()),
+                "cannot check the other nodes",
+            )
+            .await?;
+        problems.iter().for_each(|text| output.warning(text));
+    }
+    Ok(())
+}

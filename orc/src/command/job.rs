@@ -1,0 +1,255 @@
+//! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
+
+use client::Client;
+use client::cluster::jobs::{Cause, JobKey, JobView, Overview, Run, Verdict};
+use client::cluster::{StackName, Timestamp, age};
+use client::docker::rfc3339;
+use client::failure::{Failure, Outcome};
+use serde_json::json;
+
+use crate::global::Global;
+use crate::output::Output;
+use crate::output::form::Form;
+use crate::output::table::Table;
+use crate::project;
+
+/// The subcommands of `orc job`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// List the jobs of the stack, with their next run and last result
+    #[command(alias = "list")]
+    Ls {
+        #[command(flatten)]
+        listing: Listing,
+        /// List the jobs of all stacks
+        #[arg(short, long)]
+        all: bool,
+    },
+    /// Run a job now, and print its output when it has ended
+    Run {
+        /// Do not wait for the end
+        #[arg(short, long)]
+        detach: bool,
+        /// Job, such as `web/report`
+        job: String,
+    },
+    /// List the last runs of a job
+    History {
+        #[command(flatten)]
+        listing: Listing,
+        /// Job, such as `web/report`
+        job: String,
+    },
+    /// Print the output of a run
+    Logs {
+        /// Job, such as `web/report`
+        job: String,
+        /// Number of the run, from `orc job history` [default: the last one]
+        run: Option<u64>,
+    },
+}
+
+/// The flag of a listing.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Listing {
+    /// Output format: table, json (one object per line), or a Go template
+    #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = Form::parse)]
+    pub(super) format: Form,
+}
+
+/// Runs the subcommand.
+pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
+    if let Command::Ls { listing, all: true } = command {
+        let overview = global.connect().await?.jobs().await?;
+        return list(
+            overview.jobs.iter(),
+            JobKey::to_string,
+            &listing.format,
+            output,
+        );
+    }
+    let (mut client, stack, overview) = open(global, output).await?;
+    match command {
+        Command::Ls { listing, .. } => {
+            list(overview.of(&stack), JobKey::short, &listing.format, output)
+        }
+        Command::History { listing, job } => history(
+            find(&overview, &stack, job)?,
+            &overview,
+            &listing.format,
+            output,
+        ),
+        Command::Run { detach, job } => {
+            let key = &find(&overview, &stack, job)?.key;
+            let number = client.start_job(key, Cause::Command).await?;
+            if *detach {
+                output.note(&format!(
+                    "run {number} has begun; see `orc job history {}`",
+                    key.short()
+                ));
+                return Ok(());
+            }
+            finish(&mut client, key, number, output).await
+        }
+        Command::Logs { job, run } => {
+            let view = find(&overview, &stack, job)?;
+            let is_meant = |own: &&Run| {
+                run.map_or(own.verdict() != Some(Verdict::Skipped), |number| {
+                    own.number == number
+                })
+            };
+            let missing = || {
+                Failure::new(format!("job `{job}` has no such run"))
+                    .hint(format!("see `orc job history {job}`"))
+            };
+            let found = runs(view).rfind(is_meant).ok_or_else(missing)?;
+            let container = view.key.container(found.number);
+            if found.end.is_none()
+                && client
+                    .stack(&stack.0)
+                    .await?
+                    .is_some_and(|own| own.services.contains_key(&container.service))
+            {
+                output.note(&format!(
+                    "run {} has not ended; follow it with `orc logs -f {}`",
+                    found.number, container.service
+                ));
+            }
+            output.bytes(&client.run_output(&view.key, found).await?);
+            Ok(())
+        }
+    }
+}
+
+/// Returns a client, the stack of the command, and all jobs.
+pub(super) async fn open(
+    global: &Global,
+    output: &Output,
+) -> Outcome<(Client, StackName, Overview)> {
+    let stack = StackName(project::existing_stack(global, output).await?.name);
+    let mut client = global.connect().await?;
+    let overview = client.jobs().await?;
+    Ok((client, stack, overview))
+}
+
+/// Follows a run to its end, and prints its output. Fails if the run does.
+pub(super) async fn finish(
+    client: &mut Client,
+    key: &JobKey,
+    number: u64,
+    output: &Output,
+) -> Outcome {
+    let run = client
+        .follow_run(key, number, &key.service.service, output)
+        .await?;
+    // A lost node has no output to give, and the result says so.
+    if run.verdict() != Some(Verdict::Unknown) {
+        output.bytes(&client.run_output(key, &run).await.unwrap_or_default());
+    }
+    match run.verdict() {
+        Some(Verdict::Succeeded) => Ok(()),
+        _ => Err(Failure::new(format!(
+            "job `{}` did not succeed: {}",
+            key.short(),
+            run.detail
+        ))),
+    }
+}
+
+/// Finds a job by `SERVICE/NAME`, or by a name that only one service has.
+fn find<'a>(overview: &'a Overview, stack: &'a StackName, name: &str) -> Outcome<&'a JobView> {
+    let found = overview
+        .of(stack)
+        .filter(|view| view.key.short() == name || view.key.name == name);
+    if let [one] = Vec::from_iter(found)[..] {
+        return Ok(one);
+    }
+    let names = Vec::from_iter(
+        overview
+            .of(stack)
+            .filter(|view| view.is_listed())
+            .map(|view| view.key.short()),
+    );
+    let hint = match names.is_empty() {
+        true => "declare it in `x-jobs` of a service, and run `orc up -d`".to_owned(),
+        false => format!("its jobs are `{}`", names.join("`, `")),
+    };
+    Err(Failure::new(format!(
+        "`{}` does not name a job of stack `{stack}`",
+        name.escape_debug()
+    ))
+    .hint(hint))
+}
+
+fn runs(view: &JobView) -> impl DoubleEndedIterator<Item = &Run> {
+    view.job.history.iter().chain(&view.job.running)
+}
+
+fn list<'a>(
+    views: impl Iterator<Item = &'a JobView>,
+    name: fn(&JobKey) -> String,
+    format: &Form,
+    output: &Output,
+) -> Outcome {
+    let (now, mut rows) = (Timestamp(client::now_ms()), Vec::new());
+    let mut table = Table::new(&["JOB", "SCHEDULE", "NEXT", "LAST", "PROBLEM"]);
+    for view in views.filter(|view| view.is_listed()) {
+        let (job, key) = (&view.job, &view.key);
+        let problem = job
+            .failure()
+            .map(|run| run.detail.clone())
+            .unwrap_or_default();
+        rows.push(json!({
+            "Job": key.short(), "Stack": key.service.stack, "Schedule": job.schedule.as_ref().map(|own| &own.pattern),
+            "Timezone": job.schedule.as_ref().map(|own| &own.timezone), "NextAt": view.next.map(rfc3339),
+            "Running": job.running.is_some(), "LastResult": job.history.last().and_then(Run::verdict),
+            "LastSuccessAt": job.last_success.as_ref().map(|run| rfc3339(run.began_at)), "Problem": problem,
+        }));
+        table.row([
+            name(key),
+            view.schedule_text(),
+            view.next_text(now),
+            view.last_text(now),
+            problem,
+        ]);
+    }
+    format.listing(&rows, &table.without_empty_columns(), output)
+}
+
+fn history(view: &JobView, overview: &Overview, format: &Form, output: &Output) -> Outcome {
+    let (now, mut rows) = (Timestamp(client::now_ms()), Vec::new());
+    let mut table = Table::new(&["RUN", "BEGAN", "TOOK", "CAUSE", "NODE", "RESULT", "DETAIL"]);
+    for run in runs(view).rev() {
+        let node = run
+            .place
+            .and_then(|(_, node)| overview.nodes.get(&node))
+            .cloned()
+            .unwrap_or_default();
+        let result = run
+            .verdict()
+            .map_or("running".to_owned(), |verdict| verdict.to_string());
+        let (ended, cause) = (run.end.map(|(_, at)| at), run.cause.to_string());
+        rows.push(json!({
+            "Run": run.number, "BeganAt": rfc3339(run.began_at), "EndedAt": ended.map(rfc3339), "Cause": cause,
+            "Node": node, "Result": result, "Detail": run.detail,
+        }));
+        let took = age(ended.unwrap_or(now).ms_since(run.began_at) / 1_000);
+        table.row([
+            run.number.to_string(),
+            ago(run.began_at),
+            took,
+            cause,
+            node,
+            result,
+            run.detail.clone(),
+        ]);
+    }
+    format.listing(&rows, &table.without_empty_columns(), output)
+}
+
+pub(super) fn ago(at: Timestamp) -> String {
+    format!(
+        "{} ago",
+        age(Timestamp(client::now_ms()).ms_since(at) / 1_000)
+    )
+}

@@ -1,0 +1,151 @@
+//! Decides which jobs start now. Its time is the real time of day, which may jump, and not the steady clock of a manager.
+
+use std::collections::BTreeMap;
+
+use cluster::compose_spec::Schedule;
+use cluster::jobs::{Action, Cause, Job, JobKey, Location, RESTORE};
+use cluster::{Availability, NodeId, ServiceKey, State, Timestamp};
+
+use crate::decide::Round;
+use crate::limits::ON_TIME_MS;
+use crate::place::Selector;
+
+/// The due times around the present, for each schedule in use. They only save work: a new leader needs none.
+#[derive(Debug, Default)]
+pub struct Timetable(BTreeMap<Schedule, (Timestamp, Timestamp)>);
+
+impl Timetable {
+    /// Returns the actions that are due, and when to decide again if the state stays the same.
+    pub fn decide(&mut self, state: &State, now: Timestamp) -> (Vec<Action>, Option<Timestamp>) {
+        let mut known = std::mem::take(&mut self.0);
+        known.retain(|_, (latest, next)| (*latest..*next).contains(&now));
+        let mut actions = Vec::new();
+        for (key, job) in &state.jobs {
+            let latest = job.schedule.as_ref().map(|schedule| {
+                let times = self.0.entry(schedule.clone()).or_insert_with(|| {
+                    known.remove(schedule).unwrap_or_else(|| {
+                        let (latest, next) = (schedule.latest(now.0), schedule.next(now.0));
+                        (
+                            Timestamp(latest.unwrap_or(0)),
+                            Timestamp(next.unwrap_or(u64::MAX)),
+                        )
+                    })
+                });
+                (schedule, times.0)
+            });
+            actions.extend(match latest {
+                Some((schedule, due)) if !job.has_begun => {
+                    Some(Action::Begin(key.clone(), schedule.clone(), due))
+                }
+                // Only the latest time counts, so one late run replaces all that an outage has missed.
+                Some((_, due)) if is_due(job, due, now) => {
+                    Some(Action::Start(key.clone(), Cause::Due(due)))
+                }
+                _ => other_cause(state, key, job).map(|cause| Action::Start(key.clone(), cause)),
+            });
+        }
+        (actions, self.0.values().map(|(_, next)| *next).min())
+    }
+}
+
+fn is_due(job: &Job, due: Timestamp, now: Timestamp) -> bool {
+    // A machine that boots with a date in the past has missed nothing. If that date is right, the job runs at its times.
+    job.used.until(due).is_none() && (!job.used.precedes(due) || now.ms_since(due) < ON_TIME_MS)
+}
+
+/// Returns a reason for a run beside its schedule.
+fn other_cause(state: &State, key: &JobKey, job: &Job) -> Option<Cause> {
+    let runs = |job: &Job| job.running.is_some();
+    if runs(job) {
+        return None;
+    }
+    if job.update.as_ref().is_some_and(|update| !update.has_failed) {
+        let restore = state.jobs.get(&JobKey::new(&key.service, RESTORE));
+        return (!restore.is_some_and(runs)).then_some(Cause::Update);
+    }
+    job.is_outdated.then_some(Cause::Backup)
+}
+
+/// Checks that the services on some data could run after it was restored on a node.
+///
+/// # Errors
+/// The reason why one of them could not.
+pub fn check_restore(
+    state: &State,
+    key: &ServiceKey,
+    places: &[Location],
+    node: NodeId,
+) -> Result<(), String> {
+    let round = Round::new(state, Timestamp::default());
+    let (name, home) = (round.name_of(node), state.node_with_data(key));
+    let found = state.nodes.get(&node).filter(|_| state.is_up(node));
+    let found =
+        found.ok_or_else(|| format!("node {name} is down; choose another with `--node`"))?;
+    let users = state.users_of_data(key, places);
+    for (user, service) in users
+        .iter()
+        .filter_map(|own| Some((own, state.service(own)?)))
+    {
+        let volumes = || {
+            service
+                .spec
+                .volumes
+                .values()
+                .filter_map(|own| state.volumes.get(own))
+        };
+        if let Some(volume) = volumes()
+            .find(|own| own.tracking.moving.is_some() || own.tracking.discarded.contains(&node))
+        {
+            return Err(format!(
+                "volume `{}` is moving; try again in a moment",
+                volume.spec.name
+            ));
+        }
+        if home == Some(node) {
+            continue;
+        }
+        if found.member.availability != Availability::Active
+            || Selector::of(&round, &service.spec).check(found).is_err()
+        {
+            return Err(format!(
+                "`{}` cannot run on {name}; choose another node with `--node`",
+                user.service
+            ));
+        }
+        let stays = |volume: &&cluster::Volume| {
+            let is_restored = |own: &Location| matches!(own, Location::Volume(own, inner) if *own == volume.spec.name && inner.is_empty());
+            volume.spec.has_one_home()
+                && volume
+                    .node
+                    .is_some_and(|own| own != node && state.is_up(own))
+                && !places.iter().any(is_restored)
+        };
+        if let Some(volume) = volumes().find(stays) {
+            let volume = &volume.spec.name;
+            return Err(format!(
+                "`{}` also needs volume `{volume}`, which the backup lacks; run `orc volume move {volume} {name}` first",
+                user.service
+            ));
+        }
+        if let Some(left) = state
+            .homes_outside(user, places)
+            .iter()
+            .find(|own| own.node != node && state.is_up(own.node))
+        {
+            return Err(format!(
+                "`{}` also has data in `{}`, which the backup lacks",
+                user.service, left.place
+            ));
+        }
+        if service.spec.needs_project_files() && home.is_some_and(|own| state.is_up(own)) {
+            return Err(format!(
+                "`{}` mounts files of its project, which are not on {name}",
+                user.service
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! Scheduled jobs, and backups with the real `restic`.
+
+mod backups;
+mod cluster;
+mod commands;
+mod databases;
+mod schedules;
+
+use std::process::{Child, Stdio};
+
+use serde_json::Value;
+
+use crate::support::{Machine, conda, eventually};
+
+/// A time that no test meets.
+const NEVER: &str = "'0 0 29 2 *'";
+
+/// A service that stores values in a volume, and has backups.
+fn store(options: &str) -> String {
+    format!(
+        "name: shop
+volumes: {{data: }}
+services:
+  store:
+    image: orc/demo
+    command: demo store
+    restart: always
+    volumes: ['data:/data']
+    x-probe: {{http: 80/healthz}}
+    healthcheck: {{interval: 1s, start_period: 1m, start_interval: 50ms}}
+    ports: ['8080:80']
+    x-backup: {{to: vault, schedule: {NEVER}, {options}}}
+"
+    )
+}
+
+fn put(machine: &Machine, value: &str) {
+    machine.shell(&format!("curl -fsS --retry 20 --retry-all-errors --retry-delay 1 -X PUT -d {value} 127.0.0.1:8080/kv/a")).ok();
+}
+
+#[track_caller]
+fn has(machine: &Machine, value: &str) {
+    eventually(&format!("the store has `{value}`"), || {
+        machine
+            .get("127.0.0.1:8080", "/kv/a")
+            .is_ok_and(|page| page.body.trim() == value)
+    });
+}
+
+/// Returns a job from `orc job ls`.
+fn job(machine: &Machine, name: &str) -> Value {
+    let mut all = machine.run("job ls --all --format json").json().into_iter();
+    all.find(|job| job["Job"] == name).unwrap_or_default()
+}
+
+/// Returns the key that `orc backup target add` has printed.
+pub(crate) fn key_in(output: &str) -> String {
+    let (_, rest) = output.split_once("once): ").expect("a key");
+    rest.lines().next().unwrap_or_default().to_owned()
+}
+
+/// Installs `restic`, and adds the directory with this name as a target. Returns its key.
+pub(crate) fn add_directory(machine: &Machine, name: &str) -> String {
+    machine.install_packages(&["restic"]);
+    machine.shell(&format!("mkdir -m 777 {name}")).ok();
+    key_in(
+        machine
+            .run(&format!(
+                "backup target add {name} {}",
+                machine.work().join(name).display()
+            ))
+            .ok(),
+    )
+}
+
+/// Also removes the data that restores have kept.
+pub(crate) fn leaves_nothing(machine: Machine, target: &str) {
+    machine.run("down -v --timeout 1").ok();
+    machine.run("volume prune --all --force").ok();
+    machine.run(&format!("backup target rm {target}")).ok();
+    machine.leaves_nothing();
+}
+
+/// SeaweedFS as a server for S3. It ends with its machine.
+pub(crate) struct S3 {
+    pub(crate) location: String,
+    _server: Child,
+}
+
+impl S3 {
+    /// The content of a file for `--env-file`.
+    pub(crate) const KEYS: &str =
+        "AWS_ACCESS_KEY_ID=backups\nAWS_SECRET_ACCESS_KEY=of-the-server\n";
+
+    pub(crate) fn start(machine: &Machine, address: &str) -> Self {
+        let user = r#"{"name": "orc", "credentials": [{"accessKey": "backups", "secretKey": "of-the-server"}], "actions": ["Admin"]}"#;
+        // Its sockets have fixed names in `/tmp`.
+        let (weed, sizes) = (
+            conda(&["seaweedfs"]).join("weed"),
+            "-master.volumeSizeLimitMB 512 -volume.max 50",
+        );
+        let script = format!(
+            r#"mount -t tmpfs none /tmp; cd /tmp; echo '{{"identities": [{user}]}}' >users
+            exec {} server -ip {address} -dir . {sizes} -s3 -s3.config users"#,
+            weed.display()
+        );
+        let mut command = machine.command("unshare".as_ref());
+        command.args(["--mount", "sh", "-ec", &script]);
+        let _server = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("it is installed");
+        let endpoint = format!("{address}:8333");
+        eventually("the server answers", || machine.get(&endpoint, "/").is_ok());
+        Self {
+            location: format!("s3:http://{endpoint}/backups"),
+            _server,
+        }
+    }
+}
