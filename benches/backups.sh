@@ -9,7 +9,7 @@ set -euo pipefail
 
 # shellcheck source=benches/lib.sh disable=SC2154
 source "$(dirname "$0")/lib.sh"
-[ -n "${ORC_BENCH_INSIDE:-}" ] || LAYOUT=$(tests/images/build "$PWD/target/tmp/images")
+[ -n "${ORC_BENCH_INSIDE:-}" ] || LAYOUT=$(tests/images/build "$(dirname "$(dirname "$orc")")/tmp/images")
 export LAYOUT
 own_machine "$@"
 cd "$work"
@@ -26,6 +26,7 @@ services:
     x-backup: {to: vault, schedule: "0 0 29 2 *"}
 volumes: {data: }
 YAML
+mkdir vault
 ms "$orc" backup target add vault "$work/vault" >/dev/null
 ms "$orc" up -d --wait >/dev/null
 sql() { "$orc" exec -T db psql -h 127.0.0.1 -U postgres -qtAc "$1"; }

@@ -318,19 +318,24 @@ fn sources_contain_no_banned_words() {
 }
 
 /// Returns the packages for this platform. Packages for others may not have been downloaded.
-fn metadata() -> Value {
+fn cargo(arguments: &str) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--locked", "--offline"])
-        .args(["--filter-platform", "host-tuple"])
+        .args(arguments.split(' '))
+        .args(["--locked", "--offline"])
         .current_dir(root())
         .output()
         .expect("cargo runs");
     assert!(
         output.status.success(),
-        "cargo metadata: {}",
+        "cargo {arguments}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    serde_json::from_slice(&output.stdout).expect("JSON")
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn metadata() -> Value {
+    let json = cargo("metadata --format-version 1 --filter-platform host-tuple");
+    serde_json::from_str(&json).expect("JSON")
 }
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
@@ -476,60 +481,18 @@ fn there_is_one_program_to_run() {
 
 #[test]
 fn pure_crates_depend_on_nothing_impure() {
-    let metadata = metadata();
-    let names: BTreeMap<&str, &str> = list(&metadata, "packages")
-        .iter()
-        .map(|package| (text(package, "id"), text(package, "name")))
-        .collect();
-    let nodes: BTreeMap<&str, &Value> = list(&metadata["resolve"], "nodes")
-        .iter()
-        .map(|node| (text(node, "id"), node))
-        .collect();
     let mut findings = Vec::new();
     for pure in PURE {
-        let start = names
-            .iter()
-            .find(|(_, name)| **name == pure)
-            .map(|(id, _)| *id)
-            .expect("a pure crate");
-        let mut paths = vec![vec![start]];
-        let mut seen = BTreeSet::from([start]);
-        while let Some(path) = paths.pop() {
-            let last = path[path.len() - 1];
-            // Cargo joins the features of all crates, so those of the ciphers appear below the hashes, which never use them.
-            if names[last] == "crypto-common" {
-                continue;
-            }
-            if IMPURE.contains(&names[last]) {
-                let names: Vec<&str> = path.iter().map(|id| names[id]).collect();
-                findings.push(names.join(" -> "));
-                continue;
-            }
-            for dependency in list(nodes[last], "deps") {
-                let normal = list(dependency, "dep_kinds")
-                    .iter()
-                    .any(|kind| kind["kind"].is_null());
-                let id = text(dependency, "pkg");
-                // A procedural macro runs in the compiler, not in the crate.
-                if normal && !is_macro(&metadata, id) && seen.insert(id) {
-                    paths.push(path.iter().copied().chain([id]).collect());
-                }
-            }
-        }
+        // Unlike the metadata, the tree leaves out optional crates that no feature turns on.
+        let tree = cargo(&format!(
+            "tree --package {pure} --edges normal,no-proc-macro --prefix none"
+        ));
+        let names = tree.lines().filter_map(|line| line.split(' ').next());
+        let impure = BTreeSet::from_iter(names.filter(|name| IMPURE.contains(name)));
+        assert!(tree.starts_with(pure), "{tree}");
+        findings.extend(impure.iter().map(|name| format!("{pure} needs {name}")));
     }
     assert_empty("pure crates", findings);
-}
-
-fn is_macro(metadata: &Value, id: &str) -> bool {
-    let package = list(metadata, "packages")
-        .iter()
-        .find(|package| text(package, "id") == id);
-    package.is_some_and(|package| {
-        let targets = list(package, "targets").iter();
-        targets
-            .flat_map(|target| list(target, "kind"))
-            .any(|kind| kind == "proc-macro")
-    })
 }
 
 #[test]

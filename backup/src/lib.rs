@@ -108,6 +108,11 @@ impl Restic {
         self.run(&["init"]).await.map(drop)
     }
 
+    /// Removes all locks. Call it only when their holders are known to be gone.
+    pub async fn break_locks(&self) -> Result {
+        self.run(&["unlock", "--remove-all"]).await.map(drop)
+    }
+
     /// Returns all snapshots, the oldest first.
     pub async fn list(&self) -> Result<Vec<Snapshot>> {
         self.check_version().await?;

@@ -179,6 +179,11 @@ impl Jobs {
         let marker = self.restic(target.marker());
         let opened = match marker.check().await {
             Err(error) if error.is_missing() => {
+                if location.starts_with('/') && !std::path::Path::new(&location).is_dir() {
+                    return Err(refuse(format!(
+                        "the directory {location} does not exist; create it, or mount its disk"
+                    )));
+                }
                 if let Some(key) = new_key.clone() {
                     answer
                         .send(key.into_bytes())

@@ -35,6 +35,14 @@ impl Jobs {
         Ok((target.clone(), target.below(&path)))
     }
 
+    /// Removes the locks of a node that has left the cluster. They would stop the next backups.
+    async fn break_locks(&self, key: &ServiceKey) {
+        if let Ok((_, own)) = self.repository(key).await {
+            // A restore needs no right to write.
+            let _ = self.restic(own).break_locks().await;
+        }
+    }
+
     /// Returns the good backups of a service, the oldest first. Those of other clusters or of a wrong clock come before all.
     pub(crate) async fn backups(&self, key: &ServiceKey) -> Result<Vec<Snapshot>, Status> {
         let (target, own) = self.repository(key).await?;
@@ -129,9 +137,15 @@ impl Runner {
                 let destinations = state.destinations(&own, &wanted)?;
                 let places = Vec::from_iter(destinations.iter().map(|(_, place)| place.clone()));
                 scheduler::check_restore(state, &own, &places, node)?;
-                Ok::<_, String>((destinations, state.users_of_data(&own, &places)))
+                let is_gone = state
+                    .node_with_data(&own)
+                    .is_some_and(|old| !state.nodes.contains_key(&old));
+                Ok::<_, String>((destinations, state.users_of_data(&own, &places), is_gone))
             };
-            let (destinations, users) = self.read(plan).await??;
+            let (destinations, users, is_gone) = self.read(plan).await??;
+            if is_gone {
+                self.jobs.break_locks(&service).await;
+            }
             self.fetch(&service, &snapshot, node, destinations).await?;
             self.show("stopping".to_owned());
             self.submit(Action::Hold(self.key.clone(), self.run.number))

@@ -99,7 +99,7 @@ impl Runner {
             .map(|error| format!("; old backups stay: {error}"));
         let lacks = (!missing.is_empty()).then(|| format!("; no node has {}", missing.join(", ")));
         Ok(format!(
-            "saved the state; built images: {}{}{}",
+            "saved the state; images without a registry: {}{}{}",
             new.notes.len() - 1,
             lacks.unwrap_or_default(),
             note.unwrap_or_default()
@@ -114,17 +114,17 @@ impl Runner {
     ) -> Done<Option<(Client, api::node::Image)>> {
         let own = self.jobs.client().await?;
         let clients = Vec::from_iter(nodes.into_iter().map(|node| own.on(node)));
+        let mut unnamed = None;
         for mut client in clients.into_iter().chain([own]) {
-            if let Some(found) = client
-                .images(Some(image.to_owned()))
-                .await
-                .ok()
-                .and_then(|mut all| all.pop())
-            {
-                return Ok(Some((client, found)));
+            let all = client.images(Some(image.to_owned())).await;
+            match all.ok().and_then(|mut all| all.pop()) {
+                // A spare copy has no name.
+                Some(found) if found.references.is_empty() => unnamed = Some((client, found)),
+                Some(found) => return Ok(Some((client, found))),
+                None => {}
             }
         }
-        Ok(None)
+        Ok(unnamed)
     }
 }
 
@@ -242,6 +242,8 @@ impl Jobs {
             .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
             .max_by_key(|own| crate::data::is_past(own))
             .ok_or_else(missing)?;
+        // The old leader may have died during a backup. A restore needs no right to write.
+        let _ = restic.break_locks().await;
         let mut client = self.client().await?;
         for note in state
             .notes

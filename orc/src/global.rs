@@ -33,7 +33,7 @@ pub(crate) struct Global {
     /// Read variables from FILE instead of `.env`
     #[arg(long = "env-file", value_name = "FILE", global = true)]
     pub(crate) env_files: Vec<PathBuf>,
-    /// Agree to what `publish` shows, or to the access that a file from a registry or a git URL asks for
+    /// Agree to what `publish` or `rollback --with-data` shows, or to the access that a file from a registry or a git URL asks for
     #[arg(short, long, global = true, hide_short_help = true)]
     pub(crate) yes: bool,
     /// How to show progress

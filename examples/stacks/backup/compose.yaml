@@ -1,6 +1,7 @@
 # A database with a nightly dump, a weekly test of that dump, and a job. It needs the program `restic`.
 #
-#     orc backup target add local "$HOME/backups"    # better: another disk, S3 or SFTP
+#     mkdir ~/backups
+#     orc backup target add local ~/backups          # better: another disk, S3 or SFTP
 #     orc up -d --wait
 #     orc exec db psql -U postgres -c 'CREATE TABLE note (text text)' -c "INSERT INTO note VALUES ('keep me')"
 #     orc backup run                                 # create a backup now

@@ -1,7 +1,7 @@
 //! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
 
 use client::Client;
-use client::cluster::jobs::{Cause, JobKey, JobView, Overview, Run, Verdict};
+use client::cluster::jobs::{Cause, JobKey, JobView, Overview, Run, VERIFY, Verdict};
 use client::cluster::{StackName, Timestamp, age};
 use client::docker::rfc3339;
 use client::failure::{Failure, Outcome};
@@ -139,9 +139,12 @@ pub(super) async fn finish(
     number: u64,
     output: &Output,
 ) -> Outcome {
-    let run = client
-        .follow_run(key, number, &key.service.service, output)
-        .await?;
+    let label = if key.name == VERIFY {
+        &key.service.stack.0
+    } else {
+        &key.service.service
+    };
+    let run = client.follow_run(key, number, label, output).await?;
     // A lost node has no output to give, and the result says so.
     if run.verdict() != Some(Verdict::Unknown) {
         output.bytes(&client.run_output(key, &run).await.unwrap_or_default());

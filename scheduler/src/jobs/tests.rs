@@ -1,3 +1,5 @@
+//! Due times, updates that wait for a backup, and the copy that tests backups.
+
 use cluster::jobs::{BACKUP, Saved, Snapshot, Target, VERIFY, Verdict};
 use cluster::{ChangeKind, ResourceAction, StackName};
 use serde_json::json;
@@ -63,6 +65,7 @@ fn a_due_time_starts_one_run_and_a_late_one_replaces_all_missed_ones() {
 
 fn shop(image: &str) -> Bench {
     let mut bench = Bench::with_nodes(2);
+    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let target = Target {
         location: "/vault".to_owned(),
         digest: String::new(),

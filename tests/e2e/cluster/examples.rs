@@ -14,6 +14,7 @@ fn all_examples_run_on_three_nodes() {
         cluster.join(number, &[]).ok();
     }
     let n1 = cluster.on(1);
+    crate::jobs::add_directory(n1, "local");
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/stacks");
     let examples = fs::read_dir(examples).expect("it is a directory");
     let mut examples: Vec<_> = examples
@@ -43,5 +44,6 @@ fn all_examples_run_on_three_nodes() {
         orc(&["up", "-d", "--wait"]).ok();
         orc(&["down", "-v", "-t", "1"]).ok();
     }
+    n1.run("backup target rm local").ok();
     cluster.dissolves();
 }

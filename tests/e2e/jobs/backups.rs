@@ -71,6 +71,7 @@ fn a_target_that_cannot_work_is_found_before_the_night() {
         .says("is not an absolute path");
 
     machine.shell("mv vault unmounted").ok();
+    add("").exits(1).says("does not exist");
     machine
         .compose(&store("before_update: true"))
         .run("up -d --wait")
@@ -188,9 +189,17 @@ fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
         .run("up -d --wait")
         .ok();
     put(&old, "mine");
-    old.run("backup run").exits(0).says("built images: 1");
+    old.run("backup run").exits(0).says("without a registry: 1");
 
     new.install_packages(&["restic"]);
+    let lock = format!(
+        "export RESTIC_REPOSITORY=vault/stacks/shop/store RESTIC_PASSWORD=$(printf %s {key}/stacks/shop/store | sha256sum | cut -c-64)
+         unshare --uts sh -c 'hostname lost; sleep 99 | restic --no-cache backup --stdin' >/dev/null 2>&1 &"
+    );
+    old.shell(&lock).ok();
+    eventually("a lost node has a lock", || {
+        old.shell("ls vault/stacks/shop/store/locks/*").code == 0
+    });
     let restore = |key: &str| {
         new.run(&format!(
             "cluster restore --no-install --from {}/vault --key {key}",
@@ -204,5 +213,6 @@ fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
         .exits(0)
         .says("hidden")
         .says("built here");
+    new.run("-p shop job run store/backup").ok();
     restore(&key).exits(1).says("use an empty one");
 }

@@ -85,7 +85,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         }
         Command::Restore { node, choice } => {
             let snapshot = choice.find(&mut client, first).await?;
-            restore::service(&mut client, first, snapshot, node.as_deref(), output).await
+            restore::service(&mut client, first, snapshot, node.as_deref(), output).await?;
+            restore::await_health(&mut client, first, output).await
         }
         Command::Verify => {
             start(
@@ -134,8 +135,9 @@ fn select<'a>(
         None if views.is_empty() => format!("stack `{stack}` has no service with `x-backup`"),
         None => return Ok(views),
     };
-    Err(Failure::new(message)
-        .hint("add `x-backup: {to: TARGET}` to the service, and run `orc up -d`"))
+    Err(Failure::new(message).hint(
+        "add `x-backup: {to: TARGET, schedule: \"@hourly\"}` to the service, and run `orc up -d`",
+    ))
 }
 
 async fn start(client: &mut Client, key: &JobKey, cause: Cause, output: &Output) -> Outcome {

@@ -56,11 +56,32 @@ pub(super) async fn service(
     .await
 }
 
+/// Waits for a limited time until a restored service is healthy, unless it was stopped before.
+pub(super) async fn await_health(
+    client: &mut Client,
+    key: &ServiceKey,
+    output: &Output,
+) -> Outcome {
+    let mut watch = StackWatch::open(client, &key.stack.0).await?;
+    if !running(watch.view()).contains(&key.service) {
+        return Ok(());
+    }
+    let mut condition = WaitCondition::new([key.service.clone()], Goal::Healthy);
+    condition.timeout = Some(crate::limits::RESTORED_START);
+    wait::until_converged(
+        &mut watch,
+        &condition,
+        output,
+        "the data is restored, but its service is not healthy",
+    )
+    .await
+}
+
 /// The last backups of the data that a revision has written.
 pub(crate) struct RevisionData(Vec<(ServiceKey, Snapshot)>);
 
 impl RevisionData {
-    /// Finds one for each service that has backups, and that the revision had.
+    /// Finds one for each service of the revision that has `before_update`. If none has, all with backups count.
     pub(crate) async fn find(
         client: &mut Client,
         stack: &str,
@@ -77,13 +98,21 @@ impl RevisionData {
                 && own.revision == revision.number
                 && own.at >= revision.at
         };
-        let keys = select(&overview, &stack, &[])?
+        let services = client
+            .stack(&stack.0)
+            .await?
+            .into_iter()
+            .flat_map(|view| view.services);
+        let guarded =
+            services.filter(|(_, own)| own.spec.backup().is_some_and(|rule| rule.before_update));
+        let guarded = Vec::from_iter(guarded.map(|(name, _)| name));
+        let keys = select(&overview, &stack, &guarded)?
             .into_iter()
             .map(|view| &view.key.service);
         for key in keys.filter(|key| revision.services.contains_key(&key.service)) {
             let missing = || {
                 Failure::new(format!("`{}` has no backup of the data of r{}", key.service, revision.number))
-                    .hint("choose one from `orc backup ls` for `orc backup restore`; `before_update: true` makes one before each update")
+                    .hint("run `orc rollback` alone, and then `orc backup restore` with one from `orc backup ls`; `before_update: true` makes one before each update")
             };
             let all = super::backups(client, key).await?;
             found.push((
@@ -199,11 +228,6 @@ pub(crate) async fn site(
         output,
     );
     let overview = client.jobs().await?;
-    // The target may have moved, or its server may have new keys.
-    let is_meant = |(_, own): &(&String, &String)| *own == location || overview.targets.len() == 1;
-    if let Some((name, _)) = overview.targets.iter().find(is_meant) {
-        target::add(client, name, settings, output).await?;
-    }
     for (node, name) in overview
         .nodes
         .iter()
@@ -220,6 +244,11 @@ pub(crate) async fn site(
             .await?;
         show_done(name, "removed", "", output);
     }
+    // The target may have moved, or its server may have new keys.
+    let is_meant = |(_, own): &(&String, &String)| *own == location || overview.targets.len() == 1;
+    if let Some((name, _)) = overview.targets.iter().find(is_meant) {
+        target::add(client, name, settings, output).await?;
+    }
     all_services(client, &overview, at, output).await
 }
 
@@ -230,7 +259,7 @@ async fn all_services(
     at: Option<Timestamp>,
     output: &Output,
 ) -> Outcome {
-    let mut failures = Vec::new();
+    let (mut failures, mut done) = (Vec::new(), Vec::new());
     for key in overview
         .jobs
         .iter()
@@ -248,7 +277,14 @@ async fn all_services(
             "when that is solved, run `orc -p {} backup restore {}`",
             key.stack, key.service
         );
-        failures.extend(restored.await.err().map(|failure| failure.hint(hint)));
+        match restored.await {
+            Ok(()) => done.push(key),
+            Err(failure) => failures.push(failure.hint(hint)),
+        }
+    }
+    // A service may depend on another, so all must have their data first.
+    for key in done {
+        failures.extend(await_health(client, key, output).await.err());
     }
     let waiting = client.outlook().await.unwrap_or_default().ways;
     for key in waiting.keys().filter(|key| {

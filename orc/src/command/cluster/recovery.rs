@@ -59,6 +59,10 @@ pub(super) async fn restore(
     global: &Global,
     output: &Output,
 ) -> Outcome {
+    if let Some(path) = args.file.as_ref().filter(|path| path.is_dir()) {
+        let message = format!("`{}` is a directory", path.display());
+        return Err(Failure::new(message).hint("for a target, use `--from`"));
+    }
     let key = secret_from(&args.key, "key")?;
     let Some(file) = &args.file else {
         let target = (args.from.as_deref().unwrap_or_default(), key);

@@ -1,0 +1,87 @@
+//! Replacements that crash or fail.
+
+use super::*;
+
+/// Returns volumes and a replacement of the volume `a`, of `b/in/side`, and of the path `db`. Each holds a file `f`.
+fn prepare(top: &Path) -> (Volumes, Replacement, [PathBuf; 3]) {
+    let volumes = Volumes::open(top).unwrap();
+    let data = |name| volumes.create(name, &Default::default()).unwrap().path;
+    let places = [data("a"), data("b").join("in/side"), top.join("db")];
+    let mut new = volumes.replacement("1");
+    let staged = [
+        new.add_volume("a", "", "x", "-old").unwrap().join("x"),
+        new.add_volume("b", "in/side", "x", "-old")
+            .unwrap()
+            .join("x"),
+        new.add_path(&places[2], "x", "-old").unwrap().join("x"),
+    ];
+    for (all, text) in [(&places, "old"), (&staged, "new")] {
+        for directory in all {
+            fs::create_dir_all(directory).unwrap();
+            fs::write(directory.join("f"), text).unwrap();
+        }
+    }
+    (volumes, new, places)
+}
+
+fn assert_all(top: &Path, places: &[PathBuf], expected: &str) {
+    for place in places {
+        assert_eq!(
+            fs::read_to_string(place.join("f")).unwrap(),
+            expected,
+            "{place:?}"
+        );
+    }
+    let entries = [top, &top.join("volumes")].map(|own| fs::read_dir(own).unwrap());
+    let mut names = entries
+        .into_iter()
+        .flatten()
+        .map(|own| own.unwrap().file_name());
+    assert_eq!(
+        names.find(|name| name.to_string_lossy().starts_with('.')),
+        None
+    );
+}
+
+#[test]
+fn after_a_crash_at_any_step_all_places_are_old_or_all_are_new() {
+    for moved in [None, Some(0), Some(1), Some(2), Some(3)] {
+        let top = tempfile::tempdir().unwrap();
+        let (top, (volumes, new, places)) = (top.path(), prepare(top.path()));
+        let receipt = new.receipt();
+        if let Some(count) = moved {
+            fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+            new.items[..count]
+                .iter()
+                .for_each(|item| item.apply(&volumes).unwrap());
+        }
+        std::mem::forget(new);
+        Volumes::open(top).unwrap();
+        assert_all(top, &places, moved.map_or("old", |_| "new"));
+        assert_eq!(receipt.kept().map(|all| all.len()), moved.map(|_| 3));
+        let kept =
+            ["volumes/a-old/_data", "volumes/b-old/_data/x", "db-old"].map(|own| top.join(own));
+        assert_all(top, &kept[..moved.map_or(0, |_| 3)], "old");
+    }
+}
+
+#[test]
+fn a_place_that_cannot_be_replaced_leaves_all_as_they_were() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, (volumes, new, places)) = (top.path(), prepare(top.path()));
+    fs::create_dir_all(top.join("db-old/taken")).unwrap();
+    new.switch().unwrap_err();
+    assert_all(top, &places, "old");
+    assert_eq!(volumes.list().unwrap().len(), 2);
+}
+
+#[test]
+fn a_link_of_a_container_does_not_lead_out_of_its_volume() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, (_, new, places)) = (top.path(), prepare(top.path()));
+    let inner = places[1].parent().unwrap();
+    fs::rename(inner, top.join("host")).unwrap();
+    std::os::unix::fs::symlink(top.join("host"), inner).unwrap();
+    new.switch().unwrap_err();
+    assert_all(top, &[top.join("host/side")], "old");
+}
