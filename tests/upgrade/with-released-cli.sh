@@ -24,6 +24,8 @@ git archive "$release:orc" | tar -xC "$copy/released-cli"
 cd "$copy"
 sed -i 's/^members = \[/&"released-cli",/' Cargo.toml
 sed -i 's/^name = "orc"/name = "released-cli"/; /^\[dev-dependencies\]/,$d' released-cli/Cargo.toml
+# It gets today's jiff, which has renamed this method. That library is not part of the promise.
+find released-cli -name '*.rs' -exec sed -i 's/\.to_zoned(/.to_zoned_datetime(/' {} +
 # A deprecation is not a break, and the tests of a release are not its promise.
 sed -i '1i #![cfg(not(test))]\n#![allow(warnings)]' released-cli/src/main.rs
 "$@"

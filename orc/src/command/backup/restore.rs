@@ -259,7 +259,7 @@ async fn all_services(
     at: Option<Timestamp>,
     output: &Output,
 ) -> Outcome {
-    let (mut failures, mut done) = (Vec::new(), Vec::new());
+    let mut failures = Vec::new();
     for key in overview
         .jobs
         .iter()
@@ -277,15 +277,9 @@ async fn all_services(
             "when that is solved, run `orc -p {} backup restore {}`",
             key.stack, key.service
         );
-        match restored.await {
-            Ok(()) => done.push(key),
-            Err(failure) => failures.push(failure.hint(hint)),
-        }
+        failures.extend(restored.await.err().map(|failure| failure.hint(hint)));
     }
-    // A service may depend on another, so all must have their data first.
-    for key in done {
-        failures.extend(await_health(client, key, output).await.err());
-    }
+    output.note("The services start as soon as their images are pulled; see `orc ls`.");
     let waiting = client.outlook().await.unwrap_or_default().ways;
     for key in waiting.keys().filter(|key| {
         !overview
