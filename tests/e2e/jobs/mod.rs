@@ -6,7 +6,7 @@ mod commands;
 mod databases;
 mod schedules;
 
-use std::process::{Child, Stdio};
+use std::process::Child;
 
 use serde_json::Value;
 
@@ -92,6 +92,7 @@ impl S3 {
     pub(crate) const KEYS: &str =
         "AWS_ACCESS_KEY_ID=backups\nAWS_SECRET_ACCESS_KEY=of-the-server\n";
 
+    #[allow(clippy::zombie_processes, reason = "it ends with its machine")]
     pub(crate) fn start(machine: &Machine, address: &str) -> Self {
         let user = r#"{"name": "orc", "credentials": [{"accessKey": "backups", "secretKey": "of-the-server"}], "actions": ["Admin"]}"#;
         // Its sockets have fixed names in `/tmp`.
@@ -100,22 +101,32 @@ impl S3 {
             "-master.volumeSizeLimitMB 512 -volume.max 50",
         );
         let script = format!(
-            r#"mount -t tmpfs none /tmp; cd /tmp; echo '{{"identities": [{user}]}}' >users
+            r#"exec >s3.log 2>&1; mount -t tmpfs none /tmp; cd /tmp; echo '{{"identities": [{user}]}}' >users
             exec {} server -ip {address} -dir . {sizes} -s3 -s3.config users"#,
             weed.display()
         );
         let mut command = machine.command("unshare".as_ref());
         command.args(["--mount", "sh", "-ec", &script]);
-        let _server = command
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("it is installed");
-        let endpoint = format!("{address}:8333");
-        eventually("the server answers", || machine.get(&endpoint, "/").is_ok());
-        Self {
-            location: format!("s3:http://{endpoint}/backups"),
-            _server,
+        let ask =
+            format!("curl -s -m 2 --retry 40 --retry-delay 1 --retry-all-errors {address}:8333");
+        // On a busy machine, its parts do not always find each other at the start.
+        for _ in 0..3 {
+            let mut server = command.spawn().expect("it is installed");
+            if machine.shell(&ask).code == 0 {
+                return Self {
+                    location: format!("s3:http://{address}:8333/backups"),
+                    _server: server,
+                };
+            }
+            machine
+                .pids_of("weed server")
+                .into_iter()
+                .for_each(|pid| machine.kill(pid, "KILL"));
+            server.wait().expect("it was started");
         }
+        panic!(
+            "the server does not answer: {}",
+            machine.shell("tail -n 40 s3.log").stdout
+        );
     }
 }
