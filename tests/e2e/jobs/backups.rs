@@ -11,6 +11,8 @@ fn ids(machine: &Machine) -> Vec<String> {
 #[test]
 fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
     let machine = Machine::new("backup-rollback");
+    // The engine of a user sees no later mounts.
+    machine.install_packages(&["restic"]);
     let first = store("before_update: true");
     machine
         .compose(&first)
