@@ -60,12 +60,23 @@ pub(crate) fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
     let size = |name: &str| disk_usage(&data.join(name));
     let caches = node.builder.usage()?.bytes;
     let in_images = caches.saturating_sub(size("build/mounts"));
+    let volumes = std::fs::read_dir(data.join("volumes"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let volumes = Vec::from_iter(volumes.map(|own| {
+        (
+            own.file_name().to_string_lossy().into_owned(),
+            disk_usage(&own.path()),
+        )
+    }));
     Ok(DiskUsageReply {
         images: size("images").saturating_sub(in_images),
-        volumes: size("volumes"),
+        volumes: volumes.iter().map(|(_, bytes)| bytes).sum(),
+        each_volume: volumes.into_iter().collect(),
         containers: size("snapshots"),
         // The other files of a container are tiny.
-        logs: size("containers") + size("build/logs"),
+        logs: size("containers") + size("logs") + size("build/logs"),
         caches: caches + size("build/received"),
         free: space.free_bytes,
         size: space.bytes,

@@ -20,7 +20,7 @@ use crate::backend::{Backend, Containers, ExecEvent};
 use crate::blobs::fetch;
 use crate::chain;
 use crate::core::translate::network_id;
-use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, Outcome};
+use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, LogAuthor, Outcome};
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
 use crate::obtain;
 use crate::peers::Peers;
@@ -39,6 +39,7 @@ pub(crate) struct Tools {
     pub(crate) net: Net,
     pub(crate) volumes: Volumes,
     pub(crate) store: Store,
+    pub(crate) archive: crate::archive::Archive,
     pub(crate) manager: Channel,
     pub(crate) credentials: Credentials,
     pub(crate) pulls: Pulls,
@@ -79,7 +80,7 @@ impl Executor {
     pub(crate) fn begin(&self, id: ActionId, action: Action) {
         tracing::debug!(action = id.0, "{action}");
         let turn = match &action {
-            Action::CreateContainer(_) | Action::Start(_) | Action::RemoveContainer(_) => {
+            Action::CreateContainer(_) | Action::Start(_) | Action::RemoveContainer(..) => {
                 Some(&self.heavy)
             }
             Action::RunCheck(..) | Action::Probe(..) => Some(&self.probes),
@@ -175,7 +176,7 @@ impl Tools {
                 of_runtime(runtime.send_stop_signal(&task.to_string(), signal).await)
             }
             Action::Kill(task) => of_runtime(runtime.kill_all(&task.to_string()).await),
-            Action::RemoveContainer(task) => of_runtime(runtime.remove(&task.to_string()).await),
+            Action::RemoveContainer(task, author) => self.remove_container(task, author).await,
             Action::RunCheck(task, exec) => probe(runtime, task, *exec).await.map(Outcome::Probed),
             Action::Hook(task, exec) => self.run_hook(task, *exec).await,
             Action::RunPreStart(task, command) => runtime
@@ -218,6 +219,13 @@ impl Tools {
         created
             .map(Outcome::Path)
             .map_err(|error| net_failure(&error))
+    }
+
+    async fn remove_container(&self, task: TaskId, author: Option<LogAuthor>) -> ActionResult {
+        if let Some(author) = author {
+            self.archive.keep(&*self.runtime, task, author).await;
+        }
+        of_runtime(self.runtime.remove(&task.to_string()).await)
     }
 
     async fn remove_netns(&self, id: &str) -> ActionResult {

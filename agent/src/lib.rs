@@ -16,6 +16,7 @@
 extern crate skip;
 
 mod adopt;
+mod archive;
 mod backend;
 mod blobs;
 mod build;
@@ -176,6 +177,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         net: net.clone(),
         volumes: images::volume::Volumes::open(&config.data_dir)?,
         store: store.clone(),
+        archive: archive::Archive::open(config.data_dir.join("logs")),
         manager: manager.clone(),
         credentials: credentials(&config),
         pulls: pull::Pulls::default(),

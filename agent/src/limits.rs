@@ -210,3 +210,24 @@ pub const RUN_OUTPUT_BYTES: u64 = 512 << 10;
 pub const RUN_OUTPUT_LINES: usize = 10_000;
 /// Runs of one job whose output a node keeps.
 pub const KEPT_RUNS: usize = cluster::limits::RUNS + 2;
+
+/// How long the log of a removed container is kept.
+pub const KEPT_LOG_MS: u64 = 7 * 24 * 3_600_000;
+/// The size of all such logs on a node.
+pub const KEPT_NODE_BYTES: u64 = 1 << 30;
+/// The size of those of one service.
+pub const KEPT_SERVICE_BYTES: u64 = 256 << 20;
+/// Each log counts as at least this size, which limits their number.
+pub const KEPT_LOG_BYTES: u64 = 128 << 10;
+/// The lines that are copied from Docker when a container is removed.
+pub const COPIED_LINES: usize = 100_000;
+/// Forwarded connections to the containers of a node.
+pub const FORWARDS: usize = 256;
+/// How long a container may take to accept one.
+pub const FORWARD_CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
+/// The time between two recorded samples.
+pub const RECORD_PERIOD_MS: u64 = 10_000;
+/// The age up to which they are kept.
+pub const RECORDED_MS: u64 = 3_600_000;
+/// The replicas that a node records.
+pub const RECORDED_REPLICAS: usize = 2_000;

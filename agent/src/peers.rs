@@ -27,6 +27,9 @@ use crate::limits::{BUSY_PEER_ANSWER_MS, PEER_ANSWER_MS, PEERS_AT_ONCE, STREAM_P
 /// The start of the hidden name of an image that was copied by its id. Another node had it, so it may be removed by itself.
 pub(crate) const COPY: &str = "localhost/orc-copy:";
 
+/// The header of `ImageSave` with the number of bottom layers that the caller has. A node of 0.2 sends them anyway.
+pub(crate) const KNOWN_LAYERS: &str = "orc-known-layers";
+
 /// The nodes that may provide an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum From {
@@ -174,7 +177,7 @@ impl Peers {
                 let processor = wanted.as_deref().unwrap_or(images::ARCHITECTURE);
                 for reference in [plain.to_owned(), format!("{plain}#{processor}")] {
                     let request = ImageListRequest {
-                        with_config: !is_id,
+                        with_config: true,
                         reference: Some(reference),
                     };
                     let found = client
@@ -185,7 +188,7 @@ impl Peers {
                         .images
                         .pop();
                     match found {
-                        Some(image) if is_for(&image, processor) => return Some(image),
+                        Some(image) if is_id || is_for(&image, processor) => return Some(image),
                         None if is_id => break,
                         _ => {}
                     }
@@ -228,13 +231,15 @@ async fn copy(
     name: Option<Variant>,
     progress: &(impl Fn(PullProgress) + Sync),
 ) -> Result<images::Result<()>, Status> {
+    let known = store.known_layers(&offer.image.config_json);
     let Image { id, size_bytes, .. } = offer.image;
     let layer: Digest = id
         .parse()
         .map_err(|_| Status::internal(format!("`{id}` is not an id")))?;
-    let request = ImageSaveRequest {
+    let mut request = tonic::Request::new(ImageSaveRequest {
         references: vec![id.clone()],
-    };
+    });
+    request.metadata_mut().insert(KNOWN_LAYERS, known.into());
     let mut client = api::node_client(offer.node);
     let mut parts = client.image_save(request).await?.into_inner();
     let (bytes, archive) = mpsc::channel(STREAM_PARTS);

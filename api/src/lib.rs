@@ -30,7 +30,9 @@ mod router;
 mod size;
 pub mod tls;
 pub mod token;
+pub mod tunnel;
 pub mod unix;
+mod usage;
 pub mod views;
 pub mod x509;
 

@@ -102,6 +102,8 @@ async fn serve_for(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     server()
+        // A forwarded connection whose server does not read must not block the user's other calls.
+        .initial_connection_window_size(WINDOW_BYTES * MAX_CONCURRENT_REQUESTS)
         .serve_with_incoming_shutdown(
             router.allow_only_user(uid),
             clients.accept(listener),

@@ -4,6 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::Response;
+use futures_util::TryFutureExt;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
@@ -43,13 +46,19 @@ pub async fn serve(listener: TcpListener, router: Router, most: usize, time: Dur
         let mut server = hyper::server::conn::http1::Builder::new();
         server
             .timer(TokioTimer::new())
-            .keep_alive(false)
             .max_buf_size(HTTP_HEAD_BYTES);
         let served = server.serve_connection(
             TokioIo::new(stream),
-            service_fn(move |request| router.clone().call(request)),
+            service_fn(move |request| router.clone().call(request).map_ok(as_last)),
         );
         // An error only means that the client was slow, or has closed the connection.
-        connections.spawn(tokio::time::timeout(time, served));
+        connections.spawn(tokio::time::timeout(time, served.with_upgrades()));
     }
+}
+
+/// Closes the connection after a response, unless that upgrades it.
+fn as_last(mut response: Response) -> Response {
+    let connection = response.headers_mut().entry(CONNECTION);
+    connection.or_insert(HeaderValue::from_static("close"));
+    response
 }

@@ -4,11 +4,13 @@
 
 mod merge;
 mod node;
+mod revisions;
+mod search;
 
 use std::collections::BTreeMap;
 
-use api::node::{LogLine, LogsRequest};
-use cluster::view::{StackView, TaskView};
+use api::node::{LogLine, LogRange, LogsRequest, SearchRequest};
+use cluster::view::StackView;
 use cluster::{NodeId, Task, TaskId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -17,8 +19,13 @@ use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
 use api::now_ms;
 
+pub use search::Search;
+pub(crate) use search::remove_kept;
+
 /// Number of lines that are buffered on the way from the engine.
 const QUEUE: usize = 256;
+/// Number of tasks that a failure names.
+const NAMES: usize = 10;
 
 /// Prints log lines.
 pub trait Printer: Send {
@@ -43,13 +50,18 @@ pub struct Query {
 struct Source {
     /// The displayed name.
     name: String,
-    task: TaskView,
+    place: node::Place,
+    range: LogRange,
+    is_removed: bool,
 }
 
 /// The logs of some tasks.
 pub struct Lines {
     client: Client,
     query: Query,
+    search: Option<search::Scope>,
+    /// Whether a search still reads old lines. It follows afterwards, so that these are in order across nodes.
+    is_behind: bool,
     sender: mpsc::Sender<Outcome<LogLine>>,
     receiver: mpsc::Receiver<Outcome<LogLine>>,
     /// The tasks by id.
@@ -72,6 +84,8 @@ impl Lines {
         Self {
             client,
             query,
+            search: None,
+            is_behind: false,
             sender,
             receiver,
             sources,
@@ -99,6 +113,7 @@ impl Lines {
         *self = Self {
             printed: std::mem::take(&mut self.printed),
             opened_ms: self.opened_ms,
+            search: self.search.take(),
             ..Self::new(client, query)
         };
     }
@@ -118,61 +133,104 @@ impl Lines {
                 .values()
                 .filter(|task| task.task.container().is_some());
             for task in tasks.filter(|task| wanted(service, &task.task)) {
-                let name = short_name(
-                    view,
-                    service,
-                    value.spec.one_off.is_some(),
-                    &task.container_name,
-                );
-                let source = Source {
-                    name,
-                    task: task.clone(),
+                let name = match value.spec.one_off {
+                    Some(_) => service,
+                    None => short_name(&view.name.0, &task.container_name),
                 };
-                let known = self.sources.insert(task.task.id.to_string(), source);
-                if known.is_none() {
-                    new.push(task);
+                let place = node::Place {
+                    stack: view.name.0.clone(),
+                    node: task.task.node,
+                    node_name: task.node.clone(),
+                };
+                let source = Source {
+                    name: name.to_owned(),
+                    place,
+                    range: LogRange::default(),
+                    is_removed: false,
+                };
+                let id = task.task.id.to_string();
+                if self.add_source(id.clone(), source, service, task.task.created_at) {
+                    new.push(id);
                 }
             }
         }
-        self.request(&new);
+        if !self.is_behind {
+            self.request(new, self.query.follow);
+        }
+    }
+
+    /// Returns the request for the lines of some tasks that were not printed.
+    fn request_for(&self, tasks: Vec<String>, query: Query) -> node::Request {
+        let range = |task: &String| {
+            let after_seq = self.printed.get(task).map(|(seq, _)| *seq);
+            (
+                task.clone(),
+                LogRange {
+                    after_seq,
+                    ..self.sources[task].range
+                },
+            )
+        };
+        let search = self.search.as_ref().map(|scope| SearchRequest {
+            logs: None,
+            pattern: scope.pattern.clone(),
+            ranges: tasks.iter().map(range).collect(),
+        });
+        let Query {
+            follow,
+            tail,
+            since_ms,
+            until_ms,
+        } = query;
+        node::Request {
+            logs: LogsRequest {
+                tasks,
+                follow,
+                tail,
+                since_ms,
+                until_ms,
+            },
+            search,
+        }
     }
 
     /// Requests the logs of tasks, which come from each node in the order of time.
-    fn request(&mut self, tasks: &[&TaskView]) {
+    fn request(&mut self, tasks: Vec<String>, follow: bool) {
         while self.readers.try_join_next().is_some() {}
-        let mut by_node = BTreeMap::<NodeId, Vec<&TaskView>>::new();
+        let mut by_node = BTreeMap::<NodeId, Vec<String>>::new();
         for task in tasks {
-            by_node.entry(task.task.node).or_default().push(task);
+            let place = &self.sources[&task].place;
+            by_node.entry(place.node).or_default().push(task);
         }
         let mut streams = Vec::new();
         for tasks in by_node.into_values() {
-            let request = LogsRequest {
-                tasks: tasks.iter().map(|task| task.task.id.to_string()).collect(),
-                follow: self.query.follow,
-                tail: self.query.tail,
-                since_ms: self.query.since_ms,
-                until_ms: self.query.until_ms,
-            };
-            let names: Vec<&str> = tasks.iter().map(|task| self.name(task.task.id)).collect();
-            let doing = format!("cannot read the logs of {}", names.join(", "));
-            let (client, task) = (self.client.clone(), tasks[0].clone());
-            let (to, receiver) = mpsc::channel(QUEUE);
-            self.readers.spawn(
-                node::Reader {
-                    client,
-                    task,
-                    request,
-                    to,
-                }
-                .run(doing),
+            let names = tasks.iter().map(|task| self.sources[task].name.as_str());
+            let more = (tasks.len() > NAMES).then_some("and others");
+            let doing = format!(
+                "cannot read the logs of {}",
+                Vec::from_iter(names.take(NAMES).chain(more)).join(", ")
             );
+            let (to, receiver) = mpsc::channel(QUEUE);
+            let reader = node::Reader {
+                client: self.client.clone(),
+                place: self.sources[&tasks[0]].place.clone(),
+                request: self.request_for(
+                    tasks,
+                    Query {
+                        follow,
+                        ..self.query
+                    },
+                ),
+                to,
+            };
+            self.readers.spawn(reader.run(doing));
             streams.push(receiver);
         }
         if streams.is_empty() {
             return;
         }
         self.open += 1;
-        let (follow, sender) = (self.query.follow, self.sender.clone());
+        let sender = self.sender.clone();
         self.readers.spawn(async move {
             if follow {
                 merge::as_they_come(streams, &sender).await;
@@ -202,7 +260,7 @@ impl Lines {
 
     /// Returns whether there may be more lines.
     pub fn is_open(&self) -> bool {
-        self.open > 0
+        self.open > 0 || self.is_behind
     }
 
     /// Returns the next line, or `None` at the end of all logs, and when the logs of a node are missing
@@ -220,13 +278,22 @@ impl Lines {
                 None => break,
             }
         }
+        if std::mem::take(&mut self.is_behind) && self.query.follow {
+            self.request(self.existing().cloned().collect(), true);
+        }
         Ok(None)
+    }
+
+    /// Returns the ids of the tasks that can still write.
+    fn existing(&self) -> impl Iterator<Item = &String> {
+        let sources = self.sources.iter().filter(|(_, source)| !source.is_removed);
+        sources.map(|(task, _)| task)
     }
 
     fn is_on_cluster(&self) -> bool {
         self.sources
             .values()
-            .any(|source| !source.task.node.is_empty())
+            .any(|source| !source.place.node_name.is_empty())
     }
 
     /// Notes a line, and returns whether it is new. A reader that connects again can repeat lines.
@@ -261,18 +328,19 @@ impl Lines {
             None if self.query.tail == Some(0) => (None, Some(self.opened_ms)),
             None => (self.query.tail, self.query.since_ms),
         };
-        let until_ms = self.query.until_ms;
-        let request = LogsRequest {
-            tasks: vec![task],
-            follow: false,
-            tail,
-            since_ms,
-            until_ms,
-        };
-        let Some(source) = self.sources.get(&request.tasks[0]) else {
+        let Some(source) = self.sources.get(&task) else {
             return Ok(());
         };
-        let (node, name) = (source.task.task.node, &source.task.node);
+        let request = self.request_for(
+            vec![task],
+            Query {
+                follow: false,
+                tail,
+                since_ms,
+                ..self.query
+            },
+        );
+        let (node, name) = (source.place.node, &source.place.node_name);
         let mut client = match self.client.on_answering(node, name).await {
             Ok(client) => client,
             Err(failure) => {
@@ -281,7 +349,7 @@ impl Lines {
                 return Ok(());
             }
         };
-        let mut stream = client.logs(request).await?;
+        let mut stream = request.send(&mut client).await?;
         let failed = |status: tonic::Status| client::refusal("cannot read the logs", &status);
         while let Some(line) = stream.message().await.map_err(failed)? {
             self.print(&line, printer);
@@ -292,8 +360,7 @@ impl Lines {
     /// Like [`Lines::print_rest_of`], for all tasks.
     pub async fn print_rest(&mut self, printer: &mut dyn Printer) -> Outcome {
         let tasks: Vec<TaskId> = self
-            .sources
-            .keys()
+            .existing()
             .filter_map(|task| task.parse().ok())
             .collect();
         for task in tasks {
@@ -304,15 +371,10 @@ impl Lines {
 }
 
 /// Shortens `shop-web-1` to `web-1`, as docker compose does.
-fn short_name(view: &StackView, service: &str, one_off: bool, container: &str) -> String {
-    if one_off {
-        return service.to_owned();
-    }
-    let prefix = format!("{}-", view.name);
+fn short_name<'a>(stack: &str, container: &'a str) -> &'a str {
     container
-        .strip_prefix(&prefix)
+        .strip_prefix(&format!("{stack}-"))
         .unwrap_or(container)
-        .to_owned()
 }
 
 /// Formats the time of a line as Docker does: RFC 3339 with nanoseconds.

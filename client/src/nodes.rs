@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use api::node::StatsRequest;
+use api::node::{RecordRequest, StatsRequest};
 use cluster::NodeId;
 use cluster::view::{NodeView, StackView, TaskView};
 use tokio::task::JoinSet;
@@ -89,6 +89,27 @@ impl Nodes {
         let selected = selected.into_iter().map(|view| &view.node);
         let names = selected.map(|node| (node.id, node.name().to_owned()));
         Ok(Self::check(client, names.collect()).await)
+    }
+
+    /// Checks all nodes of the cluster. A single machine and a worker reach only themselves.
+    pub async fn all(client: &mut Client) -> Outcome<Self> {
+        let is_manager = client.site().is_node() && !client.is_worker().await;
+        Self::select(client, is_manager.then_some("all")).await
+    }
+
+    /// Turns the recording of usage on or off, on all these nodes. Returns a failure for each node that is left as it was.
+    pub async fn record(self, is_on: bool) -> Vec<Failure> {
+        const DOING: &str = "cannot change the recording";
+        let mut failures = Vec::new();
+        for mut client in self.answering.values().cloned() {
+            let reply = client
+                .node
+                .record(client.request(RecordRequest { is_on }))
+                .await;
+            failures.extend(reply.err().map(|status| refusal(DOING, &status)));
+        }
+        failures.extend(self.failures(DOING));
+        failures
     }
 
     /// Returns only this node, which has no name then.

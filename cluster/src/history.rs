@@ -132,6 +132,14 @@ impl RevisionNote {
     }
 }
 
+impl StackName {
+    /// Returns the command that prints the logs of a revision, from any directory.
+    #[must_use]
+    pub fn logs_command(&self, revision: u64) -> String {
+        format!("orc -p {self} logs --revision r{revision}")
+    }
+}
+
 impl History {
     /// Returns the newest revision.
     #[must_use]

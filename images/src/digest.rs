@@ -115,10 +115,6 @@ impl<R: Read> HashingReader<R> {
         }
     }
 
-    pub(crate) fn get_mut(&mut self) -> &mut R {
-        &mut self.inner
-    }
-
     pub(crate) fn finish(self) -> (Digest, u64) {
         (self.hasher.finish(), self.bytes)
     }

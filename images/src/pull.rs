@@ -2,11 +2,12 @@
 
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::oneshot;
 
 use super::config::{self, Parsed};
 use super::registry::mirror::{Source, Sources};
 use super::registry::{Access, Registry};
-use super::store::{Blob, Layer, chain_ids, is_demo};
+use super::store::{Arriving, Blob, Layer, chain_ids, is_demo};
 use super::{
     Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Result,
     Variant, demo, limits,
@@ -150,7 +151,8 @@ impl ImageStore {
         }
         let names = [(name.clone(), Some(resolved.digest.clone()))];
         let _ingest = self.begin_ingest();
-        self.download(&registry, &resolved.manifest.config).await?;
+        self.download(&registry, &resolved.manifest.config, drop)
+            .await?;
         let parsed = config::parse_new(&self.blobs().read(&id, limits::CONFIG_BYTES)?)?;
         let layers = self
             .fetch_layers(&registry, &parsed, &resolved.manifest.layers, progress)
@@ -166,7 +168,7 @@ impl ImageStore {
         blocking(move || store.add(&id, record.layers, &names)).await
     }
 
-    /// Downloads several layers at a time, and unpacks each one as soon as it and all layers below it have arrived.
+    /// Downloads several layers at a time, and unpacks them from bottom to top, each while it arrives.
     async fn fetch_layers(
         &self,
         registry: &Registry<'_>,
@@ -174,7 +176,7 @@ impl ImageStore {
         blobs: &[Blob],
         progress: Progress<'_>,
     ) -> Result<Vec<Layer>> {
-        let chains = check_layers(parsed, blobs)?;
+        let chains = check_layers(parsed, blobs.len())?;
         // All missing layers are announced first, so that callers know the size of the whole download.
         for blob in blobs.iter().filter(|blob| !self.blobs().has(&blob.digest)) {
             progress(PullProgress::Downloading {
@@ -183,31 +185,46 @@ impl ImageStore {
                 total: blob.size,
             });
         }
-        let (downloaded, mut next_download) = tokio::sync::mpsc::unbounded_channel();
-        let downloading = async move {
-            let download = |blob| async move { self.download(registry, blob).await };
-            let mut done = stream::iter(blobs.iter().map(download)).buffered(limits::PULL_PARALLEL);
-            while done.try_next().await?.is_some() {
-                // The receiver is closed only if unpacking failed. `try_join` then returns that error and drops
-                // this future.
-                let _receiver_closed = downloaded.send(());
-            }
-            Ok(())
-        };
+        let (mut downloads, mut arrivals) = (Vec::new(), Vec::new());
+        for blob in blobs {
+            let ((begin, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
+            arrivals.push((begun, ended));
+            // The receivers are closed only if unpacking has failed, and `try_join` returns that error.
+            downloads.push(async move {
+                let done = self
+                    .download(registry, blob, |reader| drop(begin.send(reader)))
+                    .await;
+                done.map(|()| end.send(()).unwrap_or_default())
+            });
+        }
+        let downloading = stream::iter(downloads)
+            .buffer_unordered(limits::PULL_PARALLEL)
+            .try_collect::<()>();
         let unpacking = async {
             let mut layers = Vec::with_capacity(blobs.len());
-            for (position, blob) in blobs.iter().enumerate() {
-                if next_download.recv().await.is_none() {
+            for (position, (begun, ended)) in arrivals.into_iter().enumerate() {
+                let parts = || {
+                    (
+                        self.clone(),
+                        parsed.diff_ids[position].clone(),
+                        chains[..=position].to_vec(),
+                    )
+                };
+                if let Ok(reader) = begun.await {
+                    let (store, diff_id, chain) = parts();
+                    blocking(move || {
+                        store.unpack_early(reader, &diff_id, &chain);
+                        Ok(())
+                    })
+                    .await?;
+                }
+                if ended.await.is_err() {
                     break;
                 }
+                let ((store, diff_id, chain), blob) = (parts(), blobs[position].clone());
                 progress(PullProgress::Unpacking {
                     layer: blob.digest.clone(),
                 });
-                let (store, blob) = (self.clone(), blob.clone());
-                let (diff_id, chain) = (
-                    parsed.diff_ids[position].clone(),
-                    chains[..=position].to_vec(),
-                );
                 let layer = blocking(move || store.unpack(&blob, &diff_id, &chain)).await?;
                 progress(PullProgress::Ready {
                     layer: blobs[position].digest.clone(),
@@ -221,8 +238,13 @@ impl ImageStore {
             .map(|((), layers)| layers)
     }
 
-    /// Downloads a blob into the store. Concurrent calls for the same blob download it once.
-    async fn download(&self, registry: &Registry<'_>, blob: &Blob) -> Result<()> {
+    /// Downloads a blob into the store. Concurrent calls for the same blob download it once. `begin` gets a reader unless the store has it.
+    async fn download(
+        &self,
+        registry: &Registry<'_>,
+        blob: &Blob,
+        begin: impl FnOnce(Arriving),
+    ) -> Result<()> {
         let lock = self.downloads().get(blob.digest.hex());
         let _guard = lock.lock().await;
         if self.blobs().has(&blob.digest) {
@@ -233,6 +255,9 @@ impl ImageStore {
             blocking(move || store.blobs().open_partial(&digest))
         };
         let mut partial = open_partial().await?;
+        if let Some(reader) = partial.reader() {
+            begin(reader);
+        }
         let was_resumed = partial.bytes() > 0;
         registry.fetch(blob, &mut partial).await?;
         match blocking(move || partial.finish()).await {
@@ -249,12 +274,12 @@ impl ImageStore {
 }
 
 /// Checks that the manifest and the configuration describe the same layers, and returns the chain ids.
-pub(super) fn check_layers(parsed: &Parsed, blobs: &[Blob]) -> Result<Vec<Digest>> {
-    if parsed.diff_ids.len() != blobs.len() {
+pub(super) fn check_layers(parsed: &Parsed, count: usize) -> Result<Vec<Digest>> {
+    if parsed.diff_ids.len() != count {
         let reason = format!(
             "{} layers in the configuration, {} in the manifest",
             parsed.diff_ids.len(),
-            blobs.len()
+            count
         );
         return Err(Error::malformed("image", reason));
     }

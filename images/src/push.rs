@@ -144,6 +144,10 @@ impl ImageStore {
         if let Some(blob) = layer.blob.as_ref().filter(|blob| !is_plain(blob)) {
             return Ok(Compressed::Stored(blob.clone()));
         }
+        self.compress_once(&layer.diff_id, || self.write_compressed(layer))
+    }
+
+    fn write_compressed(&self, layer: &Layer) -> Result<Compressed> {
         let file = tempfile::Builder::new()
             .prefix("layer-")
             .tempfile_in(self.tmp());
@@ -197,7 +201,8 @@ struct Compressor<'a> {
 impl<'a> Compressor<'a> {
     fn new(to: &'a mut File) -> Compressor<'a> {
         Compressor {
-            encoder: GzEncoder::new(to, Compression::fast()),
+            // Level 1 of this library uses fixed codes, which make layers much larger.
+            encoder: GzEncoder::new(to, Compression::new(2)),
             hasher: Hasher::default(),
         }
     }

@@ -300,7 +300,11 @@ impl News {
             let text = if event == Event::CommitApplied {
                 stack.0.clone()
             } else {
-                format!("{stack}: {}", followed.detail)
+                let logs = followed
+                    .logs_command
+                    .iter()
+                    .map(|own| format!("; see `{own}`"));
+                format!("{stack}: {}{}", followed.detail, String::from_iter(logs))
             };
             results.push((
                 stack.0.clone(),

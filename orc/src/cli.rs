@@ -7,10 +7,10 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp, df,
-    diff, docker, down, engine, events, exec, export, git, graph, history, image, images, import,
-    inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node, notify, pause,
-    port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top, trust, ui,
-    unshare, up, version, volume, volumes, wait, watch, why,
+    diff, docker, down, engine, events, exec, export, forward, git, graph, history, image, images,
+    import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node, notify,
+    pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top, trust,
+    ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -164,6 +164,8 @@ pub(crate) enum Command {
     Scale(Lazy<scale::Args>),
     /// Show the host port of a container port
     Port(Lazy<port::Args>),
+    /// Reach ports of a service on 127.0.0.1, without publishing them
+    Forward(Lazy<forward::Args>),
     /// List the stacks of this machine or cluster
     Ls(Lazy<ls::Args>),
     /// List the stack's images

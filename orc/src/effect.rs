@@ -110,7 +110,7 @@ describe! {
     Command {
         [Up, Create, Down, Scale, Stop, Kill, Rm] => Manual;
         [Start, Restart, Pause, Unpause, Build, Rebalance, Rollback, Watch, Publish] => Plans;
-        [Attach, Bundle, Commit, Cp, Exec, Join, Leave, Pull, Push, Run, Ui] => Changes;
+        [Attach, Bundle, Commit, Cp, Exec, Forward, Join, Leave, Pull, Push, Run, Ui] => Changes;
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
         [Df, Inspect, Stats, Top, Version, Volumes, Wait, Why] => Reads;
@@ -155,6 +155,7 @@ describe! {
     }
     engine::Command {
         [Backend, Connect, Install, Metrics, Restart, Run, Shutdown, Stop, Uninstall] => Local;
+        [Record] => Changes;
         [Logs, Status] => Reads;
     }
     git::Command {

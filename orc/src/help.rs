@@ -30,7 +30,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Work in containers",
         &[
-            "exec", "run", "attach", "cp", "top", "inspect", "stats", "port", "events",
+            "exec", "run", "attach", "cp", "top", "inspect", "stats", "port", "forward", "events",
         ],
     ),
     (

@@ -35,6 +35,7 @@ mod worker;
 pub use balance::port_owner::{is_connected, listening_ports};
 pub use dns::hold_dns_queries;
 pub use error::{Error, Result};
+pub use link::netns::socket_beside;
 pub use link::tunnel::{has_vxlan, interface_of, source_towards};
 pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};

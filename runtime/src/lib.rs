@@ -56,6 +56,8 @@ pub use device::gpus::Gpus;
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
+pub use log::copy::LogCopy;
+pub use log::search::LogSearch;
 pub use runtime::{ContainerFiles, Frozen, Moving, Runtime, check_mounted_again, network_bytes};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;

@@ -35,8 +35,8 @@ use crate::asyncfd;
 use crate::cgroup::Cgroup;
 use crate::config::{ContainerConfig, RuntimeConfig};
 use crate::error::{Error, Result};
-use crate::log;
 use crate::status::{Exit, Found, FoundState, LogLine, LogQuery, Started};
+use crate::{LogCopy, LogSearch, log};
 use images::ImageStore;
 use inner::{Inner, blocking, detached};
 pub use inspect::{ContainerFiles, network_bytes};
@@ -322,7 +322,23 @@ impl Runtime {
         id: &str,
         query: LogQuery,
     ) -> impl FuturesStream<Item = Result<LogLine>> + Send + Unpin + 'static + use<> {
-        log::read::lines(self.inner.directories(id).logs(), query)
+        log::read::lines(self.inner.directories(id).logs(), query, None)
+    }
+
+    /// Like [`Runtime::logs`], but returns only the lines that a search finds.
+    pub fn search_log(
+        &self,
+        id: &str,
+        query: LogQuery,
+        search: LogSearch,
+    ) -> impl FuturesStream<Item = Result<LogLine>> + Send + use<> {
+        log::read::lines(self.inner.directories(id).logs(), query, Some(search))
+    }
+
+    /// Puts the log of a stopped container into an empty directory of the data directory, without copying its bytes.
+    pub async fn copy_log(&self, id: &str, to: LogCopy) -> Result<()> {
+        let from = self.inner.directories(id).logs();
+        blocking(move || to.link(&from)).await
     }
 
     fn running(&self, id: &str) -> Result<Started> {

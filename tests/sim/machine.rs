@@ -230,11 +230,11 @@ impl Machine {
                 self.plan_exit(*task, 0, 128 + SIGKILL);
                 Ok(Outcome::Done)
             }
-            Action::RemoveContainer(task) if self.is_running(*task) => Err(Failure {
+            Action::RemoveContainer(task, _) if self.is_running(*task) => Err(Failure {
                 message: format!("{task} is running"),
                 kind: FailureKind::Transient,
             }),
-            Action::RemoveContainer(task) => match self.containers.remove(task) {
+            Action::RemoveContainer(task, _) => match self.containers.remove(task) {
                 Some(_) => Ok(Outcome::Done),
                 None => Err(no_such_container(*task)),
             },

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 use images::CommitOptions;
 use images::copy::Tree;
 use runtime::{
-    AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogLine, LogQuery, PreStartCommand,
-    ProcessStatus, Result, Started, Stats, TtySize,
+    AttachInput, ContainerConfig, ExecConfig, Exit, Found, LogCopy, LogLine, LogQuery, LogSearch,
+    PreStartCommand, ProcessStatus, Result, Started, Stats, TtySize,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -137,6 +137,21 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Returns the container's output, also after it exited.
     fn logs(&self, id: &str, query: LogQuery) -> Lines;
+
+    /// Returns the lines of that output which a search finds.
+    fn search_log(&self, id: &str, query: LogQuery, mut search: LogSearch) -> Lines {
+        let found = move |record| std::future::ready(Ok(search.take(record)));
+        Box::pin(self.logs(id, query).try_filter_map(found))
+    }
+
+    /// Puts the log of a stopped container into an empty directory.
+    async fn copy_log(&self, id: &str, to: LogCopy) -> Result<()> {
+        let query = LogQuery {
+            tail: Some(crate::limits::COPIED_LINES),
+            ..LogQuery::default()
+        };
+        to.write(self.logs(id, query)).await
+    }
 
     async fn processes(&self, id: &str) -> Result<Vec<ProcessStatus>>;
 

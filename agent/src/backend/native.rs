@@ -151,6 +151,14 @@ impl Backend for Runtime {
         Box::pin(Runtime::logs(self, id, query))
     }
 
+    fn search_log(&self, id: &str, query: LogQuery, search: runtime::LogSearch) -> Lines {
+        Box::pin(Runtime::search_log(self, id, query, search))
+    }
+
+    async fn copy_log(&self, id: &str, to: runtime::LogCopy) -> Result<()> {
+        Runtime::copy_log(self, id, to).await
+    }
+
     async fn processes(&self, id: &str) -> Result<Vec<ProcessStatus>> {
         Runtime::processes(self, id).await
     }

@@ -168,8 +168,8 @@ pub enum Action {
     Signal(TaskId, i32),
     /// Kills all processes of the container.
     Kill(TaskId),
-    /// Removes a stopped container and its files.
-    RemoveContainer(TaskId),
+    /// Removes a stopped container and its files. With an author, its log is kept.
+    RemoveContainer(TaskId, Option<super::LogAuthor>),
     /// Runs a health check in the container. Results in [`Outcome::Probed`].
     RunCheck(TaskId, Box<ExecConfig>),
     /// Probes the container from outside. Results in [`Outcome::Probed`].
@@ -296,7 +296,7 @@ impl fmt::Display for Action {
             Action::Drain(_, _, ms) => write!(f, "drain within {ms} ms"),
             Action::Signal(task, signal) => write!(f, "signal {task} {signal}"),
             Action::Kill(task) => write!(f, "kill {task}"),
-            Action::RemoveContainer(task) => write!(f, "remove {task}"),
+            Action::RemoveContainer(task, _) => write!(f, "remove {task}"),
             Action::RunCheck(task, exec) => write!(f, "probe {task} {}", exec.args.join(" ")),
             Action::Probe(task, request) => {
                 write!(f, "probe {task} {:?} at {}", request.probe, request.address)

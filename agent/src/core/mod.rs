@@ -41,7 +41,7 @@ pub use action::{
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
 pub use endpoints::routes::RoutePlan;
-pub use task::record::{ORIGIN_LABEL, Origin, Record};
+pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
 pub use task::restart::backoff_ms;
 
 use endpoints::LocalStatus;

@@ -30,6 +30,14 @@ impl AgentCore {
             .collect()
     }
 
+    /// Returns the service and the slot of each task, by its id. Leaves out one-offs.
+    pub(crate) fn replicas(&self, _: Timestamp) -> BTreeMap<String, (ServiceKey, u32)> {
+        let tasks = self.tasks.values().flat_map(|local| &local.task);
+        (tasks.filter(|task| task.spec.one_off.is_none()))
+            .map(|task| (task.id.to_string(), (task.service.clone(), task.slot)))
+            .collect()
+    }
+
     /// Returns the routed ports of each service that has a ready replica here, with the process of one.
     pub(crate) fn routed_ports(&self, now: Timestamp) -> Vec<(ServiceKey, u16, u32)> {
         let services = self.assigned.iter().flat_map(|own| &own.services);

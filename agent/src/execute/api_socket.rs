@@ -23,6 +23,7 @@ pub struct TaskSocket {
 impl Tools {
     /// Creates a container. Its socket is chosen now, so that it does not depend on which daemon starts first after a reboot.
     pub(super) async fn create_container(&self, mut config: ContainerConfig) -> ActionResult {
+        self.archive.release(&config.id).await;
         for mut socket in std::mem::take(&mut config.api_sockets) {
             match socket
                 .unless

@@ -145,7 +145,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes the build cache, and then the oldest images that a registry has, until there is room.
+    /// Removes the build cache, the oldest images that a registry has, and then logs of removed containers, until there is room.
     async fn make_room(&self, orders: &ImageOrders) -> images::Result<()> {
         let builder = self.node.builder.clone();
         blocking(move || builder.drop_cache()).await?;
@@ -160,6 +160,8 @@ impl Shared {
                 self.remove([(id, entry)].into()).await?;
             }
         }
+        // These cannot come back, so they stay until the disk is nearly full.
+        while self.node.space().is_full(false) && self.node.archive.halve().await {}
         Ok(())
     }
 

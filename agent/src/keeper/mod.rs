@@ -81,6 +81,7 @@ impl Keeper {
             () = keeper.fetch() => {}
             () = keeper.watch_disk() => {}
             () = keeper.clean() => {}
+            () = keeper.node.record_usage() => {}
             _ = stopped.wait_for(|stopped| *stopped) => {}
         }
     }
@@ -187,6 +188,7 @@ impl Shared {
         loop {
             // The kernel has no event for free space.
             tokio::time::sleep(self.disk_period()).await;
+            self.node.archive.expire().await;
             let space = self.node.space();
             self.store.send_if_modified(|store| {
                 let is_full = space.is_full(store.is_full);

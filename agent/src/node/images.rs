@@ -227,13 +227,18 @@ pub(super) async fn load(
 }
 
 /// Sends an archive of images.
-pub(super) fn save(images: ImageStore, request: ImageSaveRequest) -> Answers<ImageBytes> {
+pub(super) fn save(
+    images: ImageStore,
+    request: tonic::Request<ImageSaveRequest>,
+) -> Answers<ImageBytes> {
+    let known = request.metadata().get(crate::peers::KNOWN_LAYERS);
+    let known = known.and_then(|own| own.to_str().ok()?.parse().ok());
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     tokio::spawn(async move {
         let sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
         let saved = blocking(move || {
             let mut sink = sink;
-            images.save(&request.references, &mut sink)?;
+            images.save_above(&request.get_ref().references, known.unwrap_or(0), &mut sink)?;
             sink.flush().map_err(|source| Error::Io {
                 doing: "cannot send the archive",
                 source,

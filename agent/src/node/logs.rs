@@ -3,169 +3,197 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{LogLine, LogsRequest};
+use api::node::{LogLine, LogsRequest, SearchRequest};
 use cluster::TaskId;
-use futures_util::stream::{SelectAll, StreamExt};
-use runtime::LogQuery;
+use futures_util::stream::{self, SelectAll, StreamExt};
+use runtime::{LogQuery, LogSearch};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Response, Status};
 
-use super::{Answers, status};
-use crate::backend::Containers;
+use super::{Answer, Answers, NodeService, status};
+use crate::backend::Lines;
 use crate::limits::{LOG_TASKS, STREAM_PARTS};
 
-/// Streams the requested logs. A slow reader delays only itself.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
-pub(super) fn read(
-    runtime: &Containers,
-    request: &LogsRequest,
-) -> Result<Answers<LogLine>, Status> {
-    if request.tasks.len() > LOG_TASKS {
-        return Err(Status::invalid_argument(format!(
-            "more than {LOG_TASKS} tasks at once"
-        )));
+impl NodeService {
+    /// Streams the requested logs, with or without a search. A slow reader delays only itself.
+    pub(super) async fn read_logs(
+        &self,
+        request: LogsRequest,
+        asked: Option<SearchRequest>,
+    ) -> Answer<Answers<LogLine>> {
+        let search = asked
+            .as_ref()
+            .map(|own| LogSearch::new(&own.pattern))
+            .transpose();
+        let search = search.map_err(|reason| {
+            Status::invalid_argument(format!("the pattern is not valid: {reason}"))
+        })?;
+        let SearchRequest {
+            pattern, ranges, ..
+        } = asked.unwrap_or_default();
+        let mut logs = BTreeMap::new();
+        for text in &request.tasks {
+            let bad = |_| Status::invalid_argument(format!("`{text}` is not the id of a task"));
+            let (task, range) = (
+                text.parse().map_err(bad)?,
+                ranges.get(text).copied().unwrap_or_default(),
+            );
+            let query = LogQuery {
+                tail: (request.tail.filter(|_| range.after_seq.is_none()))
+                    .map(|tail| usize::try_from(tail).unwrap_or(usize::MAX)),
+                since_ms: request.since_ms.max(range.since_ms),
+                until_ms: request.until_ms.into_iter().chain(range.until_ms).min(),
+                after_seq: range.after_seq,
+                follow: false,
+            };
+            logs.insert(task, query);
+        }
+        let (mut starts, mut existing) = (BTreeMap::new(), 0);
+        for task in logs.keys() {
+            let kept = self.archive.find(*task).await;
+            existing += usize::from(kept.is_none());
+            if existing > LOG_TASKS {
+                return Err(Status::invalid_argument(format!(
+                    "more than {LOG_TASKS} tasks at once"
+                )));
+            }
+            starts.insert((kept.map_or(0, |(_, first_ms)| first_ms), *task), None);
+        }
+        let (lines, answers) = mpsc::channel(STREAM_PARTS);
+        let has_pattern = !pattern.is_empty();
+        let (reader, follow) = (
+            Reader {
+                node: self.clone(),
+                search,
+                has_pattern,
+                lines,
+            },
+            request.follow,
+        );
+        tokio::spawn(async move {
+            // A search may read for long without a line to send.
+            tokio::select! {
+                () = reader.run(logs, starts, follow) => {}
+                () = reader.lines.closed() => {}
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
     }
-    let mut tasks = Vec::new();
-    for text in &request.tasks {
-        let bad = |_| Status::invalid_argument(format!("`{text}` is not the id of a task"));
-        tasks.push(text.parse::<TaskId>().map_err(bad)?.to_string());
-    }
-    let query = LogQuery {
-        tail: request
-            .tail
-            .map(|tail| usize::try_from(tail).unwrap_or(usize::MAX)),
-        since_ms: request.since_ms,
-        until_ms: request.until_ms,
-        after_seq: None,
-        follow: false,
-    };
-    let (lines, answers) = mpsc::channel(STREAM_PARTS);
-    let reader = Reader {
-        runtime: runtime.clone(),
-        lines,
-    };
-    tokio::spawn(reader.run(tasks, query, request.follow));
-    Ok(Box::pin(ReceiverStream::new(answers)))
 }
 
 struct Reader {
-    runtime: Containers,
+    node: NodeService,
+    search: Option<LogSearch>,
+    has_pattern: bool,
     lines: mpsc::Sender<Result<LogLine, Status>>,
 }
 
-/// The reader has disconnected.
-struct Gone;
+/// The next line of each log with the rest of that log, by time. A log is opened only when its turn comes, because a stack can have
+/// thousands of removed containers.
+type Heads = BTreeMap<(u64, TaskId), Option<(runtime::LogLine, Lines)>>;
 
 impl Reader {
-    async fn run(self, tasks: Vec<String>, query: LogQuery, follow: bool) {
-        let live = LogQuery {
-            follow: true,
+    async fn run(&self, mut logs: BTreeMap<TaskId, LogQuery>, mut heads: Heads, follow: bool) {
+        // Without any earlier line, there is no position to continue from.
+        heads.retain(|(_, task), _| logs[task].tail != Some(0));
+        while let Some(((_, task), head)) = heads.pop_first() {
+            let query = logs.entry(task).or_default();
+            let mut rest = match head {
+                Some((line, rest)) => {
+                    query.after_seq = Some(line.seq);
+                    self.send(task, Ok(line)).await;
+                    rest
+                }
+                None => self.open_tail(task, *query).await,
+            };
+            query.tail = None;
+            match rest.next().await {
+                Some(Ok(line)) => _ = heads.insert((line.at_ms, task), Some((line, rest))),
+                Some(Err(error)) => self.send(task, Err(error)).await,
+                None => {}
+            }
+        }
+        let mut new = SelectAll::new();
+        for (task, query) in logs.into_iter().filter(|_| follow) {
+            let lines = self.open(task, LogQuery { follow, ..query }).await;
+            new.push(lines.map(move |line| (task, line)));
+        }
+        while let Some((task, line)) = new.next().await {
+            self.send(task, line).await;
+        }
+    }
+
+    /// In a search, the tail consists of lines that are found. Counting them first needs no memory.
+    async fn open_tail(&self, task: TaskId, query: LogQuery) -> Lines {
+        let is_filtered = self.has_pattern || self.search.is_some() && query.until_ms.is_some();
+        let Some(tail) = query.tail.filter(|_| is_filtered) else {
+            return self.open(task, query).await;
+        };
+        let query = LogQuery {
+            tail: None,
             ..query
         };
-        // Without any earlier line, there is no position to continue from.
-        let positions = if follow && query.tail == Some(0) {
-            tasks.into_iter().map(|task| (task, live)).collect()
-        } else {
-            let Ok(last) = self.send_existing(&tasks, query).await else {
-                return;
-            };
-            let continue_after = |task: String| {
-                let after_seq = last.get(&task).copied();
-                (
-                    task,
-                    LogQuery {
-                        tail: None,
-                        after_seq,
-                        ..live
-                    },
-                )
-            };
-            tasks.into_iter().map(continue_after).collect()
+        let count = self.open(task, query).await.count().await;
+        Box::pin(
+            self.open(task, query)
+                .await
+                .skip(count.saturating_sub(tail)),
+        )
+    }
+
+    /// Reads a log. If its container is removed meanwhile, the rest comes from the archive.
+    async fn open(&self, task: TaskId, query: LogQuery) -> Lines {
+        let (archive, search, id) = (
+            self.node.archive.clone(),
+            self.search.clone(),
+            task.to_string(),
+        );
+        let lines = match (archive.find(task).await, search.clone()) {
+            (Some((copy, _)), search) => return Box::pin(copy.lines(query, search)),
+            (None, Some(search)) => self.node.runtime.search_log(&id, query, search),
+            (None, None) => self.node.runtime.logs(&id, query),
         };
-        if follow {
-            // The stream ends in both cases.
-            let _ = self.send_new(positions).await;
-        }
+        let start = (lines, query, Some((archive, search)));
+        Box::pin(stream::unfold(
+            start,
+            move |(mut lines, mut query, mut other)| async move {
+                loop {
+                    match lines.next().await {
+                        // A container that does not exist yet, or was removed, has no log.
+                        None | Some(Err(runtime::Error::NotFound { .. })) => {
+                            let (archive, search) = other.take()?;
+                            lines = Box::pin(archive.find(task).await?.0.lines(query, search));
+                        }
+                        Some(line) => {
+                            (query.tail, query.after_seq) = (
+                                None,
+                                line.as_ref().map_or(query.after_seq, |own| Some(own.seq)),
+                            );
+                            return Some((line, (lines, query, other)));
+                        }
+                    }
+                }
+            },
+        ))
     }
 
-    /// Sends existing lines, the oldest first. Returns the number of each task's last line.
-    async fn send_existing(
-        &self,
-        tasks: &[String],
-        query: LogQuery,
-    ) -> Result<BTreeMap<String, u64>, Gone> {
-        let mut streams: Vec<_> = tasks
-            .iter()
-            .map(|task| self.runtime.logs(task, query))
-            .collect();
-        let mut heads = Vec::with_capacity(streams.len());
-        for stream in &mut streams {
-            heads.push(stream.next().await);
-        }
-        let mut last = BTreeMap::new();
-        loop {
-            let oldest = heads
-                .iter()
-                .enumerate()
-                .filter_map(|(index, head)| {
-                    Some((head.as_ref()?.as_ref().map_or(0, |line| line.at_ms), index))
-                })
-                .min();
-            let Some((_, index)) = oldest else {
-                return Ok(last);
-            };
-            let next = streams[index].next().await;
-            let Some(line) = std::mem::replace(&mut heads[index], next) else {
-                continue;
-            };
-            if let Ok(line) = &line {
-                last.insert(tasks[index].clone(), line.seq);
-            }
-            self.send(&tasks[index], line).await?;
-        }
-    }
-
-    /// Sends new lines until the containers are removed.
-    async fn send_new(&self, tasks: Vec<(String, LogQuery)>) -> Result<(), Gone> {
-        let mut all = SelectAll::new();
-        for (task, query) in tasks {
-            let stream = self.runtime.logs(&task, query);
-            all.push(stream.map(move |line| (task.clone(), line)));
-        }
-        loop {
-            let next = tokio::select! {
-                next = all.next() => next,
-                () = self.lines.closed() => return Err(Gone),
-            };
-            let Some((task, line)) = next else {
-                return Ok(());
-            };
-            self.send(&task, line).await?;
-        }
-    }
-
-    async fn send(&self, task: &str, line: runtime::Result<runtime::LogLine>) -> Result<(), Gone> {
-        let answer = match line {
-            Ok(line) => Ok(message(task, line)),
-            // A container that does not exist yet, or was removed, has no log.
-            Err(runtime::Error::NotFound { .. }) => return Ok(()),
-            Err(error) => Err(status(&error)),
-        };
-        self.lines.send(answer).await.map_err(|_| Gone)
+    async fn send(&self, task: TaskId, line: runtime::Result<runtime::LogLine>) {
+        let answer = line
+            .map(|line| message(task, line))
+            .map_err(|error| status(&error));
+        // The caller of `run` notices a reader that has left.
+        let _ = self.lines.send(answer).await;
     }
 }
 
-fn message(task: &str, line: runtime::LogLine) -> LogLine {
+fn message(task: TaskId, line: runtime::LogLine) -> LogLine {
     let mut bytes = line.bytes;
     if !line.partial {
         bytes.push(b'\n');
     }
     LogLine {
-        task: task.to_owned(),
+        task: task.to_string(),
         at_ms: line.at_ms,
         at_nanos: 0,
         stderr: line.stream == runtime::Stream::Stderr,

@@ -6,12 +6,14 @@ mod builds;
 mod command;
 mod engine;
 mod files;
+mod forward;
 mod host_files;
 mod images;
 mod load;
 mod logs;
 mod ports;
 mod processes;
+mod recording;
 mod registry;
 mod service;
 mod stats;
@@ -20,19 +22,7 @@ mod volumes;
 use std::pin::Pin;
 
 use api::node::node_server::Node;
-use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildProgress, CachePruneRequest,
-    CheckImageRequest, CheckPortsReply, CheckPortsRequest, CommitReply, CommitRequest, CopyPart,
-    CopyRequest, Done, ExecInput, ExecOutput, HostFileReply, HostFileRequest, HostFilesReply,
-    ImageBuildRequest, ImageBytes, ImageFromDockerRequest, ImageListReply, ImageListRequest,
-    ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePullRequest, ImagePushRequest,
-    ImageRemoveRequest, ImageResolveReply, ImageResolveRequest, ImageSaveRequest, ImageTagRequest,
-    InspectReply, LoadMessage, LogLine, LoginReply, LoginRequest, LogsRequest, NewerFilesReply,
-    NewerFilesRequest, OpenContextRequest, OpenedContext, PauseRequest, ProxyReply, ProxyRequest,
-    RestrictedBuildRequest, RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest,
-    TopReply, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply,
-    WatchPullsRequest,
-};
+use api::node::*;
 use futures_util::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -47,6 +37,8 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl Node for NodeService {
     type LogsStream = Answers<LogLine>;
+    type SearchLogsStream = Answers<LogLine>;
+    type ForwardStream = Answers<ForwardPart>;
     type ExecStream = Answers<ExecOutput>;
     type WatchStatsStream = Answers<StatsReply>;
     type SteerStream = Answers<LoadMessage>;
@@ -65,13 +57,37 @@ impl Node for NodeService {
     type ExportStream = Answers<ImageBytes>;
     type VolumeSendStream = Answers<VolumeChunk>;
     type VolumeReceiveStream = Answers<Done>;
-    type WorkStream = Answers<api::node::WorkProgress>;
+    type WorkStream = Answers<WorkProgress>;
 
     async fn logs(&self, request: Request<LogsRequest>) -> Answer<Self::LogsStream> {
-        Ok(Response::new(logs::read(
-            &self.runtime,
-            &request.into_inner(),
-        )?))
+        self.read_logs(request.into_inner(), None).await
+    }
+
+    async fn search_logs(&self, mut request: Request<SearchRequest>) -> Answer<Self::LogsStream> {
+        let logs = request.get_mut().logs.take().unwrap_or_default();
+        self.read_logs(logs, Some(request.into_inner())).await
+    }
+
+    async fn kept_logs(&self, request: Request<StackRequest>) -> Answer<KeptLogsReply> {
+        let logs = self.archive.list(&request.get_ref().stack).await;
+        Ok(Response::new(KeptLogsReply { logs }))
+    }
+
+    async fn remove_logs(&self, request: Request<StackRequest>) -> Answer<Done> {
+        self.archive.remove_stack(&request.get_ref().stack).await?;
+        Ok(Response::new(Done {}))
+    }
+
+    async fn forward(&self, parts: Request<Streaming<ForwardPart>>) -> Answer<Self::ForwardStream> {
+        self.forward_connection(parts.into_inner()).await
+    }
+
+    async fn record(&self, request: Request<RecordRequest>) -> Answer<Done> {
+        self.recording.switch(request.get_ref().is_on).await
+    }
+
+    async fn recorded(&self, _: Request<Done>) -> Answer<RecordedReply> {
+        Ok(Response::new(self.recording.read().await))
     }
 
     async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::ExecStream> {
@@ -92,7 +108,7 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
-    async fn limits(&self, request: Request<api::node::LimitsRequest>) -> Answer<Done> {
+    async fn limits(&self, request: Request<LimitsRequest>) -> Answer<Done> {
         let done = processes::set_limits(&*self.runtime, request.get_ref()).await;
         done.map(Response::new)
     }
@@ -146,7 +162,7 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
-    async fn changes(&self, request: Request<TaskRequest>) -> Answer<api::node::ChangesReply> {
+    async fn changes(&self, request: Request<TaskRequest>) -> Answer<ChangesReply> {
         files::changes(&*self.runtime, request.get_ref())
             .await
             .map(Response::new)
@@ -238,7 +254,7 @@ impl Node for NodeService {
 
     async fn send_context(
         &self,
-        parts: Request<Streaming<api::node::ContextPart>>,
+        parts: Request<Streaming<ContextPart>>,
     ) -> Answer<Self::SendContextStream> {
         Ok(Response::new(Box::pin(
             self.builder.receive_context(parts.into_inner()),
@@ -299,8 +315,7 @@ impl Node for NodeService {
     ) -> Answer<Self::ImageSaveStream> {
         let references = &request.get_ref().references;
         self.check_access(request.extensions(), references).await?;
-        let images = self.images.clone();
-        Ok(Response::new(images::save(images, request.into_inner())))
+        Ok(Response::new(images::save(self.images.clone(), request)))
     }
 
     async fn image_tag(&self, request: Request<ImageTagRequest>) -> Answer<Done> {
@@ -316,13 +331,13 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
-    async fn check_paths(&self, _: Request<Done>) -> Answer<api::node::CheckPathsReply> {
+    async fn check_paths(&self, _: Request<Done>) -> Answer<CheckPathsReply> {
         Ok(Response::new(
             crate::reach::check_all(&self.peers, &self.net).await,
         ))
     }
 
-    async fn disk_usage(&self, _: Request<Done>) -> Answer<api::node::DiskUsageReply> {
+    async fn disk_usage(&self, _: Request<Done>) -> Answer<DiskUsageReply> {
         tokio::task::block_in_place(|| crate::disk::usage(self)).map(Response::new)
     }
 
@@ -350,15 +365,12 @@ impl Node for NodeService {
         )))
     }
 
-    async fn work(&self, request: Request<api::node::WorkOrder>) -> Answer<Self::WorkStream> {
+    async fn work(&self, request: Request<WorkOrder>) -> Answer<Self::WorkStream> {
         let order = api::convert::from_json(&request.get_ref().order_json, "the order")?;
         Ok(Response::new(Box::pin(self.follow_order(order))))
     }
 
-    async fn run_output(
-        &self,
-        request: Request<api::node::RunOutputRequest>,
-    ) -> Answer<ImageBytes> {
+    async fn run_output(&self, request: Request<RunOutputRequest>) -> Answer<ImageBytes> {
         self.output_of_run(request.get_ref()).map(Response::new)
     }
 

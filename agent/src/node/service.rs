@@ -27,6 +27,10 @@ pub struct NodeService {
     pub(crate) peers: Peers,
     pub(crate) tracker: PullTracker,
     pub(crate) samples: stats::Samples,
+    pub(crate) recording: Arc<super::recording::Recording>,
+    pub(crate) archive: crate::archive::Archive,
+    /// Has a permit for each further forwarded connection.
+    pub(crate) forwards: Arc<tokio::sync::Semaphore>,
     pub(crate) proxies: Arc<crate::routes::Proxies>,
     pub(crate) runs: crate::jobs::Runs,
     /// Informs the agent's loop about signals and pauses.

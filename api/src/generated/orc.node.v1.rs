@@ -32,6 +32,64 @@ pub struct LogLine {
     #[prost(uint64, tag = "6")]
     pub seq: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchRequest {
+    /// its `tail` counts the lines that are found
+    #[prost(message, optional, tag = "1")]
+    pub logs: ::core::option::Option<LogsRequest>,
+    /// a regular expression; empty: all lines
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    /// narrows the lines of some tasks
+    #[prost(map = "string, message", tag = "3")]
+    pub ranges: ::std::collections::HashMap<::prost::alloc::string::String, LogRange>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogRange {
+    #[prost(uint64, optional, tag = "1")]
+    pub since_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub until_ms: ::core::option::Option<u64>,
+    /// replaces `tail`
+    #[prost(uint64, optional, tag = "3")]
+    pub after_seq: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackRequest {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptLog {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    /// as in the file, also for a container of `orc run`
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub slot: u32,
+    /// its name
+    #[prost(string, tag = "4")]
+    pub container: ::prost::alloc::string::String,
+    /// of the task
+    #[prost(uint64, tag = "5")]
+    pub created_at_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptLogsReply {
+    #[prost(message, repeated, tag = "1")]
+    pub logs: ::prost::alloc::vec::Vec<KeptLog>,
+}
+/// The caller's first message has only a task and a port, and all others only data. Empty data ends its direction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardPart {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    #[prost(bytes = "vec", tag = "3")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WindowSize {
     #[prost(uint32, tag = "1")]
@@ -229,6 +287,35 @@ pub struct StatsReply {
     pub machine_busy_ms: u64,
     #[prost(uint64, tag = "6")]
     pub at_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordRequest {
+    #[prost(bool, tag = "1")]
+    pub is_on: bool,
+}
+/// The usage of a replica across its containers, the oldest first. The lists have the same length.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordedSeries {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// empty: the whole machine
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub slot: u32,
+    #[prost(uint32, repeated, tag = "4")]
+    pub ages_ms: ::prost::alloc::vec::Vec<u32>,
+    #[prost(float, repeated, tag = "5")]
+    pub processors: ::prost::alloc::vec::Vec<f32>,
+    #[prost(float, repeated, tag = "6")]
+    pub bytes: ::prost::alloc::vec::Vec<f32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordedReply {
+    #[prost(bool, tag = "1")]
+    pub is_on: bool,
+    #[prost(message, repeated, tag = "2")]
+    pub series: ::prost::alloc::vec::Vec<RecordedSeries>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoadMessage {
@@ -885,7 +972,7 @@ pub struct ProxyReply {
     pub status_json: ::prost::alloc::vec::Vec<u8>,
 }
 /// All sizes are in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DiskUsageReply {
     /// without the build cache
     #[prost(uint64, tag = "1")]
@@ -905,6 +992,8 @@ pub struct DiskUsageReply {
     pub size: u64,
     #[prost(bool, tag = "8")]
     pub is_full: bool,
+    #[prost(map = "string, uint64", tag = "9")]
+    pub each_volume: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSendRequest {
@@ -1135,6 +1224,96 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Logs"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Does the same with a pattern. Its lines are whole, also long ones.
+        pub async fn search_logs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LogLine>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/SearchLogs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "SearchLogs"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Lists the removed containers of a stack whose logs this node still has.
+        pub async fn kept_logs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StackRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeptLogsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/KeptLogs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "KeptLogs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes those logs.
+        pub async fn remove_logs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StackRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/RemoveLogs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "RemoveLogs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Carries one TCP connection to a port in a container. A call without a message only checks that the caller may.
+        pub async fn forward(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ForwardPart>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ForwardPart>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Forward");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Forward"));
+            self.inner.streaming(req, path, codec).await
+        }
         pub async fn exec(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ExecInput>,
@@ -1315,6 +1494,45 @@ pub mod node_client {
             req.extensions_mut()
                 .insert(GrpcMethod::new("orc.node.v1.Node", "WatchStats"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Turns the recording of that usage on or off. The choice survives a restart.
+        pub async fn record(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Record");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Record"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn recorded(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Done>,
+        ) -> std::result::Result<tonic::Response<super::RecordedReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/Recorded",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Recorded"));
+            self.inner.unary(req, path, codec).await
         }
         /// Answers each cluster::load::Steering with cluster::load::Readings. Its weights count until they are stale.
         pub async fn steer(
@@ -2214,6 +2432,38 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::LogsRequest>,
         ) -> std::result::Result<tonic::Response<Self::LogsStream>, tonic::Status>;
+        /// Server streaming response type for the SearchLogs method.
+        type SearchLogsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LogLine, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Does the same with a pattern. Its lines are whole, also long ones.
+        async fn search_logs(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<Self::SearchLogsStream>, tonic::Status>;
+        /// Lists the removed containers of a stack whose logs this node still has.
+        async fn kept_logs(
+            &self,
+            request: tonic::Request<super::StackRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeptLogsReply>, tonic::Status>;
+        /// Deletes those logs.
+        async fn remove_logs(
+            &self,
+            request: tonic::Request<super::StackRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Server streaming response type for the Forward method.
+        type ForwardStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ForwardPart, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Carries one TCP connection to a port in a container. A call without a message only checks that the caller may.
+        async fn forward(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ForwardPart>>,
+        ) -> std::result::Result<tonic::Response<Self::ForwardStream>, tonic::Status>;
         /// Server streaming response type for the Exec method.
         type ExecStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExecOutput, tonic::Status>,
@@ -2275,6 +2525,15 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::Done>,
         ) -> std::result::Result<tonic::Response<Self::WatchStatsStream>, tonic::Status>;
+        /// Turns the recording of that usage on or off. The choice survives a restart.
+        async fn record(
+            &self,
+            request: tonic::Request<super::RecordRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        async fn recorded(
+            &self,
+            request: tonic::Request<super::Done>,
+        ) -> std::result::Result<tonic::Response<super::RecordedReply>, tonic::Status>;
         /// Server streaming response type for the Steer method.
         type SteerStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::LoadMessage, tonic::Status>,
@@ -2699,6 +2958,182 @@ pub mod node_server {
                     };
                     Box::pin(fut)
                 }
+                "/orc.node.v1.Node/SearchLogs" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchLogsSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<super::SearchRequest>
+                    for SearchLogsSvc<T> {
+                        type Response = super::LogLine;
+                        type ResponseStream = T::SearchLogsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::search_logs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchLogsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/KeptLogs" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeptLogsSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::StackRequest>
+                    for KeptLogsSvc<T> {
+                        type Response = super::KeptLogsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::kept_logs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeptLogsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/RemoveLogs" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveLogsSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::StackRequest>
+                    for RemoveLogsSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::remove_logs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveLogsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Forward" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForwardSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::StreamingService<super::ForwardPart>
+                    for ForwardSvc<T> {
+                        type Response = super::ForwardPart;
+                        type ResponseStream = T::ForwardStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ForwardPart>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::forward(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForwardSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/orc.node.v1.Node/Exec" => {
                     #[allow(non_camel_case_types)]
                     struct ExecSvc<T: Node>(pub Arc<T>);
@@ -3085,6 +3520,92 @@ pub mod node_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Record" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::RecordRequest>
+                    for RecordSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::record(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Recorded" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordedSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::Done>
+                    for RecordedSvc<T> {
+                        type Response = super::RecordedReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Done>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::recorded(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordedSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -2,22 +2,55 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{LogLine, LogsRequest};
-use cluster::view::TaskView;
+use api::node::{LogLine, LogsRequest, SearchRequest};
+use cluster::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use tonic::{Code, Streaming};
 
+use crate::Reply;
 use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
 use crate::limits::LOGS_CHECK;
 use api::now_ms;
 
+/// Where a log is.
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) stack: String,
+    pub(super) node: NodeId,
+    /// Empty on a single machine.
+    pub(super) node_name: String,
+}
+
+pub(super) struct Request {
+    pub(super) logs: LogsRequest,
+    pub(super) search: Option<SearchRequest>,
+}
+
+impl Request {
+    pub(super) async fn send(&self, client: &mut Client) -> Outcome<Streaming<LogLine>> {
+        if let Some(search) = &self.search {
+            let request = client.request(SearchRequest {
+                logs: Some(self.logs.clone()),
+                ..search.clone()
+            });
+            match client.node.search_logs(request).await {
+                // An engine of 0.2 can still send all lines.
+                Err(status)
+                    if status.code() == Code::Unimplemented && search.pattern.is_empty() => {}
+                reply => return reply.or_refused("cannot search the logs"),
+            }
+        }
+        client.logs(self.logs.clone()).await
+    }
+}
+
 /// A request to one node.
 pub(super) struct Reader {
     pub(super) client: Client,
-    /// Any of the tasks.
-    pub(super) task: TaskView,
-    pub(super) request: LogsRequest,
+    pub(super) place: Place,
+    pub(super) request: Request,
     pub(super) to: mpsc::Sender<Outcome<LogLine>>,
 }
 
@@ -27,29 +60,29 @@ impl Reader {
         let opened_ms = now_ms();
         let mut last_ms = BTreeMap::new();
         while let Err(failure) = self.forward(&mut last_ms).await {
-            let is_alone = self.task.node.is_empty();
+            let is_alone = self.place.node_name.is_empty();
             let failure = if is_alone {
                 failure
             } else {
                 failure.while_doing(&doing)
             };
             let is_read = self.to.send(Err(failure)).await.is_ok();
-            if is_alone || !is_read || !self.request.follow || !self.wait_for_node().await {
+            if is_alone || !is_read || !self.request.logs.follow || !self.wait_for_node().await {
                 return;
             }
-            if !last_ms.is_empty() || self.request.tail == Some(0) {
+            if !last_ms.is_empty() || self.request.logs.tail == Some(0) {
                 // The printer skips the lines that come twice.
                 let last = |task| last_ms.get(task).copied().unwrap_or(opened_ms);
-                self.request.since_ms = self.request.tasks.iter().map(last).min();
-                self.request.tail = None;
+                self.request.logs.since_ms = self.request.logs.tasks.iter().map(last).min();
+                self.request.logs.tail = None;
             }
         }
     }
 
     /// Passes on lines, and notes the time of each task's last one.
     async fn forward(&self, last_ms: &mut BTreeMap<String, u64>) -> Outcome {
-        let mut stream = self.node().await?.logs(self.request.clone()).await?;
-        let failed = |status: tonic::Status| match self.task.node.as_str() {
+        let mut stream = self.request.send(&mut self.node().await?).await?;
+        let failed = |status: tonic::Status| match self.place.node_name.as_str() {
             "" => client::refusal("cannot read the logs", &status),
             node => Failure::new(format!("lost the connection to node {node}")),
         };
@@ -62,7 +95,7 @@ impl Reader {
             let Some(line) = message.map_err(failed)? else {
                 return Ok(());
             };
-            if self.request.follow {
+            if self.request.logs.follow {
                 last_ms.insert(line.task.clone(), line.at_ms);
             }
             if self.to.send(Ok(line)).await.is_err() {
@@ -73,7 +106,7 @@ impl Reader {
 
     async fn node(&self) -> Outcome<Client> {
         self.client
-            .on_answering(self.task.task.node, &self.task.node)
+            .on_answering(self.place.node, &self.place.node_name)
             .await
     }
 
@@ -81,16 +114,16 @@ impl Reader {
     async fn wait_for_node(&mut self) -> bool {
         loop {
             sleep(LOGS_CHECK).await;
-            if let Ok(stack) = self.client.stack(&self.task.task.service.stack.0).await {
+            if let Ok(stack) = self.client.stack(&self.place.stack).await {
                 let services = stack.iter().flat_map(|stack| stack.services.values());
                 let ids: Vec<_> = services
                     .flat_map(|service| service.tasks.keys())
                     .map(ToString::to_string)
                     .collect();
-                self.request.tasks.retain(|task| ids.contains(task));
+                self.request.logs.tasks.retain(|task| ids.contains(task));
             }
-            if self.request.tasks.is_empty() || self.node().await.is_ok() {
-                return !self.request.tasks.is_empty();
+            if self.request.logs.tasks.is_empty() || self.node().await.is_ok() {
+                return !self.request.logs.tasks.is_empty();
             }
         }
     }

@@ -27,7 +27,7 @@ pub use part::remove_orphans;
 pub struct Options {
     /// Removes only the containers of these services; empty means the whole stack.
     pub services: Vec<String>,
-    /// Also removes the stack's named volumes with their data, and its history.
+    /// Also removes the stack's named volumes with their data, its history and its logs.
     pub volumes: bool,
     pub images: Option<Images>,
     pub stop: StopOptions,
@@ -72,8 +72,11 @@ pub async fn down_at(
         let kept = part::kept(&scope, watch.view());
         match watch.view() {
             view if dry_run => plan(options, &scope, view, &mut client, output).await?,
-            _ if kept.is_empty() => remove(options, &scope, client, watch, output).await?,
-            _ => part::remove(options, &scope, client, watch, output).await?,
+            _ if kept.is_empty() => remove(options, &scope, client.clone(), watch, output).await?,
+            _ => part::remove(options, &scope, client.clone(), watch, output).await?,
+        }
+        if options.volumes && !dry_run {
+            crate::logs::remove_kept(&mut client, &scope.stack.name, output).await?;
         }
     } else {
         let mut target =

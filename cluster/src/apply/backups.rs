@@ -39,7 +39,12 @@ impl State {
         match targets.find(|(_, to)| !self.targets.contains_key(to)) {
             Some((name, to)) => Err(conflict_with_hint(
                 format!("service `{name}` sends its backups to `{to}`, which is not a target"),
-                &format!("run `orc backup target add {to} LOCATION`"),
+                &match Vec::from_iter(self.targets.keys().map(String::as_str)).join("` or `") {
+                    known if known.is_empty() => {
+                        format!("run `orc backup target add {to} LOCATION`")
+                    }
+                    known => format!("use `{known}`, or run `orc backup target add {to} LOCATION`"),
+                },
             )),
             None => Ok(()),
         }

@@ -7,6 +7,59 @@ use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{Action, BACKUP, Cause, Job, JobKey, MARK, RESTORE, Run, Verdict, Work};
 use crate::{Event, OneOff, Refusal, RunState, Service, ServiceKey, ServiceSpec, TaskId, limits};
 
+impl crate::State {
+    /// Returns why a run cannot begin now, although nothing has failed.
+    pub(crate) fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
+        let stack = &key.service.stack;
+        let runs = |key: &JobKey| self.jobs.get(key).is_some_and(|own| own.running.is_some());
+        let other_runs = |name| runs(&JobKey::new(&key.service, name));
+        let is_stopped = self
+            .service(&key.service)
+            .is_some_and(|own| own.run != RunState::Started);
+        let verifies = |(key, job): (&JobKey, &Job)| {
+            job.running.is_some() && matches!(self.work_of(key), Some(Work::Verify(_)))
+        };
+        Some(
+            match work {
+                _ if runs(key) => "its previous run has not ended",
+                Work::Command(_) if is_stopped && *cause != Cause::Command => {
+                    "the service is stopped"
+                }
+                Work::Backup(rule)
+                    if is_stopped
+                        && matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
+                        && matches!(cause, Cause::Due(_)) =>
+                {
+                    "the service is stopped"
+                }
+                Work::Command(job)
+                    if !job.is_exec && self.awaited_backup(&key.service).is_some() =>
+                {
+                    "its new version waits for a backup"
+                }
+                Work::Command(_) | Work::Backup(_) if self.is_being_restored(&key.service) => {
+                    "its data is being restored"
+                }
+                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
+                Work::Verify(_)
+                    if self.stacks.contains_key(&stack.copy())
+                        || self.jobs_of(stack).any(verifies) =>
+                {
+                    "another test of the stack has not ended"
+                }
+                _ => return None,
+            }
+            .to_owned(),
+        )
+    }
+
+    fn is_being_restored(&self, service: &ServiceKey) -> bool {
+        let job = self.jobs.get(&JobKey::new(service, RESTORE));
+        let run = job.and_then(|own| own.running.as_ref());
+        run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
+    }
+}
+
 impl Step<'_> {
     pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
@@ -106,7 +159,7 @@ impl Step<'_> {
             let message = "a restore needs a backup".to_owned();
             return Err(conflict_with_hint(message, "use `orc backup restore`"));
         }
-        let (obstacle, began_at) = (self.obstacle(key, &work, &cause), self.at);
+        let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);
         let job = self.job(key)?;
         match (&cause, &obstacle) {
             (Cause::Due(due), _) if job.used.until(*due).is_some() => {
@@ -150,57 +203,6 @@ impl Step<'_> {
             self.finish_run(key, Verdict::Failed, format!("it cannot start: {refusal}"));
         }
         Ok(())
-    }
-
-    /// Returns why a run cannot begin now, although nothing has failed.
-    fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
-        let (state, stack) = (&*self.state, &key.service.stack);
-        let runs = |key: &JobKey| state.jobs.get(key).is_some_and(|own| own.running.is_some());
-        let other_runs = |name| runs(&JobKey::new(&key.service, name));
-        let is_stopped = state
-            .service(&key.service)
-            .is_some_and(|own| own.run != RunState::Started);
-        let verifies = |(key, job): (&JobKey, &Job)| {
-            job.running.is_some() && matches!(state.work_of(key), Some(Work::Verify(_)))
-        };
-        Some(
-            match work {
-                _ if runs(key) => "its previous run has not ended",
-                Work::Command(_) if is_stopped && *cause != Cause::Command => {
-                    "the service is stopped"
-                }
-                Work::Backup(rule)
-                    if is_stopped
-                        && matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
-                        && matches!(cause, Cause::Due(_)) =>
-                {
-                    "the service is stopped"
-                }
-                Work::Command(job)
-                    if !job.is_exec && state.awaited_backup(&key.service).is_some() =>
-                {
-                    "its new version waits for a backup"
-                }
-                Work::Command(_) | Work::Backup(_) if self.is_being_restored(&key.service) => {
-                    "its data is being restored"
-                }
-                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
-                Work::Verify(_)
-                    if state.stacks.contains_key(&stack.copy())
-                        || state.jobs_of(stack).any(verifies) =>
-                {
-                    "another test of the stack has not ended"
-                }
-                _ => return None,
-            }
-            .to_owned(),
-        )
-    }
-
-    fn is_being_restored(&self, service: &ServiceKey) -> bool {
-        let job = self.state.jobs.get(&JobKey::new(service, RESTORE));
-        let run = job.and_then(|own| own.running.as_ref());
-        run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
     }
 
     fn create_run_container(

@@ -22,6 +22,12 @@ impl StackName {
         Self(format!("{self}{SUFFIX}"))
     }
 
+    /// Returns whether this stack is such a copy.
+    #[must_use]
+    pub fn is_copy(&self) -> bool {
+        self.0.ends_with(SUFFIX)
+    }
+
     /// Returns the volume of this copy that holds the backup of a service.
     #[must_use]
     pub fn restored_volume(&self, service: &str) -> VolumeName {

@@ -254,6 +254,36 @@ impl State {
             .or_else(|| self.tasks_of(key).map(|task| task.node).next())
     }
 
+    /// Returns the names of the places that a backup of a service reads.
+    pub(super) fn saved_places(&self, key: &ServiceKey, service: &crate::Service) -> Vec<String> {
+        let (spec, skipped) = (&service.spec, service.spec.targets_without_data());
+        let mounts = spec
+            .compose
+            .volumes
+            .iter()
+            .filter(|mount| !mount.read_only && !skipped.contains(&mount.target));
+        let named = mounts
+            .filter_map(|mount| spec.location_of(mount))
+            .map(|own| match own {
+                Location::Volume(name, path) if !path.is_empty() => {
+                    format!(
+                        "{name}/{}",
+                        path.strip_prefix(&format!("{}/", crate::Bundle::ROOT))
+                            .unwrap_or(&path)
+                    )
+                }
+                Location::Volume(VolumeName(text), _) | Location::Host(text) => text,
+            });
+        let anonymous = self.slot_volumes(key, service, 1);
+        named
+            .chain(
+                anonymous
+                    .iter()
+                    .map(|(_, volume)| volume.spec.name.0.clone()),
+            )
+            .collect()
+    }
+
     /// Returns when the last good backup of a service began.
     #[must_use]
     pub fn last_backup(&self, key: &ServiceKey) -> Option<Timestamp> {

@@ -37,6 +37,12 @@ pub struct JobView {
     pub target: Option<String>,
     /// The node with the data of such a job's service, or else the only node.
     pub home: Option<NodeId>,
+    /// Whether `orc job run` would begin a run now.
+    #[serde(default)]
+    pub can_start: bool,
+    /// The volumes and paths that a backup covers, as listings name them.
+    #[serde(default)]
+    pub saves: Vec<String>,
 }
 
 impl Job {
@@ -68,8 +74,12 @@ impl Job {
             true => format!("; see `orc -p {stack} job logs {}`", key.short()),
             false => String::new(),
         };
+        let verb = match run.verdict() {
+            Some(Verdict::Unknown) => "ended without a result",
+            _ => "failed",
+        };
         Some(format!(
-            "job `{key}` failed {ago} ago: {}{more}",
+            "job `{key}` {verb} {ago} ago: {}{more}",
             run.detail
         ))
     }
@@ -159,7 +169,16 @@ impl State {
                 .or(only)
         };
         let view = |(key, job): (&JobKey, &Job)| {
-            let target = self.work_of(key).and_then(|work| match work {
+            let work = self.work_of(key);
+            let can_start = work.as_ref().is_some_and(|work| {
+                !matches!(work, Work::Restore(_))
+                    && self.obstacle(key, work, &Cause::Command).is_none()
+            });
+            let saves = match (&work, self.service(&key.service)) {
+                (Some(Work::Backup(_)), Some(service)) => self.saved_places(&key.service, service),
+                _ => Vec::new(),
+            };
+            let target = work.and_then(|work| match work {
                 Work::Command(_) => None,
                 Work::Backup(rule) | Work::Restore(rule) | Work::Verify(rule) => Some(rule.to),
                 Work::State => Some(key.service.service.clone()),
@@ -170,6 +189,8 @@ impl State {
                 next: job.next(now),
                 home: target.as_ref().and_then(|_| home(&key.service)),
                 target,
+                can_start,
+                saves,
             }
         };
         let targets = self.targets.iter();

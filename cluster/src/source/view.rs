@@ -108,6 +108,12 @@ pub struct FollowedView {
     pub suspension: Option<Suspension>,
     /// The answer to a manual change, unless users may change it.
     pub refusal: Option<Refusal>,
+    /// The commands that do not get that answer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub allow_manual: BTreeSet<compose_spec::manifest::ManualCommand>,
+    /// The command that prints the logs of its commit, if that was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logs_command: Option<String>,
     /// The warnings about its data. The engine adds those of `orc up`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -186,6 +192,10 @@ impl State {
             is_outdated: stack.is_outdated,
             suspension: source.suspension_of(stack).cloned(),
             refusal: None,
+            allow_manual: stack.definition.allow_manual.clone(),
+            logs_command: (stack.applied.as_ref())
+                .filter(|_| status.state == SyncState::RolledBack)
+                .map(|applied| name.logs_command(applied.revision)),
             warnings,
         }
     }

@@ -23,7 +23,7 @@ impl ImageStore {
         let spool = Spool::fill(self, archive)?;
         let (mut loaded, mut images, mut bad) = (Vec::new(), Vec::new(), None);
         for image in spool.images()? {
-            match self.install(&spool, &image) {
+            match self.install(&spool, &image, false) {
                 Ok(installed) => images.push(installed),
                 Err(error) => {
                     bad = Some(error);
@@ -74,15 +74,21 @@ impl ImageStore {
             if id.is_some_and(|id| id != own) {
                 continue;
             }
-            return self.commit_copy(self.install(&spool, &image)?, name);
+            return self.commit_copy(self.install(&spool, &image, id.is_some())?, name);
         }
         Err(Error::NotFound {
             reference: id.unwrap_or_default().to_owned(),
         })
     }
 
+    /// Returns how many bottom layers of the image with this configuration the store has. A copy can leave them out.
+    #[must_use]
+    pub fn known_layers(&self, config: &[u8]) -> usize {
+        config::parse(config).map_or(0, |parsed| self.shared_layers(&parsed.diff_ids).len())
+    }
+
     /// Adds the parts of an image to the store.
-    fn install(&self, spool: &Spool, image: &ArchivedImage) -> Result<NewImage> {
+    fn install(&self, spool: &Spool, image: &ArchivedImage, is_copy: bool) -> Result<NewImage> {
         let config = spool.read(&image.config, limits::CONFIG_BYTES)?;
         let parsed = config::parse_new(&config)?;
         let mut blobs = Vec::new();
@@ -94,9 +100,13 @@ impl ImageStore {
                 size: file.size,
             });
         }
-        let chains = check_layers(&parsed, &blobs)?;
-        let mut layers = Vec::new();
-        for (position, blob) in blobs.iter().enumerate() {
+        let left_out = parsed.diff_ids.len().saturating_sub(blobs.len());
+        let mut layers = self.shared_layers(&parsed.diff_ids[..if is_copy { left_out } else { 0 }]);
+        check_count(layers.len() + blobs.len())?;
+        let mut chains = check_layers(&parsed, layers.len() + blobs.len())?;
+        // The layers of a stacked image have the chain ids of the images that they come from.
+        chains.splice(..layers.len(), layers.iter().map(|own| own.chain.clone()));
+        for (position, blob) in (layers.len()..).zip(&blobs) {
             layers.push(self.unpack(blob, &parsed.diff_ids[position], &chains[..=position])?);
         }
         let file = spool.file(&image.config)?;

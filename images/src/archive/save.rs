@@ -27,6 +27,19 @@ impl ImageStore {
     /// # Errors
     /// [`Error::NotFound`], or an I/O error.
     pub fn save(&self, references: &[String], archive: impl Write) -> Result<()> {
+        self.save_above(references, 0, archive)
+    }
+
+    /// Does the same without so many bottom layers, for [`ImageStore::load_one`] of a store that has those.
+    ///
+    /// # Errors
+    /// As [`ImageStore::save`].
+    pub fn save_above(
+        &self,
+        references: &[String],
+        known: usize,
+        archive: impl Write,
+    ) -> Result<()> {
         let images = self.select(references)?;
         let mut writer = Writer {
             tar: Builder::new(archive),
@@ -38,7 +51,7 @@ impl ImageStore {
         writer.bytes("blobs/sha256/", &[])?;
         let (mut docker, mut entries) = (Vec::new(), BTreeMap::new());
         for id in BTreeSet::from_iter(images.iter().flat_map(|(_, ids)| ids)) {
-            let (mut image, entry) = self.write_image(&mut writer, id)?;
+            let (mut image, entry) = self.write_image(&mut writer, id, known)?;
             let names = images.iter().filter(|(_, ids)| ids[0] == *id);
             let names = names.filter_map(|(name, _)| name.as_ref().map(Reference::familiar));
             image.repo_tags = Some(names.collect());
@@ -74,11 +87,12 @@ impl ImageStore {
         &self,
         writer: &mut Writer<W>,
         id: &Digest,
+        known: usize,
     ) -> Result<(DockerImage, Value)> {
         let mut config = self.blobs().read(id, limits::CONFIG_BYTES)?;
         let (_, record) = self.record(&id.to_string())?;
         let (mut layers, mut paths) = (Vec::new(), Vec::new());
-        for layer in &record.layers {
+        for layer in record.layers.iter().skip(known) {
             let archive = layer
                 .blob
                 .clone()

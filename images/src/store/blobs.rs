@@ -4,6 +4,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use tokio::sync::watch;
+
+use super::Arriving;
 use super::index::replace;
 use crate::digest::Hasher;
 use crate::{Digest, Error, Result};
@@ -124,7 +127,7 @@ impl Blobs {
             file,
             path,
             hasher,
-            bytes,
+            bytes: watch::Sender::new(bytes),
             expected: digest.clone(),
             target: self.path(digest),
         })
@@ -158,7 +161,7 @@ pub(crate) struct PartialBlob {
     file: File,
     path: PathBuf,
     hasher: Hasher,
-    bytes: u64,
+    bytes: watch::Sender<u64>,
     expected: Digest,
     target: PathBuf,
 }
@@ -166,7 +169,17 @@ pub(crate) struct PartialBlob {
 impl PartialBlob {
     /// Returns the number of bytes received so far.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        *self.bytes.borrow()
+    }
+
+    /// Returns a reader of the blob, for another thread.
+    pub(crate) fn reader(&self) -> Option<Arriving> {
+        Some(Arriving {
+            file: self.file.try_clone().ok()?,
+            position: 0,
+            bytes: self.bytes.subscribe(),
+            runtime: tokio::runtime::Handle::current(),
+        })
     }
 
     pub(crate) fn append(&mut self, content: &[u8]) -> Result<()> {
@@ -174,17 +187,18 @@ impl PartialBlob {
             .write_all(content)
             .map_err(Error::file("cannot write", &self.path))?;
         self.hasher.update(content);
-        self.bytes += content.len() as u64;
+        self.bytes
+            .send_modify(|bytes| *bytes += content.len() as u64);
         Ok(())
     }
 
-    /// Discards the received bytes.
+    /// Discards the received bytes, which ends its readers.
     pub(crate) fn restart(&mut self) -> Result<()> {
         self.file
             .set_len(0)
             .and_then(|()| self.file.seek(SeekFrom::Start(0)))
             .map_err(Error::file("cannot empty", &self.path))?;
-        (self.hasher, self.bytes) = (Hasher::default(), 0);
+        (self.hasher, self.bytes) = Default::default();
         Ok(())
     }
 
@@ -199,6 +213,8 @@ impl PartialBlob {
                 actual,
             });
         }
+        // Its readers need not wait for the disk.
+        drop(self.bytes);
         self.file
             .sync_all()
             .map_err(Error::file("cannot write", &self.path))?;

@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::Arriving;
 use super::blobs::Blobs;
 use super::index::{Blob, Layer, Name, NewImage, Record};
 use super::layers::Layers;
 use super::locks::{KeyedLocks, locked};
 use super::{Found, ImageStore, find, find_named};
 use crate::clock::now_ms;
+use crate::push::Compressed;
 use crate::{Digest, Error, Image, Result, Variant};
 
 impl ImageStore {
@@ -73,11 +75,10 @@ impl ImageStore {
         let bytes = match self.inner.layers.bytes(chain) {
             Some(bytes) => bytes,
             None => {
-                let content = self.inner.blobs.open_blob(&blob.digest)?;
+                let (content, size) = self.inner.blobs.open_blob(&blob.digest)?;
                 let unpacked =
-                    self.inner
-                        .layers
-                        .unpack(content, &blob.digest, diff_id, chain, below);
+                    self.layers()
+                        .unpack((content, &|| size), &blob.digest, diff_id, chain, below);
                 unpacked.map_err(|error| match error {
                     hostile @ Error::Hostile { .. } => hostile,
                     other => Error::Layer {
@@ -93,6 +94,54 @@ impl ImageStore {
             bytes,
             blob: Some(blob.clone()),
         })
+    }
+
+    /// Unpacks a layer while its blob arrives. The layer counts only if its content has the right digest. After a failure,
+    /// [`ImageStore::unpack`] begins again with the checked blob, and reports the reason. Blocking.
+    pub(crate) fn unpack_early(&self, blob: Arriving, diff_id: &Digest, chains: &[Digest]) {
+        let Some((chain, below)) = chains.split_last() else {
+            return;
+        };
+        let lock = self.inner.unpacking.get(chain.hex());
+        let _guard = locked(&lock);
+        if self.layers().bytes(chain).is_none() {
+            let arrived = blob.arrived();
+            let content = std::io::BufReader::with_capacity(crate::limits::COPY_BUFFER_BYTES, blob);
+            let _ = self
+                .layers()
+                .unpack((content, &arrived), diff_id, diff_id, chain, below);
+        }
+    }
+
+    /// Returns the longest run of bottom layers with these contents that an image of the store has.
+    pub(crate) fn shared_layers(&self, diff_ids: &[Digest]) -> Vec<Layer> {
+        let index = locked(&self.inner.index);
+        let shared = index.images.values().map(|image| {
+            let pairs = image.layers.iter().zip(diff_ids);
+            &image.layers[..pairs.take_while(|(own, id)| own.diff_id == **id).count()]
+        });
+        shared
+            .max_by_key(|layers| layers.len())
+            .unwrap_or_default()
+            .to_vec()
+    }
+
+    /// Compresses a layer, unless a call that ran at the same time has done that.
+    pub(crate) fn compress_once(
+        &self,
+        diff_id: &Digest,
+        compress: impl FnOnce() -> Result<Compressed>,
+    ) -> Result<Compressed> {
+        let lock = self.inner.unpacking.get(&format!("compress {diff_id}"));
+        let _guard = locked(&lock);
+        // `replace_blob` gives it to all layers. The blob of just one may come from an archive, and was then never unpacked.
+        let found = (locked(&self.inner.index).images.values())
+            .flat_map(|image| &image.layers)
+            .filter(|layer| layer.diff_id == *diff_id)
+            .map(|layer| layer.blob.clone().filter(|blob| blob.digest != *diff_id))
+            .reduce(|a, b| a.filter(|own| Some(own) == b.as_ref()))
+            .flatten();
+        found.map_or_else(compress, |blob| Ok(Compressed::Stored(blob)))
     }
 
     /// Makes the writable layer of a container a layer of the store, unless that exists. `chains` are as for

@@ -7,6 +7,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,8 @@ use crate::{Digest, Error, RejectedEntry, Result};
 pub(crate) struct Layers {
     dir: PathBuf,
     tmp: PathBuf,
+    /// Stays open, because `syncfs` reports to a new descriptor no failure that another one has seen.
+    opened: fs::File,
 }
 
 /// The content of `layer.json`.
@@ -37,6 +40,7 @@ impl Layers {
         Ok(Layers {
             dir: dir.to_owned(),
             tmp: tmp.to_owned(),
+            opened: fs::File::open(dir).map_err(Error::file("cannot open", dir))?,
         })
     }
 
@@ -61,7 +65,7 @@ impl Layers {
     /// unpacking.
     pub(crate) fn unpack(
         &self,
-        blob: (impl std::io::BufRead, u64),
+        blob: (impl std::io::BufRead + Send, &(dyn Fn() -> u64 + Sync)),
         name: &Digest,
         diff_id: &Digest,
         chain: &Digest,
@@ -70,7 +74,8 @@ impl Layers {
         let (content, size) = blob;
         let lower: Vec<PathBuf> = below.iter().rev().map(|chain| self.tree(chain)).collect();
         self.create(chain, |tree| {
-            let unpacked = unpack::unpack(name, content, size, &lower, tree)?;
+            let unpacked =
+                self.writing_back(|| unpack::unpack(name, content, size, &lower, tree))?;
             if unpacked.diff_id != *diff_id {
                 let what = "digest of an unpacked layer";
                 return Err(Error::Mismatch {
@@ -87,6 +92,19 @@ impl Layers {
                 skipped,
             })
         })
+    }
+
+    /// Keeps the disk busy during longer work, so that the [`Layers::sync`] after it finds little to do.
+    fn writing_back<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (_working, ended) = mpsc::channel::<()>();
+        let dir = fs::File::open(&self.dir);
+        std::thread::spawn(move || {
+            while ended.recv_timeout(crate::limits::WRITE_BACK) == Err(RecvTimeoutError::Timeout) {
+                // That sync reports a failure.
+                let _ = dir.as_ref().map(rustix::fs::syncfs);
+            }
+        });
+        work()
     }
 
     /// Creates a layer without an archive. `fill` creates the files and returns their total size in bytes.
@@ -151,9 +169,8 @@ impl Layers {
 
     /// Syncs all unpacked layers. Must be called before they are added to the index.
     pub(crate) fn sync(&self) -> Result<()> {
-        let dir = fs::File::open(&self.dir).map_err(Error::file("cannot open", &self.dir))?;
         let began = std::time::Instant::now();
-        let result = rustix::fs::syncfs(&dir);
+        let result = rustix::fs::syncfs(&self.opened);
         if began.elapsed() > crate::limits::SLOW_SYNC {
             tracing::warn!(
                 "waited {} s for the disk to store images; that includes what other programs have written to it",

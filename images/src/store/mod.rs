@@ -11,6 +11,7 @@
 //!   lock                locked by the process that has the store open
 //! ```
 
+mod arriving;
 mod blobs;
 mod gc;
 mod index;
@@ -33,6 +34,7 @@ use std::sync::{Arc, Mutex};
 use super::config::{self, Parsed};
 use super::{DEMO_REFERENCE, Digest, Error, Image, ImageSummary, Reference, Result, limits};
 
+pub(super) use arriving::Arriving;
 use blobs::Blobs;
 pub(super) use blobs::PartialBlob;
 use gc::Activity;

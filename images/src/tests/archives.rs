@@ -277,3 +277,41 @@ fn the_built_in_image_runs_a_dynamically_linked_program() {
     let status = chroot.env("LD_LIBRARY_PATH", "/lib").status().unwrap();
     assert_eq!(status.code(), Some(7));
 }
+
+#[test]
+fn a_copy_leaves_out_the_layers_that_its_receiver_has() {
+    let [base, old, new] =
+        [&noise(500_000)[..], b"old", b"new"].map(|text| layer(&[("file", text)]));
+    let mut content = super::server::Content::default();
+    content.image("old", &[(&base, &base), (&old, &old)]);
+    content.image("new", &[(&base, &base), (&new, &new)]);
+    let server = super::server::Server::without_faults(content);
+    let (sender, receiver) = (TestStore::new(), TestStore::new());
+    receiver.pull(&server.reference("app:old")).unwrap();
+    let ids = [sender.pull(&server.reference("app:new")).unwrap().id];
+    let (known, mut archive) = (
+        receiver.store.known_layers(&config(&[&base, &new])),
+        Vec::new(),
+    );
+    sender.store.save_above(&ids, known, &mut archive).unwrap();
+    assert!(archive.len() < 50_000, "{}", archive.len());
+    assert!(
+        TestStore::new()
+            .store
+            .load_one(&archive[..], &ids[0], None)
+            .is_err()
+    );
+    assert!(receiver.store.load(&archive[..]).is_err());
+    receiver
+        .store
+        .load_one(&archive[..], &ids[0], None)
+        .unwrap();
+    receiver
+        .store
+        .remove(&server.reference("app:old"), false)
+        .unwrap();
+    let image = receiver.store.get(&ids[0]).unwrap().unwrap();
+    assert_eq!(receiver.read(&image, 1, "file"), "new");
+    receiver.store.save(&ids, &mut archive).unwrap();
+    assert!(archive.len() > 500_000);
+}

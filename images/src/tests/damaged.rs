@@ -65,7 +65,7 @@ fn stays_inside(samples: &[Vec<u8>], read: impl Fn(&Path, &[u8]) -> Result<()>) 
 fn fuzz_layers_stay_in_their_directory() {
     let plain = every_kind();
     stays_inside(&[gzip(&plain), zstd(&plain), plain], |into, input| {
-        crate::unpack::unpack(&Digest::of(b""), input, input.len() as u64, &[], into).map(drop)
+        crate::unpack::unpack(&Digest::of(b""), input, &|| input.len() as u64, &[], into).map(drop)
     });
 }
 

@@ -32,28 +32,25 @@ pub(crate) fn decoder<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Re
 }
 
 /// A reader that fails if a layer exceeds the limits of its size or compression ratio.
-pub(super) struct Meter<R> {
+pub(super) struct Meter<'a, R> {
     inner: R,
     seen: u64,
     /// The bytes that may take space on the disk.
     stored: u64,
     /// The number of zeros since the last other byte, or less.
     zeros: usize,
-    ratio_limit: u64,
+    compressed: &'a dyn Fn() -> u64,
     exceeded: Option<Error>,
 }
 
-impl<R: Read> Meter<R> {
-    pub(super) fn new(inner: R, compressed: u64) -> Self {
-        let ratio_limit = compressed
-            .saturating_mul(limits::LAYER_RATIO)
-            .max(limits::LAYER_RATIO_FROM);
+impl<'a, R: Read> Meter<'a, R> {
+    pub(super) fn new(inner: R, compressed: &'a dyn Fn() -> u64) -> Self {
         Meter {
             inner,
             seen: 0,
             stored: 0,
             zeros: 0,
-            ratio_limit,
+            compressed,
             exceeded: None,
         }
     }
@@ -64,7 +61,7 @@ impl<R: Read> Meter<R> {
     }
 }
 
-impl<R: Read> Read for Meter<R> {
+impl<R: Read> Read for Meter<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
         self.seen += count as u64;
@@ -80,12 +77,13 @@ impl<R: Read> Read for Meter<R> {
                 self.stored += part.len() as u64;
             }
         }
+        let ratio_limit = (self.compressed)().saturating_mul(limits::LAYER_RATIO);
         if self.seen > limits::LAYER_BYTES {
             self.exceeded = Some(Error::Limit {
                 what: "unpacked size of the layer".into(),
                 limit: limits::LAYER_BYTES,
             });
-        } else if self.stored > self.ratio_limit {
+        } else if self.stored > ratio_limit.max(limits::LAYER_RATIO_FROM) {
             let what = format!(
                 "compression ratio of the layer ({} bytes and counting)",
                 self.stored

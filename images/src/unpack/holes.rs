@@ -14,7 +14,7 @@ pub(crate) fn copy_with_holes(
     mut offset: u64,
     length: u64,
 ) -> io::Result<()> {
-    let mut buffer = [0; 32 * HOLE];
+    let mut buffer = vec![0; length.min(64 * HOLE as u64) as usize];
     let mut remaining = length;
     while remaining > 0 {
         let count = usize::try_from(remaining)

@@ -25,13 +25,13 @@ mod tests;
 mod tree;
 
 use std::ffi::OsStr;
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use super::{Digest, Error, RejectedEntry, Result, digest::HashingReader, limits};
 
-use crate::copy::UnpackOptions;
+use crate::copy::{UnpackOptions, through_pipe};
 use decode::Meter;
 pub(super) use decode::decoder;
 pub(crate) use exact::ExactTree;
@@ -67,31 +67,44 @@ impl From<Error> for EntryError {
 }
 
 /// Unpacks a layer into the empty directory `into`. `lower` are the layers below it, from top to bottom.
-/// Directories that the archive uses without listing them get their metadata from there.
+/// Directories that the archive uses without listing them get their metadata from there. `blob_bytes` is the size of the blob, or of
+/// the part that has arrived. One thread decompresses, and another creates the files.
 ///
 /// # Errors
 /// [`Error::Hostile`], [`Error::Malformed`], [`Error::Limit`], or an I/O error. `into` is incomplete then.
 pub(super) fn unpack(
     layer: &Digest,
-    blob: impl BufRead,
-    blob_bytes: u64,
+    blob: impl BufRead + Send,
+    blob_bytes: &(dyn Fn() -> u64 + Sync),
     lower: &[PathBuf],
     into: &Path,
 ) -> Result<Unpacked> {
-    let meter = Meter::new(
-        decoder(blob).map_err(Error::io("cannot read the layer"))?,
-        blob_bytes,
-    );
-    let mut reader = Reader::new(HashingReader::new(meter));
+    let decompress = |plain: &mut dyn Write| {
+        let decoder = decoder(blob).map_err(Error::io("cannot read the layer"))?;
+        let mut meter = Meter::new(decoder, blob_bytes);
+        let copied = io::copy(
+            &mut BufReader::with_capacity(limits::COPY_BUFFER_BYTES, &mut meter),
+            plain,
+        );
+        meter
+            .take_limit_error()
+            .map_or(copied.map_err(Error::io("cannot read the archive")), Err)
+    };
     let mut tree = Tree::open(into, lower)?;
     let mut rejected = RejectedList::default();
     let mut skipped = RejectedList::default();
-    let result = unpack_entries(&mut reader, &mut tree, &mut rejected, &mut skipped);
-    let (hashing, exceeded) = reader.into_parts();
-    if let Some(error) = exceeded {
-        return Err(error);
-    }
-    result?;
+    let mut diff_id = Digest::of(b"");
+    through_pipe(decompress, |plain| {
+        let mut hashing = HashingReader::new(plain);
+        unpack_entries(
+            &mut Reader::new(&mut hashing),
+            &mut tree,
+            &mut rejected,
+            &mut skipped,
+        )?;
+        (diff_id, _) = hashing.finish();
+        Ok(())
+    })?;
     if !rejected.list.is_empty() {
         return Err(Error::Hostile {
             layer: layer.clone(),
@@ -100,7 +113,6 @@ pub(super) fn unpack(
         });
     }
     tree.finish()?;
-    let (diff_id, _) = hashing.finish();
     Ok(Unpacked {
         diff_id,
         bytes: tree.bytes(),
@@ -164,7 +176,7 @@ fn replace_first_component(path: &mut Vec<u8>, name: &OsStr) {
 }
 
 fn unpack_entries<R: Read>(
-    reader: &mut Reader<HashingReader<Meter<R>>>,
+    reader: &mut Reader<R>,
     tree: &mut Tree,
     rejected: &mut RejectedList,
     skipped: &mut RejectedList,

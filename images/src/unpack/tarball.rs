@@ -9,10 +9,8 @@ use std::io::{self, Read};
 
 use tar::{EntryType, Header};
 
-use super::decode::Meter;
 use super::extended::Extended;
 use super::pax;
-use crate::digest::HashingReader;
 use crate::{Error, Result, limits};
 
 pub(super) const BLOCK: u64 = 512;
@@ -62,14 +60,6 @@ pub(crate) struct Reader<R> {
     padding: u64,
     /// Whether the archive must have its end marker, and may have sparse files in the pax format.
     is_volume: bool,
-}
-
-impl<R: Read> Reader<HashingReader<Meter<R>>> {
-    /// Returns the hashing reader, and the exceeded limit, if any.
-    pub(super) fn into_parts(mut self) -> (HashingReader<Meter<R>>, Option<Error>) {
-        let exceeded = self.inner.get_mut().take_limit_error();
-        (self.inner, exceeded)
-    }
 }
 
 impl<R: Read> Reader<R> {

@@ -4,12 +4,11 @@ mod recovery;
 pub(crate) mod settings;
 pub(crate) mod tokens;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use client::api::membership::{CreateRequest, NodeOptions};
-use client::cluster::view::{ClusterView, Outlook};
+use client::cluster::view::ClusterView;
 use client::cluster::{ClusterVersion, Role, Timestamp};
 use serde_json::{Value, json};
 
@@ -168,7 +167,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     let outlook = outlook.filter(|_| cluster.version >= ClusterVersion::LOST_NODES);
     let losses = outlook
         .as_ref()
-        .map(|outlook| losses(&cluster, outlook))
+        .map(|outlook| outlook.costs(&cluster))
         .unwrap_or_default();
     let now = Timestamp(now_ms());
     problems.extend(cluster.group.problem_texts());
@@ -212,23 +211,6 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     lines.iter().for_each(|line| output.line(line));
     problems.iter().for_each(|problem| output.warning(problem));
     Ok(())
-}
-
-/// Returns what the loss of each node that is up would cost.
-fn losses<'a>(cluster: &'a ClusterView, outlook: &Outlook) -> BTreeMap<&'a str, Vec<String>> {
-    let group = &cluster.group;
-    let nodes = cluster.nodes.iter().map(|view| &view.node);
-    let losses = nodes.filter(|node| !node.state.is_down()).map(|node| {
-        let others = group
-            .voters()
-            .filter(|voter| *voter != node.id && group.is_ready(*voter));
-        let mut effects = outlook.losses.get(node.name()).cloned().unwrap_or_default();
-        if others.count() * 2 <= group.voters().count() {
-            effects.push("the managers have no quorum, so no task moves".to_owned());
-        }
-        (node.name(), effects)
-    });
-    losses.collect()
 }
 
 /// Returns the first line of the status: `cluster 7c1f   leader n1 for 3d   quorum ok: 2 of 3 voters ready   version 0.2`.

@@ -25,9 +25,10 @@ pub(crate) struct Args {
 /// Prints one row for each node that answers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
-    let is_manager = client.site().is_node() && !client.is_worker().await;
-    let selected = args.node.as_deref().or(is_manager.then_some("all"));
-    let nodes = Nodes::select(&mut client, selected).await?;
+    let nodes = match args.node.as_deref() {
+        None => Nodes::all(&mut client).await?,
+        name => Nodes::select(&mut client, name).await?,
+    };
     let mut table = Table::new(&[
         "NODE",
         "IMAGES",

@@ -12,13 +12,15 @@ use super::ps::Format;
 use crate::global::Global;
 use crate::limits;
 use crate::output::{Output, error, raw};
-use client::Site;
+use client::api::node::Done;
 use client::engine::dirs::Dirs;
 use client::engine::service::{self, Init, Service};
 use client::engine::{log, privileges, start};
 use client::failure::{Context, Failure, Outcome};
+use client::nodes::Nodes;
 use client::now_ms;
 use client::task_text;
+use client::{Reply, Site};
 use engine::{install, serve};
 
 /// The subcommands of `orc engine`.
@@ -59,6 +61,12 @@ pub(crate) enum Command {
     Metrics {
         /// Address such as `127.0.0.1:9323` or `0.0.0.0:9323`, or `off` [default: show the current one]
         address: Option<String>,
+    },
+    /// Show or choose whether all nodes keep the last hour of usage, for the plots of `orc ui`
+    Record {
+        /// [default: show the current choice]
+        #[arg(value_parser = ["on", "off"])]
+        choice: Option<String>,
     },
     /// Serve a client that has logged in with `ssh`; `orc -H` runs this
     Connect {
@@ -131,21 +139,44 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs()?, output))
         }
         Command::Metrics { address } => metrics(address.as_deref(), &dirs()?, output),
+        Command::Record { choice } => super::run_async(record(choice.as_deref(), global, output)),
         Command::Logs => {
             print_log(&dirs()?.log(), output)?;
             print_journal(&dirs()?)
         }
         Command::Install => install(&dirs()?, output),
-        Command::Uninstall => {
-            privileges::check()?;
-            output.note(if install::uninstall(&dirs()?)? {
-                "service removed; containers keep running"
-            } else {
-                "the engine is not installed as a system service"
-            });
-            Ok(())
-        }
+        Command::Uninstall => uninstall(&dirs()?, output),
     }
+}
+
+fn uninstall(dirs: &Dirs, output: &Output) -> Outcome {
+    privileges::check()?;
+    output.note(if install::uninstall(dirs)? {
+        "service removed; containers keep running"
+    } else {
+        "the engine is not installed as a system service"
+    });
+    Ok(())
+}
+
+async fn record(choice: Option<&str>, global: &Global, output: &Output) -> Outcome {
+    const DOING: &str = "cannot show the recording";
+    let nodes = Nodes::all(&mut global.connect().await?).await?;
+    if let Some(choice) = choice {
+        output.missing(&nodes.record(choice == "on").await)?;
+        output.line(choice);
+        return Ok(());
+    }
+    for (name, mut client) in nodes.clients() {
+        let reply = client.node.recorded(client.request(Done {})).await;
+        let choice = if reply.or_refused(DOING)?.is_on {
+            "on"
+        } else {
+            "off"
+        };
+        output.line(format!("{name}  {choice}").trim_start());
+    }
+    output.missing(&nodes.failures(DOING))
 }
 
 fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {

@@ -7,7 +7,7 @@ use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::{limits, project};
 use client::failure::Outcome;
-use client::logs::{Lines, Query};
+use client::logs::{Lines, Query, Search};
 use client::now_ms;
 use client::pick::{self, Selection};
 use client::project::Stack;
@@ -19,6 +19,12 @@ use client::{Client, Site, activity};
 pub(crate) struct Args {
     #[command(flatten)]
     range: Range,
+    /// Also show the logs of removed containers, and name each container with its revision
+    #[arg(short, long)]
+    all: bool,
+    /// Only show the logs of a revision (`r7`), also from removed containers
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<String>,
     /// Only show the logs of this replica
     #[arg(long, value_name = "NUMBER")]
     index: Option<u32>,
@@ -26,7 +32,7 @@ pub(crate) struct Args {
     #[arg(long)]
     no_log_prefix: bool,
     /// Print the output of the last build instead
-    #[arg(long, conflicts_with_all = ["follow", "since", "until"])]
+    #[arg(long, conflicts_with_all = ["follow", "since", "until", "all", "revision", "grep"])]
     build: bool,
     /// Do not use colours
     #[arg(long)]
@@ -53,6 +59,9 @@ pub(crate) struct Range {
     /// Only show lines before this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
+    /// Only show lines that match a regular expression; `(?i)` at its start ignores case
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
+    grep: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +96,8 @@ pub(crate) async fn of_stack(
 ) -> Outcome {
     let args = Args {
         range: range.clone(),
+        all: false,
+        revision: None,
         index: None,
         no_log_prefix: false,
         build: false,
@@ -130,35 +141,41 @@ async fn print(
         None => client.stack(&stack.name).await?,
     };
     let selection = Selection::new(view.as_ref(), &args.services);
-    pick::services(stack, view.as_ref(), &selection.services)?;
-    let mut lines = Lines::new(client, query);
     let wanted = |service: &str, slot: u32| {
-        let services = &selection.services;
-        let is_named = services.is_empty() || services.iter().any(|name| name == service);
-        is_named
+        let is_named = |name: &String| {
+            name == service
+                || *name == pick::replica_name(service, slot)
+                    && view.iter().all(|own| !own.services.contains_key(name))
+        };
+        (selection.services.is_empty() || selection.services.iter().any(is_named))
             && selection.includes(service, slot)
             && args.index.is_none_or(|index| index == slot)
     };
-    if let Some(view) = &view {
-        lines.add_tasks(view, |service, task| wanted(service, task.slot));
-    }
+    let mut lines = open(
+        client,
+        (stack, view.as_ref()),
+        (args, query),
+        &selection,
+        &wanted,
+    )
+    .await?;
     let style = LogStyle {
         prefix: !args.no_log_prefix,
         timestamps: args.range.timestamps,
         color: output.color() && !args.no_color,
     };
     let mut printer = LogPrinter::new(style, lines.names());
-    let Some(mut watch) = watch else {
-        while lines.is_open() {
-            if let Some(line) = lines.next().await? {
-                lines.print(&line, &mut printer);
-            }
+    while lines.is_behind() || watch.is_none() && lines.is_open() {
+        if let Some(line) = lines.next().await? {
+            lines.print(&line, &mut printer);
         }
+    }
+    let Some(mut watch) = watch else {
         return output.missing(&lines.take_missing());
     };
     let site = global.site()?;
     loop {
-        let engine = engine_of(site);
+        let engine = engine_of(site).await.map(|(_, started)| started);
         let ended = follow(watch, &mut lines, &mut printer, &wanted, output).await;
         if !matches!(ended, Err(client::failure::Failure::Problem(_))) {
             return ended;
@@ -169,22 +186,54 @@ async fn print(
         watch = StackWatch::open(&mut client, &stack.name).await?;
         lines.resume(client);
         if let Some(view) = watch.view() {
-            lines.add_tasks(view, |service, task| wanted(service, task.slot));
+            lines
+                .update(view, |service, task| wanted(service, task.slot))
+                .await;
         }
     }
 }
 
-/// Returns the process of the engine, if it runs on this host.
-fn engine_of(site: &Site) -> Option<rustix::process::Pid> {
-    client::engine::start::pid(site.dirs()?).ok()?
+async fn open(
+    client: Client,
+    (stack, view): (&Stack, Option<&StackView>),
+    (args, query): (&Args, Query),
+    selection: &Selection,
+    wanted: impl Fn(&str, u32) -> bool,
+) -> Outcome<Lines> {
+    let mut search = Search::default();
+    search.pattern = args.range.grep.clone().unwrap_or_default();
+    (search.includes_removed, search.revision) = (args.all, args.revision.clone());
+    // A service or a replica that no longer exists is known by its logs.
+    let unknown = std::cell::RefCell::new(selection.services.clone());
+    let lines = if args.all || args.revision.is_some() || args.range.grep.is_some() {
+        let wanted = |service: &str, slot| {
+            unknown
+                .borrow_mut()
+                .retain(|name| name != service && *name != pick::replica_name(service, slot));
+            wanted(service, slot)
+        };
+        Lines::search(client, (&stack.name, view), (query, &search), wanted).await?
+    } else {
+        let mut lines = Lines::new(client, query);
+        view.inspect(|view| lines.add_tasks(view, |service, task| wanted(service, task.slot)));
+        lines
+    };
+    pick::services(stack, view, &unknown.take()).map(|_| lines)
 }
 
-/// Waits for the engine that replaces a process. Starts none, because the user may have stopped it on purpose.
-async fn next_engine(site: &Site, former: Option<rustix::process::Pid>) -> Option<Client> {
-    let (former, began) = (former?, std::time::Instant::now());
+/// Returns the engine with the time of its start, if it answers.
+async fn engine_of(site: &Site) -> Option<(Client, u64)> {
+    let mut client = site.running().await.ok()??;
+    let started = client.version().await.ok()?.started_at_ms;
+    Some((client, started))
+}
+
+/// Waits for the next engine. Starts none on this host, because the user may have stopped it on purpose.
+async fn next_engine(site: &Site, former: Option<u64>) -> Option<Client> {
+    let began = std::time::Instant::now();
     while began.elapsed() < limits::ENGINE_RETURN {
-        if engine_of(site).is_some_and(|engine| engine != former) {
-            return site.running().await.ok()?;
+        if let Some((client, _)) = engine_of(site).await.filter(|own| Some(own.1) != former) {
+            return Some(client);
         }
         // No connection is open that could announce the new engine.
         tokio::time::sleep(limits::ENGINE_LOOK).await;
@@ -228,7 +277,7 @@ async fn follow(
             changed = watch.changed() => {
                 changed?;
                 if let Some(view) = watch.view() {
-                    lines.add_tasks(view, |service, task| wanted(service, task.slot));
+                    lines.update(view, |service, task| wanted(service, task.slot)).await;
                 }
             }
         }

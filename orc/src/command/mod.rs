@@ -22,6 +22,7 @@ pub(crate) mod engine;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod export;
+pub(crate) mod forward;
 pub(crate) mod git;
 pub(crate) mod graph;
 pub(crate) mod history;
@@ -152,6 +153,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Volumes(args) => run_async(volumes::run(&args, global, output)),
         Command::Wait(args) => run_async(wait::run(&args, global, output)),
         Command::Scale(args) => run_async(scale::run(&args, global, output)),
+        Command::Forward(args) => run_async(forward::run(&args, global, output)),
         Command::Port(args) => run_async(port::run(&args, global, output)),
         Command::Ls(args) => run_async(ls::run(&args, global, output)),
         Command::Images(args) => run_async(images::run(&args, global, output)),

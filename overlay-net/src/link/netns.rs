@@ -6,11 +6,13 @@
 
 use std::fs::File;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, unmount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
+use tokio::net::TcpSocket;
 
 use crate::link::sysctl;
 use crate::link::{Links, Requests};
@@ -210,6 +212,27 @@ fn make(path: &Path, source: Option<&Path>) -> Result<()> {
         .map_err(|source| failed("open netlink", source))?
         .apply(requests)?;
     mount_bind("/proc/thread-self/ns/net", path).map_err(|source| failed("mount", source.into()))
+}
+
+/// Creates a socket for an address in the network namespace of a process.
+///
+/// # Errors
+/// Fails if the process has exited.
+pub fn socket_beside(pid: u32, address: IpAddr) -> Result<TcpSocket> {
+    let create = || {
+        let theirs = File::open(format!("/proc/{pid}/ns/net"))?;
+        // Without root, the engine is in the host's network, but may not enter it.
+        if rustix::fs::fstat(&theirs)?.st_ino
+            != rustix::fs::stat("/proc/thread-self/ns/net")?.st_ino
+        {
+            move_into_link_name_space(theirs.as_fd(), Some(LinkNameSpaceType::Network))?;
+        }
+        match address {
+            IpAddr::V4(_) => TcpSocket::new_v4(),
+            IpAddr::V6(_) => TcpSocket::new_v6(),
+        }
+    };
+    in_thread(|| create().map_err(|source| Error::system("create a socket in a container", source)))
 }
 
 /// Returns whether the calling thread's namespace belongs to the user namespace of a stack. Its files belong to that root.

@@ -5,9 +5,11 @@
 //! line. The writer never renames a file: it starts a new one and removes the oldest. So readers need no lock, and
 //! can resume without gap or duplicate if they remember the last number.
 
+pub(crate) mod copy;
 mod follow;
 mod forward;
 pub(crate) mod read;
+pub(crate) mod search;
 mod tail;
 pub(crate) mod write;
 

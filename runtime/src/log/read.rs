@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::Read;
 use std::path::PathBuf;
 
 use futures_util::stream::{self, Stream};
 
 use super::follow::Follower;
+use super::search::LogSearch;
 use super::tail::{last_number, number_before_tail, open};
 use super::{CHUNK, files, parse};
 use crate::error::{Error, Result};
@@ -17,8 +17,9 @@ use crate::status::{LogLine, LogQuery};
 pub(crate) fn lines(
     directory: PathBuf,
     query: LogQuery,
+    search: Option<LogSearch>,
 ) -> impl Stream<Item = Result<LogLine>> + Send + Unpin {
-    let reader = Reader::new(directory, query);
+    let reader = Reader::new(directory, query, search);
     Box::pin(stream::unfold(Some(reader), |reader| async move {
         let mut reader = reader?;
         match reader.next().await {
@@ -32,6 +33,7 @@ pub(crate) fn lines(
 struct Reader {
     directory: PathBuf,
     query: LogQuery,
+    search: Option<LogSearch>,
     watch: Option<Follower>,
     /// The file being read and the number of its first record.
     current: Option<(u64, File)>,
@@ -44,10 +46,12 @@ struct Reader {
     /// fast as the reader reads would keep it busy forever.
     end: Option<u64>,
     is_positioned: bool,
+    /// Whether `ready` has the last lines that the query can return.
+    is_complete: bool,
 }
 
 impl Reader {
-    fn new(directory: PathBuf, query: LogQuery) -> Reader {
+    fn new(directory: PathBuf, query: LogQuery, search: Option<LogSearch>) -> Reader {
         let last = query.after_seq.unwrap_or(0);
         let (partial, ready) = (Vec::new(), VecDeque::new());
         Reader {
@@ -60,6 +64,8 @@ impl Reader {
             last,
             end: None,
             is_positioned: false,
+            is_complete: false,
+            search,
         }
     }
 
@@ -69,19 +75,16 @@ impl Reader {
         }
         loop {
             while let Some(line) = self.ready.pop_front() {
-                if line.seq <= self.last
-                    || self.query.since_ms.is_some_and(|since| line.at_ms < since)
-                {
+                if self.is_too_old(&line) {
                     continue;
                 }
-                let is_too_new = self.query.until_ms.is_some_and(|until| line.at_ms >= until);
-                if is_too_new || self.end.is_some_and(|end| line.seq > end) {
+                if self.is_too_new(&line) {
                     return Ok(None);
                 }
                 self.last = line.seq;
                 return Ok(Some(line));
             }
-            if self.end.is_some_and(|end| self.last >= end) {
+            if self.is_complete || self.end.is_some_and(|end| self.last >= end) {
                 return Ok(None);
             }
             if self.read_more()? {
@@ -115,61 +118,63 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the next chunk. Returns false if there is nothing new.
+    fn is_too_old(&self, line: &LogLine) -> bool {
+        line.seq <= self.last || self.query.since_ms.is_some_and(|since| line.at_ms < since)
+    }
+
+    fn is_too_new(&self, line: &LogLine) -> bool {
+        self.query.until_ms.is_some_and(|until| line.at_ms >= until)
+            || self.end.is_some_and(|end| line.seq > end)
+    }
+
+    /// Reads the next chunk, or opens the next file. Returns false if there is nothing new.
     fn read_more(&mut self) -> Result<bool> {
-        let files = files(&self.directory)?;
-        let newer = |first: u64| files.iter().find(|(number, _)| *number > first).cloned();
-        if self.current.is_none() {
-            // The last file that starts at or before the next record.
-            let holding = files
-                .iter()
-                .rev()
-                .find(|(first, _)| *first <= self.last + 1)
-                .or(files.first());
-            let Some((first, path)) = holding else {
-                return Ok(false);
-            };
-            self.current = open(*first, path)?;
-        }
-        let Some((first, file)) = &mut self.current else {
-            return Ok(false);
-        };
-        let mut chunk = vec![0; CHUNK];
-        let count = file
-            .read(&mut chunk)
-            .map_err(Error::file("cannot read", &self.directory))?;
-        if count > 0 {
-            self.partial.extend_from_slice(&chunk[..count]);
-            self.split();
+        if self.read_chunk()? {
             return Ok(true);
         }
-        let Some((first, path)) = newer(*first) else {
+        let files = files(&self.directory)?;
+        let next = match &self.current {
+            Some((own, _)) => files.iter().find(|(first, _)| first > own),
+            // The last file that starts at or before the next record.
+            None => (files
+                .iter()
+                .rfind(|(first, _)| *first <= self.last.saturating_add(1)))
+            .or(files.first()),
+        };
+        let Some((first, path)) = next else {
+            // A follower may wait for long.
+            self.partial.shrink_to_fit();
             return Ok(false);
         };
         // The writer completes a file before it creates the next one, so one more read gets the rest.
-        let count = file
-            .read(&mut chunk)
-            .map_err(Error::file("cannot read", &self.directory))?;
-        self.partial.extend_from_slice(&chunk[..count]);
-        self.split();
-        if count == 0 {
+        if !self.read_chunk()? {
             self.partial.clear();
-            self.current = open(first, &path)?;
+            self.current = open(*first, path)?;
         }
         Ok(true)
     }
 
-    fn split(&mut self) {
-        let Some(end) = self.partial.iter().rposition(|byte| *byte == b'\n') else {
-            return;
+    /// Returns false at the end of the current file.
+    fn read_chunk(&mut self) -> Result<bool> {
+        let Some((_, file)) = &self.current else {
+            return Ok(false);
         };
-        let rest = self.partial.split_off(end + 1);
-        self.ready.extend(
-            self.partial[..end]
-                .split(|byte| *byte == b'\n')
-                .filter_map(parse),
-        );
-        self.partial = rest;
+        self.partial.reserve_exact(CHUNK);
+        let count = rustix::io::read(file, rustix::buffer::spare_capacity(&mut self.partial))
+            .map_err(Error::file("cannot read", &self.directory))?;
+        if let Some(end) = memchr::memrchr(b'\n', &self.partial) {
+            let records = self.partial[..end].split(|byte| *byte == b'\n');
+            let newest = records.clone().rev().find_map(parse);
+            self.is_complete = newest.as_ref().is_some_and(|line| self.is_too_new(line));
+            if newest.is_some_and(|line| !self.is_too_old(&line)) {
+                match &mut self.search {
+                    Some(search) => search.scan(&self.partial[..=end], &mut self.ready),
+                    None => self.ready.extend(records.filter_map(parse)),
+                }
+            }
+            self.partial.drain(..=end);
+        }
+        Ok(count > 0)
     }
 }
 
@@ -209,7 +214,7 @@ mod tests {
     }
 
     async fn numbers(directory: &Path, query: LogQuery) -> Vec<u64> {
-        lines(directory.to_owned(), query)
+        lines(directory.to_owned(), query, None)
             .map(|line| line.unwrap().seq)
             .collect()
             .await
@@ -264,7 +269,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = writer(directory.path());
         write(&mut writer, 1..=20);
-        let mut stream = lines(directory.path().to_owned(), LogQuery::default());
+        let mut stream = lines(directory.path().to_owned(), LogQuery::default(), None);
         let mut seen = Vec::new();
         while let Some(line) = stream.next().await {
             seen.push(line.unwrap().seq);
@@ -282,7 +287,7 @@ mod tests {
             follow: true,
             ..LogQuery::default()
         };
-        let mut stream = lines(path.clone(), query);
+        let mut stream = lines(path.clone(), query, None);
         let reading = tokio::spawn(async move {
             let mut seen = Vec::new();
             while seen.len() < 120 {

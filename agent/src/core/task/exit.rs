@@ -2,7 +2,7 @@
 
 use cluster::{DesiredState, Phase, StopOptions, Task, Timestamp};
 
-use super::record::Record;
+use super::record::{LogAuthor, Record};
 use super::restart::{Policy, RestartDecision, Run};
 use super::stop::{Next, SIGKILL, Stop};
 use super::{Container, FinishedRun, LocalTask, NetnsState, Pending, Step, Todo};
@@ -122,7 +122,9 @@ impl LocalTask {
 
     pub(crate) fn tear_down(&mut self, context: &TaskContext<'_>) -> Todo {
         if self.container != Container::Absent {
-            return Step::RemoveContainer.with(Action::RemoveContainer(self.id));
+            let stored = || self.origin.as_ref()?.author.clone();
+            let author = self.task.as_ref().map_or_else(stored, LogAuthor::of);
+            return Step::RemoveContainer.with(Action::RemoveContainer(self.id, author));
         }
         if self.netns != NetnsState::Absent {
             return Step::RemoveNetns.with(Action::RemoveNetns(self.id));

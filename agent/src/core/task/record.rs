@@ -86,6 +86,39 @@ pub struct Origin {
     /// The ports that the image exposes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exposed: Vec<String>,
+    /// `None` if its log is removed with it, or if orc 0.2 has created it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<LogAuthor>,
+}
+
+/// The container that has written a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogAuthor {
+    /// The service as the file names it.
+    pub service: ServiceKey,
+    /// Whether it belongs to `orc run` or a job.
+    pub is_one_off: bool,
+    /// The slot.
+    pub slot: u32,
+    /// The container's name.
+    pub container: String,
+    /// When its task was created, which gives its revision.
+    pub created_at: Timestamp,
+}
+
+impl LogAuthor {
+    /// Returns `None` outside of users' stacks, where no command could read or delete a kept log.
+    pub(crate) fn of(task: &cluster::Task) -> Option<Self> {
+        let (stack, one_off) = (&task.service.stack, task.spec.one_off.as_ref());
+        let service = one_off.map_or(&task.service.service, |one_off| &one_off.service);
+        (!stack.is_standalone() && !stack.is_proxy() && !stack.is_copy()).then(|| Self {
+            service: ServiceKey::new(stack, service),
+            is_one_off: one_off.is_some(),
+            slot: task.slot,
+            container: task.container_name(),
+            created_at: task.created_at,
+        })
+    }
 }
 
 impl Origin {

@@ -29,7 +29,7 @@ use security::Security;
 pub(super) use security::user_namespace;
 
 use super::task::health::Check;
-use super::task::record::{ORIGIN_LABEL, Origin};
+use super::task::record::{LogAuthor, ORIGIN_LABEL, Origin};
 use super::task::restart::duration_ms;
 use super::task::stop::SIGTERM;
 use crate::limits::STOP_GRACE_MS;
@@ -154,6 +154,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         volumes: mounts::named_volumes(task),
         networks: networks(task),
         exposed: config.exposed_ports.clone(),
+        author: LogAuthor::of(task),
     })
 }
 

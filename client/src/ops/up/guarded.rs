@@ -52,29 +52,32 @@ impl super::Up {
         last.urls.clone_from(&watch.urls);
         condition.show(&last, renderer.as_mut());
         renderer.finish();
-        result(&history, own)?;
+        result(&history, &cluster::StackName(stack), own)?;
         super::routes::wait(client, last.view(), condition, output).await?;
         Ok(true)
     }
 }
 
-fn result(history: &History, own: u64) -> Outcome {
+fn result(history: &History, stack: &cluster::StackName, own: u64) -> Outcome {
+    let logs = stack.logs_command(own);
     let failed = |reason: &str| Failure::new(format!("cannot start all services: {reason}"));
     let rollout = |number| history.revision(number).map(|revision| &revision.rollout);
     Err(match (rollout(own), rollout(own + 1)) {
         (Some(Rollout::Succeeded), _) => return Ok(()),
-        (Some(Rollout::RolledBack(reason)), Some(Rollout::Failed(second))) => {
-            failed(reason).hint(format!("the rollback failed, too: {second}"))
-        }
+        (Some(Rollout::RolledBack(reason)), Some(Rollout::Failed(second))) => failed(reason).hint(
+            format!("the rollback failed, too: {second}; `{logs}` prints the logs of r{own}"),
+        ),
         (Some(Rollout::RolledBack(reason)), _) => {
             let restored = history
                 .last_success_before(own)
                 .map_or(0, |revision| revision.number);
-            failed(reason).hint(format!("r{own} was rolled back to r{restored}"))
+            failed(reason).hint(format!(
+                "r{own} was rolled back to r{restored}; `{logs}` prints its logs"
+            ))
         }
-        (Some(Rollout::Failed(reason)), _) => {
-            failed(reason).hint(format!("r{own} stays for inspection; see `orc why`"))
-        }
+        (Some(Rollout::Failed(reason)), _) => failed(reason).hint(format!(
+            "r{own} stays for inspection; see `orc why` and `{logs}`"
+        )),
         _ => failed("another command has changed the stack"),
     })
 }

@@ -115,7 +115,7 @@ impl TestDir {
         let result = unpack(
             &Digest::of(blob),
             blob,
-            blob.len() as u64,
+            &|| blob.len() as u64,
             lower,
             &self.root(),
         );

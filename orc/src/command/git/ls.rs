@@ -81,6 +81,11 @@ pub(super) fn warn<'a>(
         for text in &stack.warnings {
             output.warning(&format!("stack `{name}`: {text}"));
         }
+        if let Some(command) = &stack.logs_command {
+            output.note(&format!(
+                "`{command}` prints the logs of the commit that was rolled back"
+            ));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use client::Client;
 use client::api::node::LogsRequest;
+use client::cluster::Rollout;
 use client::cluster::view::TaskView;
 use client::watch::StackWatch;
 
@@ -31,6 +32,20 @@ pub(super) async fn print(
         if !lines.is_empty() {
             output.note(&format!("last output of `{name}`:\n{}", lines.join("\n")));
         }
+    }
+}
+
+/// Names the command for the logs of an update that was rolled back, because its containers are gone.
+pub(super) async fn name_logs(client: &mut Client, watch: &StackWatch, output: &Output) {
+    if let Some(view) = watch.view()
+        && let Ok(Some(history)) = client.history(&view.name.0).await
+        && let [.., failed, _] = &history.revisions[..]
+        && matches!(failed.rollout, Rollout::RolledBack(_))
+    {
+        let (number, command) = (failed.number, view.name.logs_command(failed.number));
+        output.note(&format!(
+            "r{number} was rolled back; `{command}` prints its logs"
+        ));
     }
 }
 

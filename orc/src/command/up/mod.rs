@@ -98,6 +98,7 @@ async fn start_in_background(up: &mut Up, condition: &WaitCondition, output: &Ou
         result = up.wait(condition, output) => {
             if result.is_err() {
                 last_output::print(&up.client, &up.watch, condition, output).await;
+                last_output::name_logs(&mut up.client, &up.watch, output).await;
             }
             result
         }

@@ -1,0 +1,185 @@
+//! Reads more than Compose does: the logs of removed containers, those of one revision, and the lines with a pattern.
+
+use api::node::{LogRange, StackRequest};
+use cluster::view::StackView;
+use cluster::{History, Task, Timestamp};
+use futures_util::future::join_all;
+use tonic::Code;
+
+use super::node::Place;
+use super::{Lines, Query, Source, revisions, short_name};
+use crate::failure::{Failure, Outcome};
+use crate::nodes::Nodes;
+use crate::report::Report;
+use crate::{Client, history, refusal};
+
+/// The options of [`Lines::search`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Search {
+    /// A regular expression; empty means all lines.
+    pub pattern: String,
+    /// Also reads removed containers, and names each container with its revision.
+    pub includes_removed: bool,
+    /// Reads only the lines of this revision, also from removed containers: `r7`.
+    pub revision: Option<String>,
+}
+
+pub(super) struct Scope {
+    pub(super) pattern: String,
+    history: Option<History>,
+    revision: Option<u64>,
+}
+
+impl Lines {
+    /// Creates a reader for the replicas of a stack that `wanted` accepts by their service and slot. `view` is `None` after `down`.
+    pub async fn search(
+        mut client: Client,
+        (stack, view): (&str, Option<&StackView>),
+        (query, search): (Query, &Search),
+        wanted: impl Fn(&str, u32) -> bool,
+    ) -> Outcome<Self> {
+        let mut scope = Scope {
+            pattern: search.pattern.clone(),
+            history: None,
+            revision: None,
+        };
+        if let Some(name) = &search.revision {
+            let missing = || Failure::new(format!("stack `{stack}` has no history"));
+            let found = scope
+                .history
+                .insert(client.history(stack).await?.ok_or_else(missing)?);
+            scope.revision = Some(history::find(found, stack, name)?.number);
+        } else if search.includes_removed {
+            // A worker knows no revisions.
+            scope.history = client.history(stack).await.unwrap_or_default();
+        }
+        let mut lines = Self {
+            search: Some(scope),
+            is_behind: true,
+            ..Self::new(client.clone(), query)
+        };
+        // A bad pattern gets one error, and not one from each node.
+        lines
+            .request_for(Vec::new(), query)
+            .send(&mut client)
+            .await?;
+        if let Some(view) = view {
+            lines.add_tasks(view, |service, task| wanted(service, task.slot));
+        }
+        if search.includes_removed || search.revision.is_some() {
+            lines.add_removed(stack, wanted).await?;
+        }
+        lines.request(lines.sources.keys().cloned().collect(), false);
+        Ok(lines)
+    }
+
+    /// Returns whether a search still reads old lines. [`Lines::next`] returns `None` once after them.
+    pub fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// Like [`Lines::add_tasks`], but first learns the revisions of new containers if the search needs them.
+    pub async fn update(&mut self, view: &StackView, wanted: impl Fn(&str, &Task) -> bool) {
+        let has_new = view.services.iter().any(|(name, service)| {
+            let mut tasks = service.tasks.values().map(|view| &view.task);
+            tasks.any(|task| wanted(name, task) && self.name(task.id).is_empty())
+        });
+        if let Some(Scope {
+            history: Some(known),
+            ..
+        }) = self.search.as_mut().filter(|_| has_new)
+            && let Ok(Some(history)) = self.client.history(&view.name.0).await
+        {
+            *known = history;
+        }
+        self.add_tasks(view, wanted);
+    }
+
+    /// Returns whether the task is new, and has lines in the scope.
+    pub(super) fn add_source(
+        &mut self,
+        task: String,
+        mut source: Source,
+        service: &str,
+        created_at: Timestamp,
+    ) -> bool {
+        if let Some(Scope {
+            history: Some(history),
+            revision,
+            ..
+        }) = &self.search
+        {
+            if let Some(number) = revision {
+                match revisions::range(history, *number, service, created_at) {
+                    Some(range) => source.range = range,
+                    None => return false,
+                }
+            } else if let Some(own) = revisions::creator(history, created_at) {
+                source.name += &format!(" r{}", own.number);
+            }
+        }
+        self.sources.insert(task, source).is_none()
+    }
+
+    async fn add_removed(&mut self, stack: &str, wanted: impl Fn(&str, u32) -> bool) -> Outcome {
+        const DOING: &str = "cannot find the logs of removed containers";
+        let nodes = Nodes::all(&mut self.client).await?;
+        let mut asked = Vec::new();
+        for (name, mut client) in nodes.clients() {
+            let place = Place {
+                stack: stack.to_owned(),
+                node: client.target.unwrap_or(cluster::NodeId(0)),
+                node_name: name.to_owned(),
+            };
+            let request = client.request(StackRequest {
+                stack: stack.to_owned(),
+            });
+            asked.push(async move { (place, client.node.kept_logs(request).await) });
+        }
+        for (place, reply) in join_all(asked).await {
+            self.missing.extend(failure(DOING, &reply));
+            let logs = reply.into_iter().flat_map(|reply| reply.into_inner().logs);
+            for log in logs.filter(|log| wanted(&log.service, log.slot)) {
+                let name = short_name(stack, &log.container).to_owned();
+                let source = Source {
+                    name,
+                    place: place.clone(),
+                    range: LogRange::default(),
+                    is_removed: true,
+                };
+                self.add_source(log.task, source, &log.service, Timestamp(log.created_at_ms));
+            }
+        }
+        self.missing.extend(nodes.failures(DOING));
+        Ok(())
+    }
+}
+
+/// Deletes the logs of a stack's removed containers on all nodes that answer, and warns of the others.
+pub(crate) async fn remove_kept(client: &mut Client, stack: &str, output: &dyn Report) -> Outcome {
+    const DOING: &str = "cannot delete the logs of removed containers";
+    let nodes = Nodes::all(client).await?;
+    let mut asked = Vec::new();
+    for (_, mut client) in nodes.clients() {
+        let request = client.request(StackRequest {
+            stack: stack.to_owned(),
+        });
+        asked.push(async move { failure(DOING, &client.node.remove_logs(request).await) });
+    }
+    for failure in join_all(asked)
+        .await
+        .into_iter()
+        .flatten()
+        .chain(nodes.failures(DOING))
+    {
+        output.warning(&failure.hint("they expire there after 7 days").in_one_line());
+    }
+    Ok(())
+}
+
+/// An engine of 0.2 lacks the calls, and keeps no logs.
+fn failure<T>(doing: &str, reply: &Result<T, tonic::Status>) -> Option<Failure> {
+    let status = reply.as_ref().err()?;
+    (status.code() != Code::Unimplemented).then(|| refusal(doing, status))
+}
