@@ -5,13 +5,16 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use client::Client;
+use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::history;
 use client::membership::find_node;
+use client::nodes::Nodes;
 use client::ops::lifecycle::{self, OneOffs, Target};
 use client::project::Stack;
 use client::report::Messages;
 use client::stack_request::StackRequest;
+use cluster::jobs::Cause;
 use cluster::{Availability, MembershipAction, Retry, RevisionOrigin, StackName, StopOptions};
 
 use crate::limits::ACTION_WAIT;
@@ -26,38 +29,36 @@ pub(crate) async fn perform(State(ui): State<Arc<Ui>>, form: String) -> (StatusC
         Ok(Err(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         Err(_) => (
             StatusCode::ACCEPTED,
-            "This takes longer. The page shows its progress.".to_owned(),
+            "This has not ended yet. The page shows its progress.".to_owned(),
         ),
     }
 }
 
 async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
-    let mut client = ui
-        .model
-        .borrow()
-        .client
-        .clone()
-        .ok_or_else(|| Failure::new("the engine does not answer"))?;
+    let mut client = ui.client()?;
     let (name, output) = (form.get("name"), Messages::default());
     let stack = Stack {
         name: form.get("stack").to_owned(),
         ..Stack::default()
     };
     match form.get("action") {
-        "restart" => {
-            let mut target = Target::find_at(
-                &ui.site,
-                stack,
-                &[name.to_owned()],
-                OneOffs::Excluded,
-                false,
-            )
-            .await?;
-            target
-                .restart(StopOptions::default(), false, &output)
-                .await?;
-            Ok(format!("{name} has restarted."))
+        action @ ("start" | "stop" | "restart") => {
+            let names = [name.to_owned()];
+            change_services(ui, stack, &names, action, &output)
+                .await
+                .map(|done| format!("{name} has {done}."))
         }
+        action @ ("start-stack" | "stop-stack") => change_services(ui, stack, &[], action, &output)
+            .await
+            .map(|done| format!("The stack has {done}.")),
+        "run" => run_job(&mut client, name).await,
+        "record" => match Nodes::all(&mut client).await?.record(true).await.pop() {
+            Some(failure) => Err(failure),
+            None => {
+                ui.model.send_modify(|model| model.usage.unrecorded.clear());
+                Ok("The recording has begun.".to_owned())
+            }
+        },
         "scale" => {
             let replicas = form
                 .get("replicas")
@@ -96,6 +97,39 @@ async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
         action @ ("drain" | "activate") => change_node(&mut client, action, name).await,
         _ => Err(Failure::new("the action is unknown")),
     }
+}
+
+/// Returns the participle of the action. No name means all services.
+async fn change_services(
+    ui: &Ui,
+    stack: Stack,
+    names: &[String],
+    action: &str,
+    output: &Messages,
+) -> Outcome<&'static str> {
+    let mut target = Target::find_at(&ui.site, stack, names, OneOffs::Excluded, false).await?;
+    match action.trim_end_matches("-stack") {
+        "start" => target
+            .start(Goal::Running, None, output)
+            .await
+            .map(|()| "started"),
+        "stop" => target
+            .stop(StopOptions::default(), output)
+            .await
+            .map(|()| "stopped"),
+        _ => target
+            .restart(StopOptions::default(), false, output)
+            .await
+            .map(|()| "restarted"),
+    }
+}
+
+async fn run_job(client: &mut Client, name: &str) -> Outcome<String> {
+    let mut keys = client.jobs().await?.jobs.into_iter().map(|view| view.key);
+    let key = keys.find(|key| key.to_string() == name);
+    let key = key.ok_or_else(|| Failure::new(format!("job `{name}` does not exist")))?;
+    let number = client.start_job(&key, Cause::Command).await?;
+    Ok(format!("Run {number} of {name} has begun."))
 }
 
 async fn roll_back(client: &mut Client, stack: &str, revision: &str, output: &Messages) -> Outcome {

@@ -9,6 +9,9 @@ use axum::response::{IntoResponse, Response};
 
 use crate::Ui;
 
+/// The policy of the page with a shell. xterm.js writes its own styles.
+pub(crate) const TERMINAL_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -29,7 +32,8 @@ pub(crate) async fn check(State(ui): State<Arc<Ui>>, request: Request, next: Nex
     for (name, value) in HEADERS {
         response
             .headers_mut()
-            .insert(name, HeaderValue::from_static(value));
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
     }
     response
 }
@@ -47,7 +51,9 @@ fn refusal(ui: &Ui, request: &Request) -> Option<(StatusCode, &'static str)> {
         .rsplit_once(':')
         .filter(|(_, port)| port.parse::<u16>().is_ok())
         .map_or(host, |(name, _)| name);
-    let is_reading = [Method::GET, Method::HEAD].contains(request.method());
+    // The WebSocket of a shell begins with a GET.
+    let is_reading =
+        [Method::GET, Method::HEAD].contains(request.method()) && header("upgrade").is_none();
     let is_own = header("origin").map_or(is_reading, |origin| {
         origin.strip_prefix("http://") == Some(host)
     });
@@ -72,7 +78,7 @@ fn refusal(ui: &Ui, request: &Request) -> Option<(StatusCode, &'static str)> {
     } else if ui.is_read_only && !is_reading {
         Some((
             StatusCode::FORBIDDEN,
-            "This dashboard was started with `--read-only`.\n",
+            "This dashboard has `--read-only`, or a key that only reads.\n",
         ))
     } else {
         None

@@ -3,12 +3,17 @@
 //! The token is the first part of every path. A cookie would also go to all other servers on the host, such as containers.
 
 mod actions;
+mod details;
 mod guard;
 mod limits;
+mod line;
 mod live;
 mod logs;
 mod model;
 mod pages;
+mod place;
+mod series;
+mod shell;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -19,14 +24,38 @@ use std::time::Duration;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Router, middleware};
-use client::Site;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
 use client::report::Report;
+use client::{Client, Kind, Site};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::model::Model;
+
+const SCRIPT: &str = "text/javascript";
+/// The name, the type and the content of each file that pages load.
+const FILES: [(&str, &str, &str); 11] = [
+    ("page.js", SCRIPT, include_str!("../assets/page.js")),
+    ("actions.js", SCRIPT, include_str!("../assets/actions.js")),
+    ("dom.js", SCRIPT, include_str!("../assets/dom.js")),
+    ("logs.js", SCRIPT, include_str!("../assets/logs.js")),
+    ("plots.js", SCRIPT, include_str!("../assets/plots.js")),
+    ("shell.js", SCRIPT, include_str!("../assets/shell.js")),
+    ("page.css", "text/css", include_str!("../assets/page.css")),
+    (
+        "icon.svg",
+        "image/svg+xml",
+        include_str!("../assets/icon.svg"),
+    ),
+    ("xterm.mjs", SCRIPT, include_str!("../xterm/xterm.mjs")),
+    (
+        "addon-fit.mjs",
+        SCRIPT,
+        include_str!("../xterm/addon-fit.mjs"),
+    ),
+    ("xterm.css", "text/css", include_str!("../xterm/xterm.css")),
+];
 
 /// A dashboard that listens.
 pub struct Dashboard {
@@ -48,6 +77,15 @@ struct Ui {
     viewers: watch::Sender<()>,
     /// A page has opened.
     opened: Notify,
+    /// Has a permit for each further shell.
+    shells: Semaphore,
+}
+
+impl Ui {
+    fn client(&self) -> Outcome<Client> {
+        let client = self.model.borrow().client.clone();
+        client.ok_or_else(|| Failure::new("the engine does not answer"))
+    }
 }
 
 impl Dashboard {
@@ -59,7 +97,7 @@ impl Dashboard {
         is_read_only: bool,
         output: &dyn Report,
     ) -> Outcome<Self> {
-        let site = client::Client::connect(&dirs).await?.site().clone();
+        let site = Client::connect(&dirs).await?.site().clone();
         Self::open_at(site, port, is_read_only, output).await
     }
 
@@ -78,6 +116,10 @@ impl Dashboard {
                     .hint("run `orc ui` on a manager, or `orc -H ssh://MANAGER ui`"),
             );
         }
+        // A key that only reads is refused this call, which does nothing.
+        let refusal = client.node.forward(tokio_stream::empty()).await.err();
+        let is_read_only =
+            is_read_only || refusal.is_some_and(|status| Kind::of(&status) == Kind::Denied);
         let doing = || format!("cannot listen on 127.0.0.1:{port}");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .await
@@ -104,6 +146,7 @@ impl Dashboard {
                 model: watch::Sender::default(),
                 viewers: watch::Sender::default(),
                 opened: Notify::new(),
+                shells: Semaphore::new(limits::SHELLS),
             }),
         })
     }
@@ -115,26 +158,20 @@ impl Dashboard {
 
     /// Never returns.
     pub async fn serve(self) {
-        let file = |kind: &'static str, content: &'static str| {
-            get(async move || ([("content-type", kind)], content))
-        };
-        let router = Router::new()
+        let mut router = Router::new();
+        for (name, kind, content) in FILES {
+            router = router.route(
+                &format!("/{{token}}/{name}"),
+                get(async move || ([("content-type", kind)], content)),
+            );
+        }
+        let router = router
             .route("/{token}/", get(live::page))
+            .route("/{token}/{tab}", get(live::page))
             .route("/{token}/stacks/{stack}", get(live::page))
             .route("/{token}/stacks/{stack}/{tab}", get(live::page))
             .route("/{token}/actions", post(actions::perform))
-            .route(
-                "/{token}/page.js",
-                file("text/javascript", include_str!("../assets/page.js")),
-            )
-            .route(
-                "/{token}/page.css",
-                file("text/css", include_str!("../assets/page.css")),
-            )
-            .route(
-                "/{token}/icon.svg",
-                file("image/svg+xml", include_str!("../assets/icon.svg")),
-            )
+            .route("/{token}/shell", get(shell::open))
             .layer(DefaultBodyLimit::max(limits::FORM_BYTES))
             .layer(middleware::from_fn_with_state(
                 self.ui.clone(),
@@ -162,5 +199,9 @@ impl Fields {
     /// A missing field is empty.
     fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
     }
 }

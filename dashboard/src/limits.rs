@@ -7,7 +7,15 @@ pub(crate) const CONNECTIONS: usize = 128;
 /// The size of the form of an action.
 pub(crate) const FORM_BYTES: usize = 4 << 10;
 /// How long the answer to an action waits for its end. The page shows the rest.
-pub(crate) const ACTION_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const ACTION_WAIT: Duration = Duration::from_secs(120);
+/// The shells at one time.
+pub(crate) const SHELLS: usize = 16;
+/// The size of a message to a shell. The page splits longer input.
+pub(crate) const SHELL_MESSAGE_BYTES: usize = 16 << 10;
+/// The messages that wait for a shell to read them.
+pub(crate) const SHELL_INPUTS: usize = 1_024;
+/// The messages of a shell that its page may have yet to draw.
+pub(crate) const SHELL_BACKLOG: usize = 16;
 
 /// The shortest time between two updates of a page.
 pub(crate) const PUSH_PAUSE: Duration = Duration::from_millis(150);
@@ -19,8 +27,14 @@ pub(crate) const DETAILS_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) const FIRST_STATE: Duration = Duration::from_secs(3);
 /// How long sampling continues without an open page, so that a click on a link keeps the plots.
 pub(crate) const LINGER: Duration = Duration::from_secs(10);
-/// The samples in a plot.
-pub(crate) const SAMPLES: usize = 60;
+/// The longest and the shortest time in a plot.
+pub(crate) const PLOT_MS: (u64, u64) = (3_600_000, 60_000);
+/// The newest samples, which are kept singly. Older ones are joined.
+pub(crate) const FINE_SAMPLES: usize = 150;
+/// The time that joined and recorded samples stand for.
+pub(crate) const COARSE_MS: u64 = 10_000;
+/// The time between two measurements of the disks, while a page shows them.
+pub(crate) const DISK_PAUSE: Duration = Duration::from_secs(60);
 /// The nodes that are sampled.
 pub(crate) const SAMPLED_NODES: usize = 100;
 
@@ -30,20 +44,20 @@ pub(crate) const ROWS: usize = 50;
 pub(crate) const FIRST_REPLICAS: usize = 6;
 /// The problems with their explanation.
 pub(crate) const PROBLEMS: usize = 12;
+/// The problems that the overview shows before a click.
+pub(crate) const FIRST_PROBLEMS: usize = 4;
+/// The lines of its log that a problem shows.
+pub(crate) const LAST_LINES: u64 = 5;
 /// The services in a graph.
 pub(crate) const GRAPH_SERVICES: usize = 100;
 
 /// The containers whose logs a page follows.
 pub(crate) const LOG_TASKS: usize = 200;
-/// The old lines of all containers together that a page begins with.
-pub(crate) const OLD_LINES: u64 = 400;
-/// The old lines that a search reads.
-pub(crate) const SEARCHED_LINES: u64 = 100_000;
-/// The lines of one update. Earlier ones are counted, and left out.
+/// The old lines that a page begins with, and the lines of one update. Earlier ones are counted, and left out.
 pub(crate) const LINES_AT_ONCE: usize = 400;
 /// The characters of a line that are shown.
 pub(crate) const LINE_CHARS: usize = 2_000;
-/// Jobs on the page of a stack.
-pub(crate) const JOBS: usize = 50;
-/// Routes on the page of a stack.
-pub(crate) const ROUTES: usize = 50;
+/// The size of a line of JSON that unfolds.
+pub(crate) const JSON_BYTES: usize = 16 << 10;
+/// The last lines of a run's output.
+pub(crate) const OUTPUT_LINES: usize = 500;

@@ -8,15 +8,18 @@ use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
-use cluster::{History, StackName};
+use cluster::StackName;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::details::{self, Details};
+use crate::guard::TERMINAL_POLICY;
 use crate::limits::{FIRST_STATE, PUSH_PAUSE};
-use crate::pages::{self, Place, Tab};
+use crate::pages::View;
+use crate::place::{Place, Tab};
 use crate::{Fields, Ui, logs};
 
 /// The way to one browser. It has room for one event, so a slow browser gets fewer updates.
@@ -38,33 +41,29 @@ pub(crate) async fn page(
     RawQuery(query): RawQuery,
 ) -> Response {
     let query = Fields::parse(&query.unwrap_or_default());
-    let Some(tab) = Tab::ALL
-        .into_iter()
-        .find(|tab| tab.path() == path.get("tab").map_or("", String::as_str))
+    let stack = path.remove("stack").map(StackName);
+    let shell = (stack.is_some() && !ui.is_read_only).then_some(Tab::Shell);
+    let mut tabs = Tab::all(stack.is_some()).into_iter().chain(shell);
+    let Some(tab) = tabs.find(|tab| tab.path() == path.get("tab").map_or("", String::as_str))
     else {
-        return StatusCode::NOT_FOUND.into_response();
+        return (StatusCode::NOT_FOUND, "There is no such page.\n").into_response();
     };
-    let place = Place {
-        stack: path.remove("stack").map(StackName),
-        tab,
-        service: query.get("service").to_owned(),
-        search: query.get("search").to_owned(),
-        page: query.get("page").parse().unwrap_or(1),
-    };
+    let place = Place { stack, tab, query };
     let mut model = ui.model.subscribe();
     let _ = timeout(
         FIRST_STATE,
         model.wait_for(|model| model.client.is_some() || model.lost.is_some()),
     )
     .await;
-    if !query.0.contains_key("live") {
-        let history = history(&ui, &place).await;
-        return Html(
-            pages::View::new(&ui, &model.borrow(), &place, history.as_ref())
-                .document()
-                .into_string(),
-        )
-        .into_response();
+    if tab == Tab::Logs && place.query.has("download") {
+        return logs::download(&ui, &place).await;
+    }
+    let details = watch::Sender::default();
+    let _ = timeout(FIRST_STATE, details::read(&ui, &place, &details)).await;
+    if !place.query.has("live") {
+        let page = View::new(&ui, &model.borrow(), &place, &details.borrow()).document();
+        let policy = (tab == Tab::Shell).then_some([("content-security-policy", TERMINAL_POLICY)]);
+        return (policy, Html(page.into_string())).into_response();
     }
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -72,7 +71,8 @@ pub(crate) async fn page(
         ui.opened.notify_one();
         tokio::select! {
             () = events.0.closed() => {}
-            () = push(&ui, &place, &events) => {}
+            () = push(&ui, &place, details.subscribe(), &events) => {}
+            () = details::follow(&ui, &place, &details) => {}
             () = logs::push(&ui, &place, &events), if tab == Tab::Logs => {}
         }
     });
@@ -80,34 +80,27 @@ pub(crate) async fn page(
     ([("content-type", "text/event-stream")], body).into_response()
 }
 
-async fn push(ui: &Ui, place: &Place, events: &Events) {
-    let (mut model, mut sent, mut known) = (ui.model.subscribe(), String::new(), (0, None));
+async fn push(ui: &Ui, place: &Place, mut details: watch::Receiver<Details>, events: &Events) {
+    let (mut model, mut sent) = (ui.model.subscribe(), String::new());
     loop {
-        let changes = model.borrow_and_update().changes;
-        if known.0 != changes {
-            known = (changes, history(ui, place).await.or(known.1));
-        }
-        let html = pages::View::new(ui, &model.borrow(), place, known.1.as_ref())
-            .content()
-            .into_string();
+        let html = View::new(
+            ui,
+            &model.borrow_and_update(),
+            place,
+            &details.borrow_and_update(),
+        )
+        .content()
+        .into_string();
         if html != sent {
             events.send("content", &json!(html)).await;
             sent = html;
         }
         // The next update combines all changes of this time.
         sleep(PUSH_PAUSE).await;
-        if model.changed().await.is_err() {
-            return;
-        }
+        // The senders outlive this function.
+        let _ = tokio::select! {
+            changed = model.changed() => changed,
+            changed = details.changed() => changed,
+        };
     }
-}
-
-/// Returns the revisions if the page shows them.
-async fn history(ui: &Ui, place: &Place) -> Option<History> {
-    let stack = place
-        .stack
-        .as_ref()
-        .filter(|_| place.tab == Tab::Revisions)?;
-    let mut client = ui.model.borrow().client.clone()?;
-    client.history(&stack.0).await.ok()?
 }

@@ -1,122 +1,207 @@
-//! Pushes the logs of a stack to a page. In a flood, the page gets the newest lines and the number of the others.
+//! Pushes the logs of a stack to a page, or sends them as a file. In a flood, the page gets the newest lines and the number of the others.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use api::node::LogLine;
-use client::Client;
-use client::logs::{Lines, Query};
-use cluster::TaskId;
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use client::failure::{Failure, Outcome};
+use client::logs::{Lines, Printer, Query, Search};
+use cluster::view::StackView;
 use serde_json::{Value, json};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::Ui;
-use crate::limits::{LINE_CHARS, LINES_AT_ONCE, LOG_TASKS, OLD_LINES, PUSH_PAUSE, SEARCHED_LINES};
+use crate::limits::{LINES_AT_ONCE, LOG_TASKS, PUSH_PAUSE, RECONNECT};
 use crate::live::Events;
-use crate::model::Model;
-use crate::pages::Place;
+use crate::place::Place;
+use crate::{Ui, line};
+
+fn view(ui: &Ui, place: &Place) -> Option<StackView> {
+    ui.model.borrow().stacks.get(place.stack.as_ref()?).cloned()
+}
+
+/// Returns whether a page shows a replica. It follows only the first ones of a large stack.
+fn wanted<'a>(
+    view: Option<&'a StackView>,
+    place: &'a Place,
+    most: usize,
+) -> impl Fn(&str, u32) -> bool {
+    let services = view
+        .into_iter()
+        .flat_map(|view| &view.services)
+        .filter(|(name, _)| place.shows_service(name));
+    let replicas =
+        services.flat_map(|(name, own)| (1..=own.replicas).map(|slot| (name.as_str(), slot)));
+    let surplus = BTreeSet::from_iter(replicas.skip(most));
+    move |service, slot| place.shows_service(service) && !surplus.contains(&(service, slot))
+}
+
+/// Returns whether a line has the level that the page asks for, or a more severe one.
+fn has_level(line: &LogLine, least: &str) -> bool {
+    least.is_empty() || [least, "error"].contains(&line::level(&line.line))
+}
+
+async fn open(ui: &Ui, place: &Place, is_page: bool) -> Outcome<Lines> {
+    let (form, mut search) = (&place.query, Search::default());
+    search.pattern = match (form.get("search"), form.get("level")) {
+        ("", "") => String::new(),
+        ("", _) => line::severe_pattern(),
+        (text, _) if form.has("pattern") => text.to_owned(),
+        (text, _) => format!("(?i){}", regex_syntax::escape(text)),
+    };
+    match form.get("containers") {
+        "" => {}
+        "all" => search.includes_removed = true,
+        revision => search.revision = Some(revision.to_owned()),
+    }
+    let query = Query {
+        follow: is_page,
+        // One more than the page takes, so that it can say that some are left out.
+        tail: (is_page && form.get("level").is_empty()).then_some(LINES_AT_ONCE as u64 + 1),
+        since_ms: form.get("since").parse().ok(),
+        until_ms: form.get("until").parse().ok(),
+    };
+    let (name, view) = (
+        place.stack.as_ref().map_or("", |own| &own.0),
+        view(ui, place),
+    );
+    let wanted = wanted(
+        view.as_ref(),
+        place,
+        if is_page { LOG_TASKS } else { usize::MAX },
+    );
+    Lines::search(
+        ui.client()?,
+        (name, view.as_ref()),
+        (query, &search),
+        wanted,
+    )
+    .await
+}
 
 /// Begins again with an empty page for each connection to the engine.
 pub(crate) async fn push(ui: &Ui, place: &Place, events: &Events) {
     let mut model = ui.model.subscribe();
-    while let Ok(Some(client)) = model
-        .wait_for(|model| model.client.is_some())
+    while let Ok(changes) = model
+        .wait_for(|own| own.client.is_some())
         .await
-        .map(|model| model.client.clone())
+        .map(|own| own.changes)
     {
+        let opened = open(ui, place, true).await;
         events.send("clear", &Value::Null).await;
-        follow(ui, client, place, events).await;
-        // No event announces that the logs can be read again.
-        tokio::time::sleep(crate::limits::RECONNECT).await;
+        if let Err(failure) = async { follow(ui, opened?, place, events).await }.await {
+            note(events, failure).await;
+        }
+        // A new connection counts as a change, too.
+        let _ = model.wait_for(|own| own.changes != changes).await;
+        sleep(RECONNECT).await;
     }
 }
 
-/// Returns the tasks whose logs the page shows.
-fn tasks(model: &Model, place: &Place) -> BTreeSet<TaskId> {
-    let stack = place.stack.as_ref().and_then(|name| model.stacks.get(name));
-    let services = stack
-        .into_iter()
-        .flat_map(|stack| &stack.services)
-        .filter(|(name, _)| place.service.is_empty() || place.service == **name);
-    services
-        .flat_map(|(_, service)| service.tasks.keys().copied())
-        .take(LOG_TASKS)
-        .collect()
+async fn note(events: &Events, failure: Failure) {
+    events
+        .send(
+            "lines",
+            &json!({"note": failure.in_one_line(), "lines": []}),
+        )
+        .await;
 }
 
-async fn follow(ui: &Ui, client: Client, place: &Place, events: &Events) {
-    let mut model = ui.model.subscribe();
-    let old = if place.search.is_empty() {
-        OLD_LINES
-    } else {
-        SEARCHED_LINES
-    };
-    let tail = Some(old / tasks(&model.borrow(), place).len().max(1) as u64);
-    let mut lines = Lines::new(
-        client,
-        Query {
-            follow: true,
-            tail,
-            ..Query::default()
-        },
-    );
-    let (search, mut waiting, mut skipped) = (place.search.to_lowercase(), VecDeque::new(), 0_u64);
+async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Outcome {
+    let (mut model, mut known) = (ui.model.subscribe(), 0);
+    let (mut waiting, mut skipped, mut gap) = (VecDeque::new(), 0, None);
     let mut ticks = interval(PUSH_PAUSE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     model.mark_changed();
     loop {
         tokio::select! {
             Ok(()) = model.changed() => {
-                let model = model.borrow_and_update();
-                if model.client.is_none() {
-                    return;
+                ui.client()?;
+                let changes = model.borrow_and_update().changes;
+                if std::mem::replace(&mut known, changes) != changes && let Some(view) = view(ui, place) {
+                    let wanted = wanted(Some(&view), place, LOG_TASKS);
+                    lines.update(&view, |service, task| wanted(service, task.slot)).await;
                 }
-                let wanted = tasks(&model, place);
-                place.stack.as_ref().and_then(|name| model.stacks.get(name)).inspect(|stack| lines.add_tasks(stack, |_, task| wanted.contains(&task.id)));
             }
-            line = lines.next(), if lines.is_open() => match line {
-                Ok(line) => {
-                    waiting.extend(line.filter(|line| lines.is_new(line)).filter(|line| search.is_empty() || String::from_utf8_lossy(&line.line).to_lowercase().contains(&search)));
-                    skipped += waiting.drain(..waiting.len().saturating_sub(LINES_AT_ONCE)).count() as u64;
-                    for failure in lines.take_missing() {
-                        events.send("lines", &json!({"note": failure.in_one_line(), "lines": []})).await;
-                    }
+            line = lines.next(), if lines.is_open() => {
+                waiting.extend(line?.filter(|line| lines.is_new(line) && has_level(line, place.query.get("level"))));
+                if waiting.len() > LINES_AT_ONCE {
+                    waiting.pop_front();
+                    skipped += 1;
+                    gap = gap.or(Some(lines.is_behind()));
                 }
-                Err(_) => return,
-            },
-            _ = ticks.tick(), if !waiting.is_empty() => {
-                let row = |line: LogLine| json!([line.at_ms, line.task.parse().map_or("", |task| lines.name(task)), plain(&line.line), line.stderr]);
-                let rows = Value::from_iter(waiting.drain(..).map(row));
-                let note = Some(std::mem::take(&mut skipped)).filter(|count| *count > 0).map(|count| format!("{count} lines are left out"));
+                for failure in lines.take_missing() {
+                    note(events, failure).await;
+                }
+            }
+            _ = ticks.tick(), if !waiting.is_empty() && !lines.is_behind() => {
+                let rows = Value::from_iter(waiting.drain(..).map(|line| row(&line, &lines)));
+                let count = std::mem::take(&mut skipped);
+                let note = gap.take().map(|are_old| match are_old {
+                    true => "Earlier lines are left out. Choose a time, or download them.".to_owned(),
+                    false => format!("{count} lines are left out"),
+                });
                 events.send("lines", &json!({"note": note, "lines": rows})).await;
             }
         }
     }
 }
 
-/// Returns a line without the sequences that colour it in a terminal.
-fn plain(line: &[u8]) -> String {
-    let line = String::from_utf8_lossy(line);
-    let mut parts = line.trim_end().split("\x1b[");
-    let first = parts.next();
-    let rest = parts.map(|part| {
-        part.split_once(|c: char| c.is_ascii_alphabetic())
-            .map_or(part, |(_, text)| text)
-    });
-    first
-        .into_iter()
-        .chain(rest)
-        .flat_map(str::chars)
-        .take(LINE_CHARS)
-        .collect()
+fn row(own: &LogLine, lines: &Lines) -> Value {
+    let fields = line::fields(&own.line);
+    let message = fields
+        .as_ref()
+        .and_then(|all| all.get("msg").or(all.get("message"))?.as_str());
+    let parts = line::styled(message.map_or(&own.line, str::as_bytes));
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| format!("{value:#}"), str::to_owned)
+    };
+    json!({
+        "at": own.at_ms, "name": own.task.parse().map_or("", |task| lines.name(task)), "parts": parts, "level": line::level(&own.line),
+        "fields": Vec::from_iter(fields.iter().flatten().map(|(name, value)| (name, text(value)))),
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn colours_are_left_out() {
-        assert_eq!(
-            super::plain(b"a \x1b[1;31mred\x1b[0m \xff\r\n"),
-            "a red \u{fffd}"
-        );
+struct Text(Vec<u8>);
+
+impl Printer for Text {
+    fn line(&mut self, name: &str, time: &str, line: &[u8]) {
+        self.0.extend(format!("{time} {name} | ").bytes());
+        self.0
+            .extend(anstream::adapter::strip_bytes(line.trim_ascii_end()).flatten());
+        self.0.push(b'\n');
     }
+}
+
+/// Sends all lines that the filters of a page find. After a failure, the browser shows the download as failed.
+pub(crate) async fn download(ui: &Ui, place: &Place) -> Response {
+    let start = match open(ui, place, false).await {
+        Ok(lines) => (lines, place.query.get("level").to_owned()),
+        Err(failure) => return (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
+    };
+    let parts = futures_util::stream::try_unfold(start, async |(mut lines, least)| {
+        let mut text = Text(Vec::new());
+        while lines.is_open() && text.0.len() < api::limits::CHUNK_BYTES {
+            let line = lines.next().await.map_err(Failure::in_one_line)?;
+            line.filter(|line| has_level(line, &least))
+                .inspect(|line| lines.print(line, &mut text));
+            for failure in lines.take_missing() {
+                text.0
+                    .extend(format!("warning: {}\n", failure.in_one_line()).bytes());
+            }
+        }
+        Ok::<_, String>((!text.0.is_empty()).then_some((text.0, (lines, least))))
+    });
+    let name = crate::pages::encode(place.stack.as_ref().map_or("", |own| &own.0));
+    let headers = [
+        ("content-type", "text/plain; charset=utf-8".to_owned()),
+        (
+            "content-disposition",
+            format!("attachment; filename=\"{name}.log\""),
+        ),
+    ];
+    (headers, Body::from_stream(parts)).into_response()
 }

@@ -16,7 +16,7 @@ use crate::Ui;
 use crate::limits::{DETAILS_PAUSE, RECONNECT};
 use crate::usage::Usage;
 
-/// Everything that pages show, except logs and revisions.
+/// Everything that pages show, except logs and [`crate::details::Details`].
 #[derive(Default)]
 pub(crate) struct Model {
     /// `None` while the engine is not connected.
@@ -31,8 +31,10 @@ pub(crate) struct Model {
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) sources: Vec<SourceView>,
     pub(crate) load: LoadView,
-    pub(crate) routes: client::routes::Routes,
-    pub(crate) jobs: cluster::jobs::Overview,
+    /// These three are `None` until the leader has answered.
+    pub(crate) routes: Option<client::routes::Routes>,
+    pub(crate) jobs: Option<cluster::jobs::Overview>,
+    pub(crate) outlook: Option<cluster::view::Outlook>,
     pub(crate) usage: Usage,
 }
 

@@ -1,75 +1,89 @@
 //! Collects the usage of nodes and containers for plots, while a page is open.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::zip;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use api::node::{Done, StatsReply};
+use api::node::{Done, RecordedReply, StatsReply};
 use client::Client;
 use cluster::load::{PERIOD_MS, STALE_MS};
-use cluster::{NodeId, NodeState, TaskId};
+use cluster::{NodeId, NodeState, ServiceKey, StackName};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use crate::Ui;
-use crate::limits::{LINGER, SAMPLED_NODES, SAMPLES};
+use crate::limits::{LINGER, SAMPLED_NODES};
+use crate::model::Model;
+use crate::series::Series;
 
-/// The recent usage of a node or a container, the oldest first.
+/// The usage that the plots show.
 #[derive(Default)]
-pub(crate) struct Series {
-    /// The time of the last sample, and the processor's milliseconds until then.
-    last: Option<(u64, f64)>,
-    /// The processors in use.
-    pub(crate) cpu: VecDeque<f64>,
-    /// The bytes in use.
-    pub(crate) memory: VecDeque<f64>,
+pub(crate) struct Usage {
+    /// By the service and the slot of a replica, and by its node. `None` is that whole node.
+    pub(crate) series: BTreeMap<(Option<Replica>, NodeId), Series>,
+    /// The nodes that could record, but do not.
+    pub(crate) unrecorded: BTreeSet<NodeId>,
 }
 
-impl Series {
-    fn add(&mut self, at_ms: u64, busy_ms: f64, bytes: u64) {
-        let push = |values: &mut VecDeque<f64>, value| {
-            values.drain(..(values.len() + 1).saturating_sub(SAMPLES));
-            values.push_back(value);
-        };
-        if let Some((before_ms, busy_before)) = self
-            .last
-            .replace((at_ms, busy_ms))
-            .filter(|(before, _)| *before < at_ms)
-        {
-            push(
-                &mut self.cpu,
-                (busy_ms - busy_before).max(0.0) / (at_ms - before_ms) as f64,
+pub(crate) type Replica = (ServiceKey, u32);
+
+impl Usage {
+    /// Returns the series of some replicas of a service, on all nodes.
+    pub(crate) fn of(
+        &self,
+        key: &ServiceKey,
+        slots: RangeInclusive<u32>,
+    ) -> impl Iterator<Item = &Series> + use<'_> {
+        let bound = |slot: &u32, node| (Some((key.clone(), *slot)), NodeId(node));
+        let found = self
+            .series
+            .range(bound(slots.start(), 0)..=bound(slots.end(), u64::MAX));
+        found.map(|(_, series)| series)
+    }
+
+    /// Times are those of this host, because the clocks of nodes may differ.
+    fn add_recorded(&mut self, node: NodeId, reply: RecordedReply) {
+        self.unrecorded.extend((!reply.is_on).then_some(node));
+        for own in reply.series {
+            let key = ServiceKey::new(&StackName(own.stack), &own.service);
+            let replica = (!own.service.is_empty()).then_some((key, own.slot));
+            let (series, now_ms) = (
+                self.series.entry((replica, node)).or_default(),
+                api::now_ms(),
             );
+            for (age_ms, point) in zip(own.ages_ms, zip(own.processors, own.bytes)) {
+                series.add(now_ms.saturating_sub(age_ms.into()), point.into());
+            }
         }
-        push(&mut self.memory, bytes as f64);
     }
 }
 
-/// The series of each node that is sampled, with those of its tasks.
-pub(crate) type Usage = BTreeMap<NodeId, (Series, BTreeMap<TaskId, Series>)>;
-
-fn add(usage: &mut Usage, node: NodeId, reply: &StatsReply) {
-    let (own, tasks) = usage.entry(node).or_default();
-    own.add(
-        reply.at_ms,
-        reply.machine_busy_ms as f64,
-        reply.machine_used_bytes,
+fn add(model: &mut Model, node: NodeId, before: &StatsReply, now: &StatsReply) {
+    let services = model
+        .stacks
+        .values()
+        .flat_map(|stack| stack.services.values());
+    let tasks = services.flat_map(|service| service.tasks.values().map(|view| &view.task));
+    let tasks = BTreeMap::from_iter(
+        tasks
+            .filter(|task| task.node == node)
+            .map(|task| (task.id, task)),
     );
-    let mut before = std::mem::take(tasks);
-    for (task, sample) in reply
-        .tasks
-        .iter()
-        .filter_map(|sample| Some((sample.task.parse().ok()?, sample)))
-    {
-        let series = tasks
-            .entry(task)
-            .or_insert(before.remove(&task).unwrap_or_default());
-        series.add(
-            sample.at_ms,
-            sample.cpu_nanos as f64 / 1e6,
-            sample.memory_bytes,
-        );
+    let replica = |id: &str| {
+        tasks
+            .get(&id.parse().ok()?)
+            .map(|task| (task.service.clone(), task.slot))
+    };
+    let (series, now_ms) = (&mut model.usage.series, api::now_ms());
+    for (replica, point) in now.usage_since(before, replica) {
+        series
+            .entry((replica, node))
+            .or_default()
+            .add(now_ms, point.into());
     }
+    series.retain(|(_, own), series| *own != node || series.expire(now_ms));
 }
 
 impl Ui {
@@ -86,7 +100,7 @@ impl Ui {
             };
             tokio::select! {
                 biased;
-                () = unseen => self.model.send_modify(|model| model.usage.clear()),
+                () = unseen => self.model.send_modify(|model| model.usage = Usage::default()),
                 _ = async { tokio::join!(self.sample_all(), self.follow_leader()) } => {}
             }
         }
@@ -101,7 +115,7 @@ impl Ui {
             tokio::select! {
                 Some(node) = streams.next() => {
                     open.retain(|other| *other != node);
-                    self.model.send_modify(|model| drop(model.usage.remove(&node)));
+                    self.model.send_modify(|model| _ = model.usage.unrecorded.remove(&node));
                 }
                 _ = ticks.tick() => {
                     let model = self.model.borrow();
@@ -120,10 +134,19 @@ impl Ui {
     /// Returns the node when its stream has ended.
     async fn sample(&self, mut client: Client, node: NodeId) -> NodeId {
         let (silence, request) = (Duration::from_millis(STALE_MS), client.request(Done {}));
+        if let Ok(Ok(reply)) = timeout(silence, client.node.recorded(client.request(Done {}))).await
+        {
+            self.model
+                .send_modify(|model| model.usage.add_recorded(node, reply.into_inner()));
+        }
+        let mut last = None;
         if let Ok(Ok(mut replies)) = timeout(silence, client.node.watch_stats(request)).await {
             while let Ok(Ok(Some(reply))) = timeout(silence, replies.get_mut().message()).await {
-                self.model
-                    .send_modify(|model| add(&mut model.usage, node, &reply));
+                if let Some(last) = &last {
+                    self.model
+                        .send_modify(|model| add(model, node, last, &reply));
+                }
+                last = Some(reply);
             }
         }
         node
@@ -149,11 +172,15 @@ impl Ui {
                 if let Ok(Ok(routes)) =
                     timeout(Duration::from_millis(STALE_MS), client.routes(false)).await
                 {
-                    self.model.send_modify(|model| model.routes = routes);
+                    self.model.send_modify(|model| model.routes = Some(routes));
                 }
                 if let Ok(Ok(jobs)) = timeout(Duration::from_millis(STALE_MS), client.jobs()).await
                 {
-                    self.model.send_modify(|model| model.jobs = jobs);
+                    self.model.send_modify(|model| model.jobs = Some(jobs));
+                }
+                if self.site.is_node() {
+                    let outlook = client.outlook().await;
+                    self.model.send_modify(|model| model.outlook = outlook);
                 }
                 if has_details {
                     self.read_details(client).await;

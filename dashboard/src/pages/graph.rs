@@ -108,12 +108,18 @@ impl View<'_> {
             )
         };
         html! {
-            div.card.graph {
-                svg width=(width) height=(height) role="group" aria-label="Dependencies" {
+            // The graph would be too small to read on a narrow screen.
+            p.narrow { @for (name, health) in services {
+                a.chip.(health.tone.class()) href=(self.link(&stack.name, Tab::Overview, name)) {
+                    (name) @if !needs[name.as_str()].is_empty() { span.muted { " needs " (needs[name.as_str()].join(", ")) } }
+                }
+            } }
+            div.card.graph.wide {
+                svg width=(width) viewBox={ "0 0 " (width) " " (height) } role="group" aria-label="Dependencies" {
                     @for (name, needs) in &needs { @for needed in needs { path d=(edge(corners[needed], corners[name])) {} } }
                     @for (name, health) in services {
                         @let (x, y) = corners[name.as_str()];
-                        a.(health.tone.class()) href=(self.link(&stack.name, Tab::Services, name)) aria-current=[(**name == self.place.service).then_some("true")] {
+                        a.(health.tone.class()) href=(self.link(&stack.name, Tab::Overview, name)) aria-current=[(**name == self.place.service()).then_some("true")] {
                             title { (name) @if !needs[name.as_str()].is_empty() { " needs " (needs[name.as_str()].join(", ")) } }
                             rect x=(x) y=(y) width=(BOX.0) height=(BOX.1) rx="8" {}
                             circle cx=(x + 16) cy=(y + 18) r="4" {}

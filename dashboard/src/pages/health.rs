@@ -1,7 +1,7 @@
 //! Sums the explanations of `orc why` up as one colour and one word.
 
 use client::pulls::Pulls;
-use client::why::{Explanation, StageState, explain};
+use client::why::{Explanation, Stage, StageState, explain};
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{RunState, SyncState, Timestamp};
 
@@ -19,12 +19,17 @@ impl Tone {
         ["idle", "good", "busy", "bad"][self as usize]
     }
 
-    pub(super) fn of_stage(state: StageState) -> Self {
-        match state {
+    /// A replica that waits for a node, or for a failed dependency, has no fault of its own.
+    pub(super) fn of_stage(stage: &Stage) -> Self {
+        match stage.state {
             StageState::Ok => Self::Good,
-            StageState::Waiting => Self::Busy,
-            StageState::Failed => Self::Bad,
+            StageState::Failed if !["dependencies", "placed"].contains(&stage.stage) => Self::Bad,
+            _ => Self::Busy,
         }
+    }
+
+    pub(super) fn of_replica(replica: &Explanation) -> Self {
+        replica.blocker().map_or(Self::Good, Self::of_stage)
     }
 
     pub(super) fn of_sync(state: SyncState) -> Self {
@@ -114,12 +119,12 @@ impl Health {
                     .into_iter()
                     .filter(is_trouble),
             );
-            troubles.sort_by_key(|replica| replica.state() != StageState::Failed);
+            troubles.sort_by_key(|replica| Tone::of_replica(replica) != Tone::Bad);
         }
         let (tone, word) = match troubles.first() {
             _ if service.removing || stack.removing => (Tone::Busy, "removing"),
             _ if wanted == 0 => (Tone::Idle, "stopped"),
-            Some(replica) if replica.state() == StageState::Failed => (Tone::Bad, "failing"),
+            Some(replica) if Tone::of_replica(replica) == Tone::Bad => (Tone::Bad, "failing"),
             _ if is_updating => (Tone::Busy, "updating"),
             _ if tasks().any(|view| view.waits.is_some()) || !service.pending.is_empty() => {
                 (Tone::Busy, "waiting")

@@ -1,42 +1,83 @@
-//! The jobs and backups of a stack, the failed ones first.
+//! The jobs and backups with their runs.
 
-use cluster::view::StackView;
+use client::task_text::span;
+use cluster::jobs::{JobView, Run, Verdict};
 use maud::{Markup, html};
 
-use super::View;
-use crate::limits::JOBS;
+use super::health::Tone;
+use super::parts::{badge, loading, nothing, prose};
+use super::{View, encode};
+
+fn tone(run: &Run) -> Tone {
+    match run.verdict() {
+        None => Tone::Busy,
+        Some(Verdict::Succeeded) => Tone::Good,
+        Some(Verdict::Skipped) => Tone::Idle,
+        Some(_) => Tone::Bad,
+    }
+}
+
+/// Returns the query of the page with the output of a run.
+pub(super) fn run_query(view: &JobView, run: &Run) -> String {
+    format!("?job={}&run={}", encode(&view.key.to_string()), run.number)
+}
 
 impl View<'_> {
-    pub(super) fn jobs(&self, stack: &StackView) -> Markup {
-        let mut own = Vec::from_iter(
-            self.model
-                .jobs
-                .of(&stack.name)
-                .filter(|view| view.is_listed()),
-        );
-        own.sort_by_key(|view| view.job.failure().is_none());
-        let has_failure = own.first().is_some_and(|view| view.job.failure().is_some());
+    pub(super) fn jobs(&self) -> Markup {
+        let Some(all) = &self.model.jobs else {
+            return loading();
+        };
+        let mut own = match &self.place.stack {
+            Some(stack) => Vec::from_iter(all.of(stack)),
+            None => Vec::from_iter(&all.jobs),
+        };
+        let only = self.place.query.get("job");
+        own.retain(|view| {
+            (view.is_listed() || view.is_backup()) && ["", &view.key.to_string()].contains(&only)
+        });
+        let (shown, pages) = self.page_of(&own);
         html! {
-            @if !own.is_empty() {
-                article.card.service.problem[has_failure].bad[has_failure] {
-                    header { h3 { "Jobs" } }
-                    table {
-                        thead { tr { th { "Job" } th.wide { "Schedule" } th.wide { "Next" } th { "Last" } } }
-                        tbody {
-                            @for view in own.iter().take(JOBS) {
-                                tr {
-                                    th {
-                                        (view.key.short())
-                                        @if let Some(run) = view.job.failure() { small { (run.detail) } }
-                                    }
-                                    td.wide { (view.schedule_text()) }
-                                    td.wide { (view.next_text(self.now)) }
-                                    td { (view.last_text(self.now)) }
-                                }
-                            }
+            section #jobs {
+                @if own.is_empty() { (nothing("No jobs", "`x-jobs` runs a command of a service by a schedule, and `x-backup` saves its data.")) }
+                @for view in shown { (self.job(view, !only.is_empty())) }
+                (pages)
+                @if let Some(output) = &self.details.output {
+                    h2 { "Output of run " (self.place.query.get("run")) }
+                    pre.card #output { (if output.is_empty() { "The run has printed nothing." } else { output }) }
+                }
+            }
+        }
+    }
+
+    fn job(&self, view: &JobView, is_open: bool) -> Markup {
+        let runs = || view.job.history.iter().chain(&view.job.running);
+        html! {
+            article.card data-job=(view.key) data-name=(view.key) {
+                header {
+                    h3 { @if self.place.stack.is_some() { (view.key.short()) } @else { (view.key) } }
+                    (badge(runs().next_back().map_or(Tone::Idle, tone), &view.last_text(self.now)))
+                    span.muted {
+                        code { (view.schedule_text()) }
+                        @if view.next.is_some() { " next " (view.next_text(self.now)) }
+                        @if let Some(target) = &view.target { " · to " (target) }
+                    }
+                    div.actions { (self.job_button(view)) }
+                }
+                @if runs().next().is_some() {
+                    details.more open[is_open] {
+                        summary { "Runs " @for run in runs() { i.tick.(tone(run).class()) {} } }
+                        table {
+                            thead { tr { th { "Run" } th { "Result" } th { "Began" } th.wide { "Took" } th.wide { "Cause" } td {} } }
+                            tbody { @for run in runs().rev() { tr {
+                                td { (run.number) }
+                                td { span.dot.(tone(run).class()) { (run.verdict().map_or("running".to_owned(), |own| own.to_string())) } small { (prose(&run.detail)) } }
+                                td.short { (span(self.now, run.began_at)) " ago" }
+                                td.wide { (span(run.end.map_or(self.now, |(_, at)| at), run.began_at)) }
+                                td.wide { (run.cause) }
+                                td.actions { @if run.end.is_some() && run.place.is_some() { a href=(run_query(view, run)) { "Output" } } }
+                            } } }
                         }
                     }
-                    @if own.len() > JOBS { p.muted { code { "orc job ls" } " lists all " (own.len()) "." } }
                 }
             }
         }

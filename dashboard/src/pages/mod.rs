@@ -3,58 +3,33 @@
 mod graph;
 mod health;
 mod jobs;
+mod nodes;
+mod offers;
 mod overview;
+mod panes;
 mod parts;
+mod plot;
+mod problems;
 mod revisions;
 mod routes;
 mod stack;
+mod volumes;
 
-use cluster::{History, StackName, Timestamp};
+use cluster::{StackName, Timestamp};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::Ui;
+use crate::details::Details;
 use crate::limits::ROWS;
 use crate::model::Model;
-
-/// The pages of a stack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tab {
-    Services,
-    Logs,
-    Revisions,
-}
-
-impl Tab {
-    pub(crate) const ALL: [Self; 3] = [Self::Services, Self::Logs, Self::Revisions];
-
-    pub(crate) fn path(self) -> &'static str {
-        match self {
-            Self::Services => "",
-            Self::Logs => "logs",
-            Self::Revisions => "revisions",
-        }
-    }
-}
-
-/// The page that a URL names.
-pub(crate) struct Place {
-    /// `None` for the overview.
-    pub(crate) stack: Option<StackName>,
-    pub(crate) tab: Tab,
-    /// The only service to show; may be empty.
-    pub(crate) service: String,
-    /// The text that lines of logs must contain.
-    pub(crate) search: String,
-    /// The part of long lists, from 1.
-    pub(crate) page: usize,
-}
+use crate::place::{Place, Tab};
 
 /// The inputs of one page.
 pub(crate) struct View<'a> {
     ui: &'a Ui,
     model: &'a Model,
     place: &'a Place,
-    history: Option<&'a History>,
+    details: &'a Details,
     now: Timestamp,
 }
 
@@ -63,13 +38,13 @@ impl<'a> View<'a> {
         ui: &'a Ui,
         model: &'a Model,
         place: &'a Place,
-        history: Option<&'a History>,
+        details: &'a Details,
     ) -> Self {
         Self {
             ui,
             model,
             place,
-            history,
+            details,
             now: Timestamp(api::now_ms()),
         }
     }
@@ -92,7 +67,7 @@ impl<'a> View<'a> {
                         nav aria-label="Location" {
                             a.brand href={ (root) "/" } { img src={ (root) "/icon.svg" } alt=""; "orc" }
                             a href={ (root) "/" } { (self.ui.host) }
-                            @if let Some(stack) = stack { a href=(self.link(stack, Tab::Services, "")) { (stack) } }
+                            @if let Some(stack) = stack { a href=(self.link(stack, Tab::Overview, "")) { (stack) } }
                         }
                         @if self.ui.is_read_only { span.tag { "read-only" } }
                         span #connection role="status" {}
@@ -100,6 +75,7 @@ impl<'a> View<'a> {
                     main {
                         div #content { (self.content()) }
                         @if self.place.tab == Tab::Logs { (self.log_pane()) }
+                        @if self.place.tab == Tab::Shell { (self.shell_pane()) }
                     }
                     @if !self.ui.is_read_only { (parts::dialog()) }
                 }
@@ -116,12 +92,34 @@ impl<'a> View<'a> {
                 }
             }
             @match self.place.stack.as_ref().map(|name| (name, self.model.stacks.get(name))) {
-                None => (self.overview()),
+                None => {
+                    h1.hidden { (format!("{:?}", self.place.tab)) }
+                    (self.tabs())
+                    @match self.place.tab {
+                        Tab::Routes => section #routes { (self.routes()) },
+                        Tab::Jobs => (self.jobs()),
+                        Tab::Volumes => (self.volumes()),
+                        Tab::Nodes => (self.nodes()),
+                        _ => (self.overview()),
+                    }
+                }
                 Some((_, Some(stack))) => (self.stack(stack)),
                 Some((name, None)) => div.empty {
                     h1 { "There is no stack " code { (name) } }
                     p { "It appears here when " code { "orc up" } " starts it. " a href={ (self.ui.root) "/" } { "Show all stacks" } }
                 },
+            }
+        }
+    }
+
+    fn tabs(&self) -> Markup {
+        let stack = self.place.stack.as_ref();
+        html! {
+            nav.tabs aria-label="Pages" {
+                @for tab in Tab::all(stack.is_some()) {
+                    @let link = stack.map_or_else(|| format!("{}/{}", self.ui.root, tab.path()), |stack| self.link(stack, tab, ""));
+                    a href=(link) aria-current=[(tab == self.place.tab).then_some("page")] { (format!("{tab:?}")) }
+                }
             }
         }
     }
@@ -139,12 +137,18 @@ impl<'a> View<'a> {
     /// Returns the part of a list that this page shows, and the links to the other parts.
     fn page_of<'l, T>(&self, list: &'l [T]) -> (&'l [T], Markup) {
         let last = list.len().div_ceil(ROWS).max(1);
-        let page = self.place.page.clamp(1, last);
+        let page = self
+            .place
+            .query
+            .get("page")
+            .parse()
+            .unwrap_or(1)
+            .clamp(1, last);
         let (start, end) = ((page - 1) * ROWS, list.len().min(page * ROWS));
-        let link = |page: usize| format!("?service={}&page={page}", encode(&self.place.service));
+        let link = |page: usize| format!("?service={}&page={page}", encode(self.place.service()));
         let links = html! {
             @if last > 1 {
-                nav.pages aria-label="Pages" {
+                nav.pages aria-label="Parts of the list" {
                     span { (start + 1) " to " (end) " of " (list.len()) }
                     @if page > 1 { a.button href=(link(page - 1)) { "Previous" } }
                     @if page < last { a.button href=(link(page + 1)) { "Next" } }
@@ -155,6 +159,6 @@ impl<'a> View<'a> {
     }
 }
 
-fn encode(text: &str) -> String {
+pub(crate) fn encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

@@ -6,13 +6,14 @@ use cluster::view::StackView;
 use cluster::{History, Revision, Rollout};
 use maud::{Markup, html};
 
-use super::View;
 use super::health::Tone;
-use super::parts::{Action, badge};
+use super::offers::Action;
+use super::parts::{badge, prose};
+use super::{Tab, View};
 
 impl View<'_> {
     pub(super) fn revisions(&self, stack: &StackView) -> Markup {
-        let Some(history) = self.history else {
+        let Some(history) = &self.details.history else {
             return html! { div.card.empty { h3 { "The stack has no revisions" } } };
         };
         html! {
@@ -54,11 +55,12 @@ impl View<'_> {
                     span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
                     div.actions {
                         @if history.newest().is_some_and(|newest| newest.number == revision.number) { span.tag { "current" } } @else {
-                            (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.name.0, name: &name, effect, replicas: None }))
+                            (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.name.0, name: &name, effect, ..Action::default() }))
                         }
+                        a.button href={ (self.link(&stack.name, Tab::Logs, "")) "?containers=" (name) } aria-label={ "Logs of " (name) } { "Logs" }
                     }
                 }
-                p.note { (reason) }
+                p.note { (prose(reason)) }
                 @if !changes.is_empty() {
                     table.diff { tbody { @for (service, change) in &changes { tr {
                         th { (service) }

@@ -1,43 +1,44 @@
-//! The routes of a stack, with their requests and certificates.
+//! The routes with their requests and certificates.
 
 use client::routes::Routes;
-use cluster::view::StackView;
 use maud::{Markup, html};
 
 use super::View;
-use crate::limits::ROUTES;
+use super::parts::{loading, nothing, prose};
 
 impl View<'_> {
-    pub(super) fn routes(&self, stack: &StackView) -> Markup {
-        let all = &self.model.routes;
+    /// On the page of a stack without routes, this is empty.
+    pub(super) fn routes(&self) -> Markup {
+        let is_own_page = self.place.stack.is_none();
+        let Some(all) = &self.model.routes else {
+            return html! { @if is_own_page { (loading()) } };
+        };
         let own = Vec::from_iter(
             all.declared()
-                .filter(|(_, route)| route.owner.stack == stack.name),
+                .filter(|(_, route)| self.place.shows_stack(&route.owner.stack)),
         );
+        let (shown, pages) = self.page_of(&own);
         html! {
             @if !own.is_empty() {
-                article.card.service {
-                    header { h3 { "Routes" } }
-                    p.note { (all.problems.join(". ")) }
+                div.card {
+                    @for text in &all.problems { p.problem.bad { (prose(text)) } }
                     table {
-                        thead { tr { th { "URL" } th.wide { "To" } th { "Requests" } th { "5xx" } th.wide { "Certificate" } } }
-                        tbody {
-                            @for (id, route) in own.iter().take(ROUTES) {
-                                tr {
-                                    th {
-                                        a href=(route.url) rel="noreferrer" target="_blank" { (id) }
-                                        @for problem in all.problems_of(id, route, self.now) { small { (problem) } }
-                                    }
-                                    td.wide { (Routes::targets_text(route)) }
-                                    td { (all.traffic(id).requests) }
-                                    td { (all.traffic(id).errors) }
-                                    td.wide { (all.certificate_text(&route.host, self.now)) }
-                                }
+                        thead { tr { th { "Route" } th.wide { "To" } th { "Requests" } th { "5xx" } th { "Certificate" } } }
+                        tbody { @for (id, route) in shown { tr {
+                            th.long {
+                                a href=(route.url) rel="noreferrer" target="_blank" { (id) }
+                                @for problem in all.problems_of(id, route, self.now) { small { (prose(&problem)) } }
                             }
-                        }
+                            td.wide { (Routes::targets_text(route)) }
+                            td { (all.traffic(id).requests) }
+                            td.ansi1[all.traffic(id).errors > 0] { (all.traffic(id).errors) }
+                            td { (all.certificate_text(&route.host, self.now)) }
+                        } } }
                     }
-                    @if own.len() > ROUTES { p.muted { code { "orc route ls" } " lists all " (own.len()) "." } }
+                    (pages)
                 }
+            } @else if is_own_page {
+                (nothing("No routes", "`x-routes: [shop.example.org:8000]` gives a service a host name and a certificate."))
             }
         }
     }

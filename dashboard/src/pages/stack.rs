@@ -1,20 +1,22 @@
-//! The pages of a stack: its heading, its services with their replicas, and the frame for its logs.
+//! The pages of a stack: its heading, and its services with their replicas.
 
 use client::task_text::{self, span};
-use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{ServiceKey, SourceView, short_commit};
+use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
+use cluster::{ContainerState, ServiceKey, SourceView, short_commit};
 use maud::{Markup, html};
 
 use super::health::{Health, Tone};
-use super::parts::{Action, badge, usage_cells};
+use super::offers::Action;
+use super::parts::{badge, prose};
+use super::plot::Plotted;
 use super::{Tab, View};
-use crate::limits::{FIRST_REPLICAS, LOG_TASKS, PROBLEMS};
+use crate::limits::{FIRST_REPLICAS, LOG_TASKS};
 
 impl View<'_> {
     pub(super) fn stack(&self, stack: &StackView) -> Markup {
-        let services = Health::of_all(stack, self.now);
-        let sum = Health::sum(&services);
-        let is_crowded = self.place.service.is_empty()
+        let stacks = vec![(stack, Health::of_all(stack, self.now))];
+        let sum = Health::sum(&stacks[0].1);
+        let is_crowded = self.place.service().is_empty()
             && stack
                 .services
                 .values()
@@ -24,17 +26,17 @@ impl View<'_> {
         html! {
             header.title {
                 h1 { (stack.name) } (badge(sum.tone, sum.word)) span.muted { (sum.ready) " of " (sum.wanted) " replicas ready" }
+                @if self.place.tab == Tab::Overview { div.actions { (self.stack_buttons(stack)) } }
             }
             div { @if let Some(source) = self.model.source_of(&stack.name) { (self.commit(stack, source)) } }
-            nav.tabs aria-label="Pages of the stack" {
-                @for tab in Tab::ALL {
-                    a href=(self.link(&stack.name, tab, "")) aria-current=[(tab == self.place.tab).then_some("page")] { (format!("{tab:?}")) }
-                }
-            }
+            (self.tabs())
             @match self.place.tab {
-                Tab::Services => (self.services(stack, &services)),
+                Tab::Overview => { (self.problems(&stacks)) (self.services(stack, &stacks[0].1)) }
+                Tab::Jobs => (self.jobs()),
+                Tab::Volumes => (self.volumes()),
                 Tab::Logs => @if is_crowded { p.muted { "The page follows " (LOG_TASKS) " containers. Choose a service to see others." } },
                 Tab::Revisions => (self.revisions(stack)),
+                Tab::Routes | Tab::Nodes | Tab::Shell => {}
             }
         }
     }
@@ -53,32 +55,37 @@ impl View<'_> {
                     p.muted {
                         (commit.author) " · source " (source.name)
                         @if let Some((running, since)) = &followed.running { " · runs " (short_commit(running)) " for " (span(self.now, *since)) }
-                        @if !followed.detail.is_empty() { " · " (followed.detail) }
+                        @if !followed.detail.is_empty() { " · " (prose(&followed.detail)) }
                     }
                 }
-                (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, effect, replicas: None }))
+                (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, effect, ..Action::default() }))
             }
         }
     }
 
     fn services(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
-        let only = &self.place.service;
+        let only = self.place.service();
         let chosen = Vec::from_iter(
             services
                 .iter()
-                .filter(|(name, _)| only.is_empty() || *name == only),
+                .filter(|(name, _)| self.place.shows_service(name)),
         );
-        let problems = chosen
-            .iter()
-            .filter_map(|(name, health)| self.service_problem(stack, name, health));
+        let series = chosen.iter().flat_map(|(name, _)| {
+            self.model
+                .usage
+                .of(&ServiceKey::new(&stack.name, name), 0..=u32::MAX)
+        });
+        let usage = Plotted {
+            series: series.collect(),
+            whole: None,
+        };
         let (shown, pages) = self.page_of(&chosen);
         html! {
             section #graph { (self.graph(stack, services)) }
-            section { @for (tone, problem) in problems.take(PROBLEMS) { article.card.problem.(tone.class()) { (problem) } } }
-            section #routes { (self.routes(stack)) }
-            section #jobs { (self.jobs(stack)) }
+            section #usage { div.card { (self.charts(&usage)) (self.recording_note()) } }
+            section #routes { (self.routes()) }
             section #services {
-                @if !only.is_empty() { p.muted { "Only " code { (only) } " is shown. " a href=(self.link(&stack.name, Tab::Services, "")) { "Show all services" } } }
+                @if !only.is_empty() { p.muted { "Only " code { (only) } " is shown. " a href=(self.link(&stack.name, Tab::Overview, "")) { "Show all services" } } }
                 @for (name, health) in shown { (self.service(stack, name, &stack.services[*name], health)) }
                 (pages)
             }
@@ -102,48 +109,34 @@ impl View<'_> {
         });
         let (shown, rest) = match tasks
             .get(..FIRST_REPLICAS)
-            .filter(|first| self.place.service.is_empty() && first.len() < tasks.len())
+            .filter(|first| self.place.service().is_empty() && first.len() < tasks.len())
         {
             Some(first) => (
                 first,
-                html! { nav.pages { a href=(self.link(&stack.name, Tab::Services, name)) { "Show all " (tasks.len()) " replicas" } } },
+                html! { nav.pages { a href=(self.link(&stack.name, Tab::Overview, name)) { "Show all " (tasks.len()) " replicas" } } },
             ),
             None => self.page_of(&tasks),
-        };
-        let action = |kind, label, effect, replicas| {
-            self.button(&Action {
-                kind,
-                label,
-                stack: &stack.name.0,
-                name,
-                effect,
-                replicas,
-            })
         };
         let scaling = self
             .model
             .load
             .scaling
             .get(&ServiceKey::new(&stack.name, name));
-        let scale = &effect_of_scaling(name, service, scaling.is_some());
         html! {
             article.card.service data-service=(name) {
                 header {
                     h3 { (name) } (badge(health.tone, health.word)) span { (health.ready) " of " (health.wanted) }
-                    span.muted.wide.facts {
-                        (service.spec.compose.image.as_deref().unwrap_or_default())
-                        @for port in service.ports.iter().take(3) { " · " (task_text::port(port)) }
-                    }
+                    span.ports { @for port in service.ports.iter().take(4) { (self.port(port)) } }
+                    span.muted.wide.facts { (service.spec.compose.image.as_deref().unwrap_or_default()) }
                     div.actions {
                         a.button href=(self.link(&stack.name, Tab::Logs, name)) aria-label={ "Logs of " (name) } { "Logs" }
-                        (action("restart", "Restart", "All its containers stop and start again, at the same time.", None))
-                        @if !service.spec.is_global() { (action("scale", "Scale", scale, Some(service.replicas))) }
+                        (self.service_buttons(stack, name, service))
                     }
                 }
-                p.note { @if let Some(text) = scaling { (text) } }
+                p.note { @if let Some(text) = scaling { (prose(text)) } }
                 @if !shown.is_empty() {
                     table {
-                        thead { tr { th { "Replica" } th.state { "State" } th.wide { "Node" } th.wide { "Restarts" } th.usage { "CPU" } th.usage.memory { "Memory" } } }
+                        thead { tr { th { "Replica" } th.state { "State" } th.wide { "Node" } th.wide { "Restarts" } th.usage { "CPU" } th.usage.memory { "Memory" } td.actions {} } }
                         tbody { @for view in shown { (self.replica(name, view)) } }
                     }
                 }
@@ -157,56 +150,82 @@ impl View<'_> {
         let series = self
             .model
             .usage
-            .get(&task.node)
-            .and_then(|(_, tasks)| tasks.get(&task.id));
+            .of(&task.service, task.slot..=task.slot)
+            .collect();
+        let name = client::pick::replica_name(service, task.slot);
+        let is_running = task
+            .container()
+            .is_some_and(|own| own.state == ContainerState::Running);
+        let stack = &task.service.stack;
         let detail = Some(&text.detail)
             .filter(|detail| !detail.is_empty())
             .or(self.model.load.shares.get(&task.id));
         html! {
             tr {
-                th { (client::pick::replica_name(service, task.slot)) }
-                td { span.dot.(Tone::of_task(view).class()) { (text.status) } @if let Some(detail) = detail { small { (detail) } } }
+                th { (name) }
+                td { span.dot.(Tone::of_task(view).class()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
                 td.wide { (self.model.nodes.get(&task.node).map_or("", cluster::Node::name)) }
                 td.wide { (task.container().map_or(0, |container| container.restarts)) }
-                (usage_cells(series, None))
+                (self.usage_cells(&Plotted { series, whole: None }))
+                td.actions {
+                    @if is_running && !view.is_node_down && !self.ui.is_read_only && !stack.is_proxy() {
+                        a href={ (self.link(stack, Tab::Shell, service)) "&slot=" (task.slot) } aria-label={ "Shell in " (name) } { "Shell" }
+                    }
+                }
             }
         }
     }
 
-    /// The script fills this in. It is outside of the content, so that an update does not disturb the user's typing.
-    pub(super) fn log_pane(&self) -> Markup {
-        let stack = self
-            .place
-            .stack
-            .as_ref()
-            .and_then(|name| self.model.stacks.get(name));
+    /// Returns a published port, as a link if the browser can reach it.
+    fn port(&self, port: &PublishedPort) -> Markup {
+        let text = format!("{} → {}", port.host_port, port.target);
         html! {
-            form.filters role="search" {
-                select name="service" aria-label="Service" {
-                    option value="" { "All services" }
-                    @for name in stack.iter().flat_map(|stack| stack.services.keys()) { option selected[*name == self.place.service] { (name) } }
-                }
-                input type="search" name="search" value=(self.place.search) placeholder="Search the logs (press /)" aria-label="Search the logs" maxlength="200";
-                button { "Search" }
-                label { input #follow type="checkbox" checked; "Follow" }
+            @match url(port, self.ui.site.host()) {
+                Some(url) => a.tag href=(url) rel="noreferrer" target="_blank" title=(task_text::port(port)) { (text) },
+                None => span.tag { (task_text::port(port)) },
             }
-            div.card #log role="log" aria-live="off" aria-label="Logs" tabindex="0" data-empty=(if self.place.search.is_empty() { "No lines yet." } else { "No line contains this text yet." }) {}
         }
     }
 }
 
-/// Returns what the dashboard says before it scales a service.
-fn effect_of_scaling(name: &str, service: &ServiceView, scales_itself: bool) -> String {
-    let duration = match scales_itself {
-        true => "The service scales itself, so its load will change this number again.",
-        false => "The number lasts until the next `orc up`.",
-    };
-    let warning = service.spec.warning_of_writers(name);
-    match warning.filter(|_| service.replicas <= 1) {
-        Some(_) if service.spec.database_mount().is_some() => {
-            format!("It keeps a database, so it can have only one replica. {duration}")
+/// `remote` is the destination of ssh, if the engine is on another host.
+fn url(port: &PublishedPort, remote: Option<&str>) -> Option<String> {
+    let address = match (port.host_ip.filter(|ip| !ip.is_unspecified()), remote) {
+        (Some(ip), Some(_)) if ip.is_loopback() => return None,
+        (Some(ip), _) => std::net::SocketAddr::new(ip, port.host_port).to_string(),
+        (None, remote) => {
+            let remote: axum::http::uri::Authority = remote.unwrap_or("127.0.0.1").parse().ok()?;
+            format!("{}:{}", remote.host(), port.host_port)
         }
-        Some(warning) => format!("With more than one, {warning}. {duration}"),
-        None => duration.to_owned(),
+    };
+    let scheme = if port.target % 1_000 == 443 {
+        "https"
+    } else {
+        "http"
+    };
+    (port.protocol == "tcp").then(|| format!("{scheme}://{address}/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_links_to_where_the_browser_finds_it() {
+        for (ip, target, remote, expect) in [
+            ("", 80, None, "http://127.0.0.1:9000/"),
+            ("::1", 8443, None, "https://[::1]:9000/"),
+            ("0.0.0.0", 80, Some("root@n1:2222"), "http://n1:9000/"),
+            ("127.0.0.1", 80, Some("n1"), ""),
+        ] {
+            let port = PublishedPort {
+                host_ip: ip.parse().ok(),
+                host_port: 9000,
+                protocol: "tcp".into(),
+                target,
+                slot: None,
+            };
+            assert_eq!(url(&port, remote).unwrap_or_default(), expect);
+        }
     }
 }

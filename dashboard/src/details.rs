@@ -1,0 +1,147 @@
+//! Reads what only some pages show, and only while such a page is open.
+
+use std::collections::BTreeMap;
+
+use api::node::{DiskUsageReply, Image};
+use client::logs::{Lines, Query};
+use client::nodes::Nodes;
+use cluster::view::Resources;
+use cluster::{History, TaskId};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::limits::{DETAILS_PAUSE, DISK_PAUSE, LAST_LINES, OUTPUT_LINES};
+use crate::place::{Place, Tab};
+use crate::{Ui, line, pages};
+
+/// After a failed request, the last answer stays.
+#[derive(Default)]
+pub(crate) struct Details {
+    pub(crate) history: Option<History>,
+    pub(crate) resources: Option<Resources>,
+    /// The end of the log of each task with a problem.
+    pub(crate) last_lines: BTreeMap<TaskId, Vec<String>>,
+    /// The output of the run that the page names.
+    pub(crate) output: Option<String>,
+    /// By the name of the node, which is empty on a single machine.
+    pub(crate) disks: BTreeMap<String, (DiskUsageReply, Vec<Image>)>,
+}
+
+type Shared = watch::Sender<Details>;
+
+/// Reads the details that a manager has at hand.
+pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
+    let mut client = ui.client().ok()?;
+    match place.tab {
+        Tab::Overview | Tab::Logs | Tab::Revisions => {
+            let history = client.history(&place.stack.as_ref()?.0).await.ok()?;
+            details.send_modify(|own| own.history = history);
+        }
+        Tab::Volumes => {
+            let resources = client.resources().await.ok()?;
+            details.send_modify(|own| own.resources = Some(resources));
+        }
+        Tab::Jobs => {
+            let (job, number) = (
+                place.query.get("job"),
+                place.query.get("run").parse::<u64>().ok()?,
+            );
+            details.borrow().output.is_none().then_some(())?;
+            let view = client
+                .jobs()
+                .await
+                .ok()?
+                .jobs
+                .into_iter()
+                .find(|view| view.key.to_string() == job)?;
+            let run = view.job.history.iter().find(|run| run.number == number)?;
+            let output = client
+                .run_output(&view.key, run)
+                .await
+                .unwrap_or_else(|failure| failure.in_one_line().into());
+            let lines = output
+                .split_inclusive(|byte| *byte == b'\n')
+                .rev()
+                .take(OUTPUT_LINES);
+            let mut lines = Vec::from_iter(lines.map(line::plain));
+            lines.reverse();
+            details.send_modify(|own| own.output = Some(lines.join("\n")));
+        }
+        Tab::Routes | Tab::Nodes | Tab::Shell => {}
+    }
+    Some(())
+}
+
+/// Never returns.
+pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
+    let with_state = async {
+        let (mut model, mut known) = (ui.model.subscribe(), 0);
+        while let Ok(changes) = model
+            .wait_for(|own| own.changes != known)
+            .await
+            .map(|own| own.changes)
+        {
+            known = changes;
+            read(ui, place, details).await;
+            if place.tab == Tab::Overview {
+                read_last_lines(ui, place, details).await;
+            }
+            // Many changes in a row need only one further request.
+            sleep(DETAILS_PAUSE).await;
+        }
+    };
+    let with_time = async {
+        while matches!(place.tab, Tab::Volumes | Tab::Nodes) {
+            measure(ui, details).await;
+            // No event announces that files have grown.
+            sleep(DISK_PAUSE).await;
+        }
+    };
+    tokio::join!(with_state, with_time);
+}
+
+async fn read_last_lines(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
+    let query = Query {
+        tail: Some(LAST_LINES),
+        ..Query::default()
+    };
+    let (mut lines, mut found) = (
+        Lines::new(ui.client().ok()?, query),
+        BTreeMap::<_, Vec<_>>::new(),
+    );
+    for (stack, id) in
+        pages::View::new(ui, &ui.model.borrow(), place, &details.borrow()).troubled_tasks()
+    {
+        lines.add_tasks(stack, |_, task| task.id == id);
+    }
+    while lines.is_open() {
+        if let Some(own) = lines.next().await.ok()? {
+            let list = found.entry(own.task.parse().ok()?).or_default();
+            list.extend((list.len() < LAST_LINES as usize).then(|| line::plain(&own.line)));
+        }
+    }
+    details.send_modify(|own| own.last_lines = found);
+    Some(())
+}
+
+async fn measure(ui: &Ui, details: &Shared) -> Option<()> {
+    let nodes = Nodes::all(&mut ui.client().ok()?).await.ok()?;
+    let mut asked = Vec::new();
+    for (name, mut client) in nodes.clients() {
+        asked.push(async move {
+            let disk = client
+                .node
+                .disk_usage(client.request(api::node::Done {}))
+                .await
+                .ok()?;
+            let found = (
+                disk.into_inner(),
+                client.images(None).await.unwrap_or_default(),
+            );
+            details.send_modify(|own| _ = own.disks.insert(name.to_owned(), found));
+            Some(())
+        });
+    }
+    futures_util::future::join_all(asked).await;
+    Some(())
+}

@@ -1,0 +1,168 @@
+//! The buttons. A page offers only the actions that the engine will accept.
+
+use cluster::compose_spec::manifest::ManualCommand;
+use cluster::jobs::JobView;
+use cluster::view::{ServiceView, StackView};
+use cluster::{ContainerState, RunState};
+use maud::{Markup, html};
+
+use super::View;
+
+/// An action that the user can ask for.
+#[derive(Default)]
+pub(super) struct Action<'a> {
+    /// The word for `crate::actions`.
+    pub(super) kind: &'a str,
+    pub(super) label: &'a str,
+    pub(super) stack: &'a str,
+    pub(super) name: &'a str,
+    /// The object as the question names it, if that is not `name`.
+    pub(super) object: Option<&'a str>,
+    /// The effect, for the confirmation.
+    pub(super) effect: &'a str,
+    /// The first value of the field for a number of replicas, if the action has one.
+    pub(super) replicas: Option<u32>,
+}
+
+fn can_start(service: &ServiceView) -> bool {
+    let tasks = || service.tasks.values().map(|view| &view.task);
+    let is_paused = tasks()
+        .filter_map(|task| task.container())
+        .any(|own| own.state == ContainerState::Paused);
+    !is_paused
+        && tasks().any(|task| {
+            matches!(service.run_of(task.slot), RunState::Stopped(_))
+                || task.final_exit().is_some() && !task.has_completed()
+        })
+}
+
+fn can_stop(service: &ServiceView) -> bool {
+    client::activity::is_active(service)
+        && (1..=service.replicas).any(|slot| *service.run_of(slot) == RunState::Started)
+}
+
+impl View<'_> {
+    pub(super) fn button(&self, action: &Action<'_>) -> Markup {
+        let has_quorum = self
+            .model
+            .cluster
+            .iter()
+            .all(|own| own.group.check_quorum().is_ok());
+        html! {
+            @if !self.ui.is_read_only {
+                button data-action=(action.kind) data-stack=(action.stack) data-name=(action.name) data-effect=(action.effect)
+                    data-replicas=[action.replicas] aria-label={ (action.label) " " (action.object.unwrap_or(action.name)) }
+                    disabled[self.model.client.is_none() || !has_quorum] { (action.label) }
+            }
+        }
+    }
+
+    /// Returns whether the source of a stack, if it has one, accepts a command.
+    fn allows(&self, stack: &StackView, command: ManualCommand) -> bool {
+        let followed = self
+            .model
+            .source_of(&stack.name)
+            .and_then(|source| source.stacks.get(&stack.name));
+        !stack.name.is_proxy()
+            && followed
+                .is_none_or(|own| own.refusal.is_none() || own.allow_manual.contains(&command))
+    }
+
+    pub(super) fn stack_buttons(&self, stack: &StackView) -> Markup {
+        let (name, object) = (&stack.name.0, &format!("stack {}", stack.name));
+        let button = |kind, label, effect| {
+            self.button(&Action {
+                kind,
+                label,
+                stack: name,
+                name,
+                object: Some(object),
+                effect,
+                replicas: None,
+            })
+        };
+        let services = || {
+            stack
+                .services
+                .values()
+                .filter(|own| own.spec.one_off.is_none() && !own.removing)
+        };
+        html! {
+            @if services().any(can_start) { (button("start-stack", "Start", "All its stopped containers start, dependencies first.")) }
+            @if services().any(can_stop) && self.allows(stack, ManualCommand::Stop) {
+                (button("stop-stack", "Stop", "All its services stop, and stay stopped. Containers and data are kept."))
+            }
+        }
+    }
+
+    pub(super) fn service_buttons(
+        &self,
+        stack: &StackView,
+        name: &str,
+        service: &ServiceView,
+    ) -> Markup {
+        let button = |kind, label, effect: &str, replicas| {
+            self.button(&Action {
+                kind,
+                label,
+                stack: &stack.name.0,
+                name,
+                object: None,
+                effect,
+                replicas,
+            })
+        };
+        let spec = &service.spec;
+        let is_single =
+            spec.compose.container_name.is_some() || spec.check_writers(name, 2).is_err();
+        let can_scale = !spec.is_global() && (!is_single || service.replicas != 1);
+        html! {
+            @if !service.removing {
+                @if can_start(service) { (button("start", "Start", "Its stopped containers start, after their dependencies.", None)) }
+                @if can_stop(service) && service.tasks.values().any(|view| view.task.has_run()) {
+                    (button("restart", "Restart", "All its containers stop and start again, at the same time.", None))
+                }
+                @if can_stop(service) && self.allows(stack, ManualCommand::Stop) {
+                    (button("stop", "Stop", "Its containers stop, and stay stopped. Their data is kept.", None))
+                }
+                @if can_scale && self.allows(stack, ManualCommand::Scale) {
+                    (button("scale", "Scale", &effect_of_scaling(name, service), Some(service.replicas)))
+                }
+            }
+        }
+    }
+
+    pub(super) fn job_button(&self, view: &JobView) -> Markup {
+        let (name, service) = (&view.key.to_string(), &view.key.service.to_string());
+        let (label, object, effect) = match view.is_backup() {
+            true => (
+                "Back up",
+                service,
+                "A backup begins now. It may pause the service for a moment.",
+            ),
+            false => (
+                "Run",
+                name,
+                "A run begins now. The schedule does not change.",
+            ),
+        };
+        html! {
+            @if view.can_start {
+                (self.button(&Action { kind: "run", label, name, object: Some(object), effect, ..Action::default() }))
+            }
+        }
+    }
+}
+
+/// Returns what the dashboard says before it scales a service.
+fn effect_of_scaling(name: &str, service: &ServiceView) -> String {
+    let duration = match service.spec.autoscale() {
+        Some(_) => "The service scales itself, so its load will change this number again.",
+        None => "The number lasts until the next `orc up`.",
+    };
+    let warning = service.spec.warning_of_writers(name);
+    match warning.filter(|_| service.replicas <= 1) {
+        Some(warning) => format!("With more than one, {warning}. {duration}"),
+        None => duration.to_owned(),
+    }
+}

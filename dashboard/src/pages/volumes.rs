@@ -1,0 +1,100 @@
+//! The places with data: where each is, how large it is, and when it was last saved.
+
+use client::task_text::span;
+use cluster::{NodeId, ServiceKey};
+use maud::{Markup, html};
+
+use super::health::Tone;
+use super::parts::{badge, loading, nothing, size};
+use super::{Tab, View};
+
+/// A volume, or a directory that a service writes to.
+struct Row {
+    name: String,
+    users: Vec<ServiceKey>,
+    nodes: Vec<NodeId>,
+}
+
+impl View<'_> {
+    pub(super) fn volumes(&self) -> Markup {
+        let Some(resources) = &self.details.resources else {
+            return loading();
+        };
+        let mut rows = Vec::new();
+        let mut volumes = Vec::from_iter(&resources.volumes);
+        volumes.sort_by_key(|view| view.volume.tracking.owner.is_some());
+        for view in volumes {
+            let (volume, users) = (&view.volume, Vec::from_iter(view.users.iter().cloned()));
+            if self.place.shows_stack(&volume.stack)
+                || users.iter().any(|key| self.place.shows_stack(&key.stack))
+            {
+                rows.push(Row {
+                    name: volume.spec.name.0.clone(),
+                    users,
+                    nodes: volume.nodes().collect(),
+                });
+            }
+        }
+        for (stack, homes) in resources
+            .homes
+            .iter()
+            .filter(|(stack, _)| self.place.shows_stack(stack))
+        {
+            rows.extend(homes.iter().filter(|home| home.is_written).map(|home| Row {
+                name: home.place.to_string(),
+                users: vec![ServiceKey::new(stack, &home.service)],
+                nodes: vec![home.node],
+            }));
+        }
+        let (shown, pages) = self.page_of(&rows);
+        html! {
+            section #volumes {
+                @if rows.is_empty() { (nothing("No volumes", "A service keeps its data in those that its `volumes` names.")) } @else {
+                    div.card { table {
+                        thead { tr { th { "Volume" } th.wide { "Used by" } th { "Node" } th { "Size" } th { "Last backup" } td.wide {} } }
+                        tbody { @for row in shown { (self.volume(row)) } }
+                    } }
+                    (pages)
+                }
+            }
+        }
+    }
+
+    fn volume(&self, row: &Row) -> Markup {
+        let nodes = Vec::from_iter(
+            row.nodes
+                .iter()
+                .filter_map(|id| Some(self.model.nodes.get(id)?.name())),
+        );
+        let sizes = row
+            .nodes
+            .iter()
+            .filter_map(|id| self.disk_of(*id)?.0.each_volume.get(&row.name));
+        let jobs = self.model.jobs.iter().flat_map(|own| &own.jobs);
+        let backups = jobs.filter(|view| {
+            view.saves
+                .iter()
+                .any(|own| *own == row.name || own.split('/').next() == Some(&row.name))
+        });
+        let backup =
+            backups.max_by_key(|view| view.job.last_success.as_ref().map(|run| run.began_at));
+        html! {
+            tr {
+                th.long { (row.name) }
+                td.wide { @for key in &row.users { a href=(self.link(&key.stack, Tab::Overview, &key.service)) { (key) } " " } }
+                td { (nodes.join(", ")) }
+                td.short { (sizes.copied().reduce(u64::saturating_add).map_or("–".to_owned(), |bytes| size(bytes as f64))) }
+                td {
+                    @match backup.map(|view| (&view.job.last_success, view.job.failure())) {
+                        None => span.muted { @if self.model.jobs.is_some() { "no backups" } },
+                        Some((last, failure)) => {
+                            @if let Some(run) = last { (span(self.now, run.began_at)) " ago " } @else { "none yet " }
+                            @if failure.is_some() { (badge(Tone::Bad, "failing")) }
+                        }
+                    }
+                }
+                td.actions.wide { @if let Some(view) = backup { (self.job_button(view)) } }
+            }
+        }
+    }
+}
