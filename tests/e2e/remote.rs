@@ -312,6 +312,10 @@ fn a_key_can_be_limited_to_reading() {
     for line in [
         "ps",
         "logs",
+        "logs --all --grep a",
+        "engine record",
+        "job ls",
+        "backup target ls",
         "why",
         "history",
         "top",
@@ -334,6 +338,9 @@ fn a_key_can_be_limited_to_reading() {
         "exec web demo id",
         "cp web:/run/secrets/token -",
         "export web",
+        "forward web 8080",
+        "engine record on",
+        "backup target add vault /srv",
         "build",
         "secret create a token",
         "cluster init",
@@ -345,6 +352,15 @@ fn a_key_can_be_limited_to_reading() {
             .says("this key can only read")
             .never_says("s3cret");
     }
+    let dashboard = laptop.start("ui");
+    let page = laptop.shell(&format!(
+        "curl -fsS {}stacks/shop",
+        dashboard.says("http://")
+    ));
+    page.says("web-1")
+        .says("read-only")
+        .never_says("<button")
+        .never_says("Shell");
     assert_eq!(laptop.container("web")["ID"], running);
     let changed = laptop.file("web.env", "WORD=other").run("diff");
     changed.exits(2).says("that this key cannot see");

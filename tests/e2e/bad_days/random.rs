@@ -189,6 +189,7 @@ impl Scenario {
         assert!(!is_timed || began.elapsed() < BACK_WITHIN);
         self.status_is_true();
         self.no_row_is_lost();
+        self.logs_and_ports_are_reached();
     }
 
     /// Waits until each service without data has its replicas, and answers with the right page.
@@ -253,6 +254,25 @@ impl Scenario {
             !self.cluster.status(manager)["Losses"]
                 .to_string()
                 .contains("image")
+        });
+    }
+
+    /// Reads a page through `forward`. Without a fault, the logs of the database are there, wherever it has run.
+    fn logs_and_ports_are_reached(&mut self) {
+        let manager = self.working(3);
+        let manager = self.cluster.on(manager);
+        let _forward = manager.start("-p shop forward built 9000:80");
+        eventually("`forward` leads to the last release", || {
+            manager
+                .get("127.0.0.1:9000", "/")
+                .is_ok_and(|page| page.body == self.pages[0])
+        });
+        eventually("a search has all nodes, or names the lost one", || {
+            let found = manager.run("-p shop logs --all db --grep accept.connections");
+            match self.lost() {
+                Some(node) => found.code == 1 && found.stderr.contains(&node),
+                None => found.code == 0 && found.stdout.contains("db-1 r"),
+            }
         });
     }
 

@@ -1,12 +1,7 @@
 //! Backups on one machine, with their faults.
 
-use super::{add_directory, has, job, leaves_nothing, put, store};
-use crate::support::{Machine, conda, eventually};
-
-fn ids(machine: &Machine) -> Vec<String> {
-    let listed = machine.run("backup ls --format {{.ID}}");
-    listed.ok().lines().map(str::to_owned).collect()
-}
+use super::{add_directory, has, leaves_nothing, put, store};
+use crate::support::{Machine, eventually};
 
 #[test]
 fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
@@ -100,78 +95,56 @@ fn a_target_that_cannot_work_is_found_before_the_night() {
     leaves_nothing(machine, "vault");
 }
 
-/// Lets `restic` stop at a call, so that a fault meets each step. The call with the number in `stop-at` creates `stopped`.
-fn stop_restic_at_calls(machine: &Machine) {
-    let (real, work) = (conda(&["restic"]).join("restic"), machine.work());
-    let (real, work) = (real.display(), work.display());
-    let script = format!(
-        "#!/bin/sh
-        case $RESTIC_REPOSITORY:$4 in */store:backup | */store:tag | */store:forget)
-            echo >>{work}/calls
-            if [ $(wc -l <{work}/calls) = \"$(cat {work}/stop-at)\" ]; then touch {work}/stopped; exec sleep infinity; fi
-        esac
-        exec {real} \"$@\""
-    );
-    machine.file("wrapper", &script).file("stop-at", "0");
-    machine.shell("install wrapper /usr/local/sbin/restic").ok();
-}
-
 #[test]
-fn a_fault_at_any_step_leaves_the_service_running_and_earlier_backups_whole() {
-    crate::support::skip_own_setup();
-    let mut machine = Machine::new("backup-faults");
-    add_directory(&machine, "vault");
-    stop_restic_at_calls(&machine);
-    machine
-        .compose(&store("keep: {last: 1}, max_pause: 20s"))
-        .run("up -d --wait")
+fn a_dump_goes_to_sftp_and_a_rollback_from_a_laptop_loads_it() {
+    let site = crate::remote::Site::new("backup-sftp", 1);
+    let (laptop, server) = (&site.laptop, site.cluster.on(1));
+    server.install_packages(&["restic"]);
+    let key = laptop.work().with_file_name("key");
+    server
+        .shell(&format!(
+            "install -m 600 {} key; mkdir served/vault",
+            key.display()
+        ))
         .ok();
-    put(&machine, "good");
-    machine.run("backup run").ok();
-    let good = ids(&machine);
-    let reach = |machine: &Machine, step: usize| {
-        machine
-            .shell(&format!("rm -f calls stopped; echo {step} >stop-at"))
+    super::trust_any_host(server);
+    let remote = |line: &str| laptop.run(&format!("-H ssh://git@n1 {line}"));
+    remote("backup target add vault sftp:git@10.0.0.11:vault").ok();
+    let dump = "{dump: [cat, /data/a], load: [sh, -c, 'cat >/data/a']}";
+    let file = format!(
+        "name: shop
+volumes: {{data: }}
+services:
+  box:
+    build: box
+    command: sleep 1000
+    stop_signal: SIGKILL
+    volumes: ['data:/data']
+    x-backup: {{to: vault, schedule: {}, before_update: true, consistency: {dump}}}",
+        super::NEVER
+    );
+    laptop.with_box().compose(&file.replace("vault", "valt"));
+    remote("up -d").exits(1).says("use `vault`");
+    for (word, file) in [
+        ("old", file.clone()),
+        ("migrated", file.replace("1000", "2000")),
+    ] {
+        laptop.compose(&file);
+        remote("up -d --wait").ok();
+        server
+            .orc(&[
+                "-p",
+                "shop",
+                "exec",
+                "box",
+                "sh",
+                "-c",
+                &format!("echo {word} >/data/a"),
+            ])
             .ok();
-        machine.run("job run -d store/backup").ok();
-        eventually("the backup reaches the step", || {
-            machine.work().join("stopped").exists()
-        });
-    };
-    let ends = |machine: &Machine| {
-        eventually("the run ends", || {
-            job(machine, "store/backup")["Running"] == false
-        })
-    };
-    put(&machine, "later");
-    // The steps are the first pass, the paused one, and the mark that lets the backup count.
-    for step in 1..=3 {
-        reach(&machine, step);
-        machine.kill(machine.pids_of("sleep infinity")[0], "KILL");
-        ends(&machine);
-        assert_eq!(job(&machine, "store/backup")["LastResult"], "failed");
-        has(&machine, "later");
     }
-    assert_eq!(ids(&machine), good);
-
-    reach(&machine, 2);
-    machine.shell("mv vault unmounted").ok();
-    machine.kill_engine();
-    has(&machine, "later");
-    ends(&machine);
-    machine.shell("mv unmounted vault").ok();
-    machine.run("backup restore store").ok();
-    has(&machine, "good");
-
-    // Unlike a power cut, the test could not kill a frozen process.
-    reach(&machine, 3);
-    machine.reboot();
-    machine.install_packages(&["restic"]);
-    ends(&machine);
-    has(&machine, "good");
-    machine.run("backup run").ok();
-    assert_eq!(ids(&machine).len(), 1);
-    leaves_nothing(machine, "vault");
+    remote("rollback --with-data --yes").ok();
+    assert_eq!(remote("exec box cat /data/a").ok(), "old");
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod backups;
 mod cluster;
 mod commands;
 mod databases;
+mod faults;
 mod schedules;
 
 use std::process::Child;
@@ -71,6 +72,16 @@ pub(crate) fn add_directory(machine: &Machine, name: &str) -> String {
             ))
             .ok(),
     )
+}
+
+/// Lets `ssh` log in to any host with the file `key`.
+fn trust_any_host(machine: &Machine) {
+    let settings = "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nIdentityFile $PWD/key";
+    machine
+        .shell(&format!(
+            "echo \"{settings}\" >ssh_config; mount --bind ssh_config /etc/ssh/ssh_config"
+        ))
+        .ok();
 }
 
 /// Also removes the data that restores have kept.

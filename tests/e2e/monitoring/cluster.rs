@@ -170,6 +170,10 @@ fn the_dashboard_shows_nodes_and_drains_one() {
     eventually("all nodes have plots", || {
         browser.eval("document.querySelectorAll('#nodes polyline').length") == 6
     });
+    browser.click(".tabs a[href$=nodes]");
+    browser.shows("[data-node=n1] .loss", "no quorum");
+    browser.shows("[data-node=n3] .disk", "free of");
+    browser.click(".tabs a");
     browser.perform("Drain n2", "n2 is drained");
     browser.shows("#nodes", "n2 ready, drained worker 0");
     browser.perform("Activate n2", "n2 gets new tasks again");

@@ -31,7 +31,8 @@ fn pages_follow_the_state_and_the_engine() {
     browser.shows(".graph a.bad", "0/1 failing");
     browser.click(".brand");
     browser.shows("#problems", "shop/db-1 has exited");
-    browser.shows("#problems", "killed by signal 9");
+    browser.press("#problems summary", "\n");
+    browser.shows("#problems .stages", "killed by signal 9");
     machine.kill_engine();
     browser.shows(".banner", "The connection to the engine is lost");
     machine.run("up -d").ok();
@@ -90,6 +91,25 @@ fn actions_need_a_confirmation() {
     browser.perform("Restore r1", "r1 is being restored");
     browser.shows("[data-revision=r3]", "succeeded");
     assert_eq!(machine.run("exec -T db demo env PASSWORD").ok(), "CANARY");
+    browser.click(".tabs a");
+    for (label, result, count) in [
+        ("Stop web", "web has stopped", 1),
+        ("Start web", "web has started", 4),
+        ("Stop stack shop", "The stack has stopped", 0),
+        ("Start stack shop", "The stack has started", 4),
+    ] {
+        browser.perform(label, result);
+        assert_eq!(running(&machine), count);
+        eventually("the action is no longer offered", || {
+            browser.text(&format!("[aria-label='{label}']")).is_empty()
+        });
+    }
+    // The result also arrives if the dialog has stopped waiting for it.
+    let engine = machine.engine().unwrap();
+    machine.kill(engine, "STOP");
+    browser.perform("Stop db", "Stop db…");
+    machine.kill(engine, "CONT");
+    browser.shows("#toast", "db has stopped");
     browser.has_no_errors();
 }
 
@@ -107,8 +127,10 @@ fn a_followed_stack_shows_its_commit_and_keeps_its_rules() {
     );
     browser.open(&format!("{}stacks/shop", dashboard.link));
     browser.shows(".commit", MARKUP);
-    browser.perform("Scale web", "it follows source `infra`");
-    browser.click("#cancel");
+    assert_eq!(
+        browser.text(".title button, [data-service=web] button"),
+        "Restart"
+    );
     let commit = server.push("services: [", "Break it");
     browser.perform("Sync infra", &format!("infra is at {}", &commit[..7]));
     browser.shows(".commit", "rejected");
@@ -140,10 +162,7 @@ services:
     browser.press("#log", "/");
     assert_eq!(browser.eval("document.activeElement.name"), "search");
     browser.press("[type=search]", "\"><i>\n");
-    eventually("the search stays text", || {
-        browser.eval("location.search.length > 0 && document.querySelector('[type=search]').value")
-            == "\"><i>"
-    });
+    browser.shows("form:has([type=search][value='\"><i>'])", "Search");
     browser.open(&format!("{}stacks/shop/logs?search=BOLD", dashboard.link));
     browser.shows("#log", MARKUP);
     browser.click(".tabs a[href$=logs]");
@@ -209,6 +228,8 @@ fn requests_need_the_token_and_the_own_origin() {
         (&format!("{wrong}actions"), &["-H", own, scale], 401),
         (link, &["-H", "Host: example.org:7000"], 403),
         (link, &["-H", "Origin: http://127.0.0.1:8080"], 403),
+        (&format!("{wrong}shell"), &socket(own), 401),
+        (&format!("{link}shell"), &socket("Origin:"), 403),
         (&actions, &[scale], 403),
         (&actions, &["-H", "Origin: null", scale], 403),
         (
@@ -230,6 +251,10 @@ fn requests_need_the_token_and_the_own_origin() {
     browser.open("http://127.0.0.1:8080/");
     browser.eval(&format!("fetch('{actions}', {{method: 'POST', mode: 'no-cors', body: '{}'}}).then(() => 0, () => 0)", &scale[2..]));
     assert_eq!(machine.pids_of("demo sleep").len(), 2);
+    assert_eq!(open_shell(&browser, link), "refused");
+    browser.open(link);
+    assert_eq!(open_shell(&browser, &wrong), "refused");
+    assert_eq!(open_shell(&browser, link), "This image has no shell.");
     drop(dashboard);
     let reader = Dashboard::start(&machine, &["ui", "--read-only", "--port", "7000"]);
     assert!(
@@ -239,5 +264,24 @@ fn requests_need_the_token_and_the_own_origin() {
     );
     browser.open(&format!("{}stacks/shop", reader.link));
     browser.shows("#services", "web-1");
-    assert_eq!(browser.text("button"), "");
+    assert_eq!(browser.text("button, a[href*=shell]"), "");
+    assert_eq!(open_shell(&browser, &reader.link), "refused");
+}
+
+/// Returns the flags with which `curl` opens a WebSocket.
+fn socket(origin: &str) -> [&str; 6] {
+    [
+        "-HConnection: upgrade",
+        "-HUpgrade: websocket",
+        "-HSec-WebSocket-Version: 13",
+        "-HSec-WebSocket-Key: a2V5",
+        "-H",
+        origin,
+    ]
+}
+
+/// Returns the first message of a shell that the current page opens.
+fn open_shell(browser: &Browser<'_>, link: &str) -> serde_json::Value {
+    let url = link.replace("http", "ws") + "shell?stack=shop&service=web";
+    browser.eval(&format!("new Promise(end => Object.assign(new WebSocket('{url}'), {{onmessage: event => end(event.data), onerror: () => end('refused')}}))"))
 }

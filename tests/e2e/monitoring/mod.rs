@@ -2,6 +2,7 @@
 
 mod cluster;
 mod dashboard;
+mod every_day;
 mod load;
 mod notify;
 

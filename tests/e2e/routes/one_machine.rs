@@ -72,6 +72,8 @@ fn the_example_is_served_counted_and_shown_and_its_proxy_ends_with_it() {
     );
     browser.open(&format!("{}stacks/routes", dashboard.link));
     browser.shows("#routes", "(10%) 100 0");
+    browser.open(&format!("{}routes", dashboard.link));
+    browser.shows("#routes", "shop.localhost/admin");
     browser.open("http://www.shop.localhost:8080/");
     browser.shows("body", "hello from");
     drop((dashboard, browser));

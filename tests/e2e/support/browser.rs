@@ -119,11 +119,14 @@ impl<'a> Browser<'a> {
 
     /// Returns the value of an expression in the page.
     pub(crate) fn eval(&self, expression: &str) -> Value {
+        self.run(expression).expect("the script runs")
+    }
+
+    fn run(&self, expression: &str) -> Result<Value, String> {
         self.call(
             "/execute/sync",
             &json!({"script": format!("return {expression}"), "args": []}),
         )
-        .expect("the script runs")
     }
 
     /// Returns the visible text of the elements that match a selector.
@@ -132,13 +135,9 @@ impl<'a> Browser<'a> {
             "[...document.querySelectorAll({})].map(element => element.innerText ?? element.textContent).join(' ')",
             json!(selector)
         );
-        Vec::from_iter(
-            self.eval(&texts)
-                .as_str()
-                .unwrap_or_default()
-                .split_whitespace(),
-        )
-        .join(" ")
+        // The script fails while the browser goes to another page.
+        let text = self.run(&texts).unwrap_or_default();
+        Vec::from_iter(text.as_str().unwrap_or_default().split_whitespace()).join(" ")
     }
 
     pub(crate) fn shows(&self, selector: &str, text: &str) {
@@ -176,10 +175,32 @@ impl<'a> Browser<'a> {
         );
     }
 
+    /// Moves the pointer to the right edge of an element.
+    pub(crate) fn point_at(&self, selector: &str) {
+        let area = self.eval(&format!(
+            "document.querySelector({}).getBoundingClientRect()",
+            json!(selector)
+        ));
+        let [x, y] =
+            ["right", "bottom"].map(|side| area[side].as_f64().expect("a number") as u64 - 3);
+        let mouse = json!({"type": "pointer", "id": "mouse", "actions": [{"type": "pointerMove", "x": x, "y": y}]});
+        self.call("/actions", &json!({"actions": [mouse]}))
+            .expect("the pointer moves");
+    }
+
+    pub(crate) fn resize(&self, width: u32, height: u32) {
+        self.call("/window/rect", &json!({"width": width, "height": height}))
+            .expect("the window changes");
+    }
+
     /// Confirms the action of the button with this label, and waits for its result.
     pub(crate) fn perform(&self, label: &str, result: &str) {
-        self.click(&format!("button[aria-label='{label}']"));
-        self.shows("dialog[open]", &format!("{label}?"));
+        // An update of the page can replace a button just before its key.
+        eventually(&format!("the page asks `{label}?`"), || {
+            self.eval("document.querySelector('dialog').close()");
+            self.press(&format!("button[aria-label='{label}']"), "\n");
+            self.text("dialog[open]").contains(&format!("{label}?"))
+        });
         self.click("#confirm");
         self.shows("#toast, #refusal", result);
     }
@@ -201,7 +222,14 @@ impl<'a> Browser<'a> {
 }
 
 impl Drop for Browser<'_> {
+    #[expect(
+        clippy::print_stderr,
+        reason = "the test runner shows it after a failure"
+    )]
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the page shows: {:.3000}", self.text("body"));
+        }
         stop(self.machine, &mut self.driver, "chrom");
     }
 }

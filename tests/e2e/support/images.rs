@@ -130,3 +130,17 @@ pub(crate) fn conda(packages: &[&str]) -> PathBuf {
     create(script, packages[0])
         .unwrap_or_else(|| skip::needs(&format!("`{}` from conda-forge", packages[0])))
 }
+
+impl super::Machine {
+    /// Writes the context `box`, whose image has a shell, `vi` and the other tools of BusyBox.
+    pub(crate) fn with_box(&self) -> &Self {
+        if self
+            .shell("mkdir box && cp /bin/busybox box && ! ldd box/busybox")
+            .code
+            != 0
+        {
+            skip::needs("a static `busybox`");
+        }
+        self.file("box/Dockerfile", "FROM scratch\nCOPY busybox /bin/\nRUN [\"busybox\", \"--install\", \"-s\", \"/bin\"]\n")
+    }
+}

@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 18] = [
+const KEPT_FILES: [&str; 19] = [
     "agent.redb",
     "blobs",
     "build",
@@ -24,6 +24,7 @@ const KEPT_FILES: [&str; 18] = [
     "format-1",
     "images",
     "jobs",
+    "logs",
     "manager",
     "restic",
     "run",
@@ -33,9 +34,10 @@ const KEPT_FILES: [&str; 18] = [
 ];
 
 /// Directories in the data directory that must be empty.
-const EMPTY_DIRECTORIES: [&str; 9] = [
+const EMPTY_DIRECTORIES: [&str; 10] = [
     "git",
     "jobs",
+    "logs",
     "run/git",
     "containers",
     "volumes",

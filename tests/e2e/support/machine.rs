@@ -19,7 +19,7 @@ pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const OUTSIDE_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 
 /// Programs that scenarios use, and that a small system lacks.
-const TOOLS: &str = "curl firewall-cmd git ip mkfs.ext4 nft openssl pebble ps python3 script setpriv ssh-keygen strace ufw wrk xz";
+const TOOLS: &str = "curl firewall-cmd git ip mkfs.ext4 nft openssl pebble ps psql python3 script setpriv ssh-keygen strace ufw wrk xz";
 
 /// Skips the scenario if one of the words is such a program, and it is missing.
 fn skip_without_tools<'a>(words: impl IntoIterator<Item = &'a str>) {
@@ -118,6 +118,9 @@ impl Machine {
     /// files on disk remain.
     pub(crate) fn reboot(&mut self) {
         let engine = self.engine_id();
+        // With cgroup v1, a frozen process would not die.
+        drop(self.holder.unshare.stdin.take());
+        leftovers::thaw(engine.trim());
         self.holder.end();
         leftovers::remove_cgroups(engine.trim());
         // Usually this directory is on a tmpfs.

@@ -1,5 +1,6 @@
 //! Support for scenarios: machines, commands, and checks of their real state.
 
+mod background;
 mod browser;
 mod cluster;
 mod docker;
