@@ -65,6 +65,9 @@ sample() {
         row "$1" "% of a core" "$(awk -v ticks=$(($(used) - before)) 'BEGIN { print ticks / 20 }')"
     }
     share "engine with 200 containers, unwatched"
+    quiet on n1 orc engine record on
+    share "the same, recording"
+    quiet on n1 orc engine record off
     on n1 orc ui >address 2>/dev/null &
     await test -s address
     link=$(<address)

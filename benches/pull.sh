@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Pulls PostgreSQL from a registry on loopback, with orc and with a Docker daemon in turns, and then at 200 Mbit/s. Needs `docker-registry`,
+# `tc`, curl, a static busybox, and apt for the images.
+#
+#   benches/pull.sh     RUNS=5  TOOLS=directory/with/docker/and/dockerd
+set -euo pipefail
+export RUNS=${RUNS:-5}
+# shellcheck source=benches/lib.sh
+. "$(dirname "$0")/lib.sh"
+export LAYOUT=${LAYOUT:-$(tests/images/build "$(dirname "$(dirname "$orc")")/tmp/images")}
+# shellcheck source=benches/two-daemons.sh
+. benches/two-daemons.sh
+cd "$work"
+
+registry=127.0.0.1:5000
+echo "{version: 0.1, storage: {filesystem: {rootdirectory: $work/registry}}, http: {addr: '$registry'}}" >registry.yaml
+docker-registry serve registry.yaml >/dev/null 2>&1 &
+tar -c -C "$LAYOUT" . | ms "$orc" image load >/dev/null
+image=$registry/postgres:17
+ms "$orc" image tag postgres:17 "$image" >/dev/null
+ms "$orc" image push "$image" >/dev/null
+mapfile -t blobs < <(find registry -name data -size +1M -printf '%h\n' | sed "s|.*/|$registry/v2/postgres/blobs/sha256:|")
+echo "the image has $(du -sm registry | cut -f1) MiB"
+
+empty() {
+    ms "$orc" image prune --all >/dev/null
+    ms on docker image prune --all --force >/dev/null
+    sync
+}
+
+ours=() theirs=()
+for ((r = 0; r < runs; r++)); do
+    empty
+    ours+=("$(ms "$orc" image pull "$image")")
+    theirs+=("$(ms on docker pull "$image")")
+done
+row "pull: orc" ms "${ours[@]}"
+row "pull: Docker" ms "${theirs[@]}"
+row "disk: orc" MiB "$(du -sm data/images | cut -f1)"
+row "disk: Docker" MiB "$(du -sm docker/data | cut -f1)"
+
+tc qdisc add dev lo root tbf rate 200mbit burst 256k latency 100ms
+download() { curl -fsS "${blobs[@]}" >/dev/null; }
+ours=() theirs=()
+for ((r = 0; r < runs; r++)); do
+    empty
+    ours+=("$(ms "$orc" image pull "$image")")
+    theirs+=("$(ms download)")
+done
+row "at 200 Mbit/s: orc" ms "${ours[@]}"
+row "at 200 Mbit/s: curl" ms "${theirs[@]}"
