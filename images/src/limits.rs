@@ -12,8 +12,8 @@ pub const LAYERS: usize = 256;
 pub const PROJECT_BYTES: u64 = 16 << 20;
 /// A longer wait for the disk gets a line in the log.
 pub const SLOW_SYNC: Duration = Duration::from_secs(3);
-/// The pause between two writes to the disk while a layer is unpacked.
-pub const WRITE_BACK: Duration = Duration::from_millis(100);
+/// From this size on, the disk gets an unpacked file at once, while the next files are unpacked.
+pub const EARLY_WRITE_BYTES: u64 = 64 << 10;
 /// Number of documents from an index to an image's manifest: an index may refer to another index.
 pub const INDEX_DEPTH: usize = 3;
 /// Number of platforms of one image, in a build or an archive.

@@ -177,6 +177,7 @@ impl PartialBlob {
         Some(Arriving {
             file: self.file.try_clone().ok()?,
             position: 0,
+            digest: self.expected.clone(),
             bytes: self.bytes.subscribe(),
             runtime: tokio::runtime::Handle::current(),
         })

@@ -73,7 +73,7 @@ impl ImageStore {
         let lock = self.inner.unpacking.get(chain.hex());
         let _guard = locked(&lock);
         let bytes = match self.inner.layers.bytes(chain) {
-            Some(bytes) => bytes,
+            Some(bytes) => self.check_blob(blob, diff_id, chain).map(|()| bytes)?,
             None => {
                 let (content, size) = self.inner.blobs.open_blob(&blob.digest)?;
                 let unpacked =
@@ -96,6 +96,33 @@ impl ImageStore {
         })
     }
 
+    /// Checks the blob of a layer that is unpacked already. Other images will share it, and send it to other stores.
+    fn check_blob(&self, blob: &Blob, diff_id: &Digest, chain: &Digest) -> Result<()> {
+        if blob.digest == *diff_id
+            || self.layers().comes_from(chain, &blob.digest)
+            || self.compressed_blob(diff_id).as_ref() == Some(blob)
+        {
+            return Ok(());
+        }
+        let (content, size) = self.blobs().open_blob(&blob.digest)?;
+        match crate::unpack::diff_id_of(content, size)? {
+            actual if actual == *diff_id => Ok(()),
+            actual => Err(Error::Mismatch {
+                what: "digest of an unpacked layer",
+                expected: diff_id.clone(),
+                actual,
+            }),
+        }
+    }
+
+    /// Returns a compressed blob that an image has for a layer with this content.
+    fn compressed_blob(&self, diff_id: &Digest) -> Option<Blob> {
+        (locked(&self.inner.index).images.values())
+            .flat_map(|image| &image.layers)
+            .filter(|layer| layer.diff_id == *diff_id)
+            .find_map(|layer| layer.blob.clone().filter(|blob| blob.digest != *diff_id))
+    }
+
     /// Unpacks a layer while its blob arrives. The layer counts only if its content has the right digest. After a failure,
     /// [`ImageStore::unpack`] begins again with the checked blob, and reports the reason. Blocking.
     pub(crate) fn unpack_early(&self, blob: Arriving, diff_id: &Digest, chains: &[Digest]) {
@@ -105,11 +132,11 @@ impl ImageStore {
         let lock = self.inner.unpacking.get(chain.hex());
         let _guard = locked(&lock);
         if self.layers().bytes(chain).is_none() {
-            let arrived = blob.arrived();
+            let (arrived, name) = (blob.arrived(), blob.digest.clone());
             let content = std::io::BufReader::with_capacity(crate::limits::COPY_BUFFER_BYTES, blob);
             let _ = self
                 .layers()
-                .unpack((content, &arrived), diff_id, diff_id, chain, below);
+                .unpack((content, &arrived), &name, diff_id, chain, below);
         }
     }
 
@@ -134,13 +161,7 @@ impl ImageStore {
     ) -> Result<Compressed> {
         let lock = self.inner.unpacking.get(&format!("compress {diff_id}"));
         let _guard = locked(&lock);
-        // `replace_blob` gives it to all layers. The blob of just one may come from an archive, and was then never unpacked.
-        let found = (locked(&self.inner.index).images.values())
-            .flat_map(|image| &image.layers)
-            .filter(|layer| layer.diff_id == *diff_id)
-            .map(|layer| layer.blob.clone().filter(|blob| blob.digest != *diff_id))
-            .reduce(|a, b| a.filter(|own| Some(own) == b.as_ref()))
-            .flatten();
+        let found = self.compressed_blob(diff_id);
         found.map_or_else(compress, |blob| Ok(Compressed::Stored(blob)))
     }
 

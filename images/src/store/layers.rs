@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +17,6 @@ use crate::{Digest, Error, RejectedEntry, Result};
 pub(crate) struct Layers {
     dir: PathBuf,
     tmp: PathBuf,
-    /// Stays open, because `syncfs` reports to a new descriptor no failure that another one has seen.
-    opened: fs::File,
 }
 
 /// The content of `layer.json`.
@@ -27,6 +24,8 @@ pub(crate) struct Layers {
 struct Metadata {
     bytes: u64,
     diff_id: Digest,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    blob: Option<Digest>,
     /// Entries that were not unpacked, with reasons. Only for troubleshooting.
     skipped: Vec<(String, String)>,
 }
@@ -40,7 +39,6 @@ impl Layers {
         Ok(Layers {
             dir: dir.to_owned(),
             tmp: tmp.to_owned(),
-            opened: fs::File::open(dir).map_err(Error::file("cannot open", dir))?,
         })
     }
 
@@ -51,10 +49,12 @@ impl Layers {
 
     /// Returns the size of an unpacked layer in bytes, or `None` if it is not in the store.
     pub(crate) fn bytes(&self, chain: &Digest) -> Option<u64> {
+        Some(self.metadata(chain)?.bytes)
+    }
+
+    fn metadata(&self, chain: &Digest) -> Option<Metadata> {
         let text = fs::read(self.dir.join(chain.hex()).join(METADATA_FILE)).ok()?;
-        serde_json::from_slice::<Metadata>(&text)
-            .ok()
-            .map(|metadata| metadata.bytes)
+        serde_json::from_slice(&text).ok()
     }
 
     /// Unpacks a layer. `below` are the layers below it, from bottom to top. The caller must not unpack the same
@@ -74,8 +74,7 @@ impl Layers {
         let (content, size) = blob;
         let lower: Vec<PathBuf> = below.iter().rev().map(|chain| self.tree(chain)).collect();
         self.create(chain, |tree| {
-            let unpacked =
-                self.writing_back(|| unpack::unpack(name, content, size, &lower, tree))?;
+            let unpacked = unpack::unpack(name, content, size, &lower, tree)?;
             if unpacked.diff_id != *diff_id {
                 let what = "digest of an unpacked layer";
                 return Err(Error::Mismatch {
@@ -90,21 +89,15 @@ impl Layers {
                 bytes: unpacked.bytes,
                 diff_id: unpacked.diff_id,
                 skipped,
+                blob: Some(name.clone()),
             })
         })
     }
 
-    /// Keeps the disk busy during longer work, so that the [`Layers::sync`] after it finds little to do.
-    fn writing_back<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (_working, ended) = mpsc::channel::<()>();
-        let dir = fs::File::open(&self.dir);
-        std::thread::spawn(move || {
-            while ended.recv_timeout(crate::limits::WRITE_BACK) == Err(RecvTimeoutError::Timeout) {
-                // That sync reports a failure.
-                let _ = dir.as_ref().map(rustix::fs::syncfs);
-            }
-        });
-        work()
+    /// Returns whether a layer was unpacked from this blob.
+    pub(super) fn comes_from(&self, chain: &Digest, blob: &Digest) -> bool {
+        self.metadata(chain)
+            .is_some_and(|own| own.blob.as_ref() == Some(blob))
     }
 
     /// Creates a layer without an archive. `fill` creates the files and returns their total size in bytes.
@@ -119,6 +112,7 @@ impl Layers {
                 bytes: fill(tree)?,
                 diff_id: diff_id.clone(),
                 skipped: Vec::new(),
+                blob: None,
             })
         })
     }
@@ -169,8 +163,9 @@ impl Layers {
 
     /// Syncs all unpacked layers. Must be called before they are added to the index.
     pub(crate) fn sync(&self) -> Result<()> {
+        let dir = fs::File::open(&self.dir).map_err(Error::file("cannot open", &self.dir))?;
         let began = std::time::Instant::now();
-        let result = rustix::fs::syncfs(&self.opened);
+        let result = rustix::fs::syncfs(&dir);
         if began.elapsed() > crate::limits::SLOW_SYNC {
             tracing::warn!(
                 "waited {} s for the disk to store images; that includes what other programs have written to it",

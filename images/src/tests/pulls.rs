@@ -459,3 +459,19 @@ fn a_mirror_with_a_path_is_used_after_a_mirror_without_the_layers() {
     let blobs = server.requests("GET /Cache/hub/v2/library/app/blobs/");
     assert_eq!(blobs.len(), 4);
 }
+
+#[test]
+fn a_blob_must_have_the_content_of_its_layer_although_that_is_unpacked_already() {
+    let [real, other] = [b"real", b"else"].map(|text| layer(&[("file", text)]));
+    let mut content = Content::default();
+    content.image("first", &[(&real, &gzip(&real))]);
+    content.image("wrong", &[(&real, &gzip(&other)), (&other, &other)]);
+    content.image("right", &[(&real, &zstd(&real)), (&other, &other)]);
+    let (server, test) = (Server::without_faults(content), TestStore::new());
+    test.pull(&server.reference("app:first")).unwrap();
+    assert!(matches!(
+        test.pull(&server.reference("app:wrong")),
+        Err(Error::Mismatch { .. })
+    ));
+    test.pull(&server.reference("app:right")).unwrap();
+}

@@ -76,6 +76,10 @@ impl Tree {
             .try_for_each(|(offset, length)| copy_with_holes(data, file, *offset, *length))
             .and_then(|()| file.set_len(entry.size))
             .map_err(|source| self.io_error(path, source))?;
+        if self.writes_early && entry.size >= limits::EARLY_WRITE_BYTES {
+            // This advice starts to write the file, and does not wait. Pages that are being written stay in the cache.
+            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        }
         self.set_metadata(file.as_fd(), entry, path)?;
         if self.options.replace == Replace::Files {
             return Ok(());

@@ -79,22 +79,12 @@ pub(super) fn unpack(
     lower: &[PathBuf],
     into: &Path,
 ) -> Result<Unpacked> {
-    let decompress = |plain: &mut dyn Write| {
-        let decoder = decoder(blob).map_err(Error::io("cannot read the layer"))?;
-        let mut meter = Meter::new(decoder, blob_bytes);
-        let copied = io::copy(
-            &mut BufReader::with_capacity(limits::COPY_BUFFER_BYTES, &mut meter),
-            plain,
-        );
-        meter
-            .take_limit_error()
-            .map_or(copied.map_err(Error::io("cannot read the archive")), Err)
-    };
     let mut tree = Tree::open(into, lower)?;
     let mut rejected = RejectedList::default();
     let mut skipped = RejectedList::default();
     let mut diff_id = Digest::of(b"");
-    through_pipe(decompress, |plain| {
+    let write = |plain: &mut dyn Write| decompress(blob, blob_bytes, plain);
+    through_pipe(write, |plain| {
         let mut hashing = HashingReader::new(plain);
         unpack_entries(
             &mut Reader::new(&mut hashing),
@@ -118,6 +108,28 @@ pub(super) fn unpack(
         bytes: tree.bytes(),
         skipped: skipped.list,
     })
+}
+
+fn decompress(
+    blob: impl BufRead,
+    blob_bytes: &dyn Fn() -> u64,
+    plain: &mut dyn Write,
+) -> Result<u64> {
+    let decoder = decoder(blob).map_err(Error::io("cannot read the layer"))?;
+    let mut meter = Meter::new(decoder, blob_bytes);
+    let copied = io::copy(
+        &mut BufReader::with_capacity(limits::COPY_BUFFER_BYTES, &mut meter),
+        plain,
+    );
+    meter
+        .take_limit_error()
+        .map_or(copied.map_err(Error::io("cannot read the archive")), Err)
+}
+
+/// Returns the digest of a blob's uncompressed content.
+pub(super) fn diff_id_of(blob: impl BufRead, bytes: u64) -> Result<Digest> {
+    let mut hasher = crate::digest::Hasher::default();
+    decompress(blob, &|| bytes, &mut hasher).map(|_| hasher.finish())
 }
 
 /// Unpacks a user's archive into an existing directory, and replaces existing files. `name` replaces the first

@@ -36,6 +36,8 @@ pub(super) struct Tree {
     pub(super) links_have_metadata: bool,
     /// Whether this is a volume, see [`super::ExactTree`].
     pub(super) is_exact: bool,
+    /// Whether this is a layer, whose user will wait for a sync.
+    pub(super) writes_early: bool,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, EntryError>;
@@ -52,6 +54,7 @@ impl Tree {
         Ok(Tree {
             lower: lower.to_vec(),
             links_have_metadata: false,
+            writes_early: true,
             ..Tree::over(root, path)
         })
     }
@@ -69,6 +72,7 @@ impl Tree {
             options: UnpackOptions::default(),
             links_have_metadata: true,
             is_exact: false,
+            writes_early: false,
         }
     }
 
