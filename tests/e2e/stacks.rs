@@ -173,7 +173,7 @@ fn a_proxy_follows_replicas_that_come_and_go() {
     };
     machine.orc(&["up", "-d", "--wait"]).ok();
     eventually("nginx asks all three", || replicas() == 3);
-    machine.orc(&["scale", "app=5"]).ok();
+    machine.run("up -d --wait --scale app=5").ok();
     eventually("nginx finds the new ones", || replicas() == 5);
     // A stopped replica must not appear in the answers.
     machine.orc(&["scale", "app=1"]).ok();

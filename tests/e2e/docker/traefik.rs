@@ -74,7 +74,8 @@ fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
     let old = replicas(cluster.on(2), 3, &BTreeSet::new());
 
     let mut steps = vec![("update", Instant::now())];
-    let loads = [2, 3].map(|number| Load::start(cluster.on(number), ADDRESS));
+    // Two processors must keep up with both proxies, or requests would time out for that reason alone.
+    let loads = [2, 3].map(|number| Load::at_rate(cluster.on(number), ADDRESS, "/", 50));
     manager.file(".env", "VERSION=2").run("up -d --wait").ok();
     replicas(cluster.on(2), 3, &old);
     for number in 1..=3 {

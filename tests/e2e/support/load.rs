@@ -11,7 +11,7 @@ use super::{Machine, alone, http};
 pub(crate) struct Load {
     stop: Sender<()>,
     _alone: Alone,
-    requests: JoinHandle<Vec<(Instant, JoinHandle<bool>)>>,
+    requests: JoinHandle<Vec<(Instant, bool)>>,
 }
 
 impl Load {
@@ -21,11 +21,16 @@ impl Load {
     }
 
     /// Does the same for another path.
+    pub(crate) fn of_path(machine: &Machine, address: &str, path: &'static str) -> Self {
+        Self::at_rate(machine, address, path, 200)
+    }
+
+    /// Does the same with this many requests per second.
     #[expect(
         clippy::print_stderr,
         reason = "the test runner shows it after a failure"
     )]
-    pub(crate) fn of_path(machine: &Machine, address: &str, path: &'static str) -> Self {
+    pub(crate) fn at_rate(machine: &Machine, address: &str, path: &'static str, rate: u32) -> Self {
         let address = address.parse().expect("an address with a port");
         let _alone = alone();
         let (stop, stopped) = channel();
@@ -39,14 +44,18 @@ impl Load {
             is_ok
         };
         let send = move || {
-            let (mut requests, mut next) = (Vec::new(), Instant::now());
+            let ((ended, results), mut next) = (channel(), Instant::now());
             while stopped.recv_timeout(next.saturating_duration_since(Instant::now()))
                 == Err(RecvTimeoutError::Timeout)
             {
-                requests.push((Instant::now(), spawn(get)));
-                next += Duration::from_millis(5);
+                // A thread that nobody joins frees its stack at once. Thousands of stacks would slow each `fork` down.
+                let (ended, at) = (ended.clone(), Instant::now());
+                spawn(move || ended.send((at, get())));
+                // A machine that has fallen behind gets no burst.
+                next = (next + Duration::from_secs(1) / rate).max(at);
             }
-            requests
+            drop(ended);
+            Vec::from_iter(results)
         };
         // Threads inherit the network namespace.
         let requests = machine.in_network(|| spawn(send));
@@ -60,11 +69,12 @@ impl Load {
     /// Ends the requests. Returns when each failed one began.
     pub(crate) fn failures(self) -> Vec<Instant> {
         drop(self.stop);
-        let requests = self.requests.join().expect("no panic");
+        let mut requests = self.requests.join().expect("no panic");
         assert!(requests.len() > 100, "{} requests", requests.len());
-        let failed = |(at, request): (Instant, JoinHandle<bool>)| {
-            (!request.join().expect("no panic")).then_some(at)
-        };
-        requests.into_iter().filter_map(failed).collect()
+        requests.sort();
+        requests
+            .into_iter()
+            .filter_map(|(at, is_ok)| (!is_ok).then_some(at))
+            .collect()
     }
 }
