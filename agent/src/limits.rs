@@ -215,6 +215,8 @@ pub const KEPT_RUNS: usize = cluster::limits::RUNS + 2;
 pub const KEPT_LOG_MS: u64 = 7 * 24 * 3_600_000;
 /// The size of all such logs on a node.
 pub const KEPT_NODE_BYTES: u64 = 1 << 30;
+/// The size that they may have on a nearly full disk, whose cause they may explain.
+pub const KEPT_LEAST_BYTES: u64 = 32 << 20;
 /// The size of those of one service.
 pub const KEPT_SERVICE_BYTES: u64 = 256 << 20;
 /// Each log counts as at least this size, which limits their number.

@@ -48,3 +48,5 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const CONNECT_STAGGER: Duration = Duration::from_millis(100);
 /// The time between attempts to connect to a host that does not answer.
 pub const CONNECT_AGAIN: Duration = Duration::from_millis(250);
+/// How long a forwarded connection may take to deliver what it has got from an end that has left.
+pub(crate) const LAST_BYTES: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use crate::limits::CHUNK_BYTES;
+use crate::limits::{CHUNK_BYTES, LAST_BYTES};
 use crate::node::ForwardPart;
 
 /// Creates the way for the messages to the other end.
@@ -34,25 +34,29 @@ pub async fn join(
             part.data.reserve(CHUNK_BYTES);
             let count = tokio::select! {
                 count = reader.read_buf(&mut part.data) => count?,
-                () = outgoing.closed() => return Err(lost()),
+                () = outgoing.closed() => break,
             };
-            outgoing.send(part).await.map_err(|_| lost())?;
-            if count == 0 {
-                return Ok(());
+            match outgoing.send(part).await {
+                Ok(()) if count == 0 => return Ok(()),
+                Ok(()) => {}
+                Err(_) => break,
             }
         }
+        // The other end may have answered before it left.
+        tokio::time::sleep(LAST_BYTES).await;
+        Err(lost())
     };
     let receive = async {
         while let Ok(Some(part)) = incoming.message().await {
-            match part.data.is_empty() {
-                true => return writer.shutdown().await,
-                false => writer.write_all(&part.data).await?,
+            // A peer that has closed may have said why, so the other direction continues.
+            if part.data.is_empty() || writer.write_all(&part.data).await.is_err() {
+                let _ = writer.shutdown().await;
+                return Ok(());
             }
         }
         Err(lost())
     };
-    // The last words of the other end come before the news of its loss.
-    let result = tokio::try_join!(biased; receive, send);
+    let result = tokio::try_join!(receive, send);
     if result.is_err() {
         socket.set_zero_linger()?;
     }

@@ -60,7 +60,7 @@ pub struct Lines {
     client: Client,
     query: Query,
     search: Option<search::Scope>,
-    /// Whether a search still reads old lines. It follows afterwards, so that these are in order across nodes.
+    /// Whether old lines are still being read. Following begins afterwards, so that these are in order across nodes.
     is_behind: bool,
     sender: mpsc::Sender<Outcome<LogLine>>,
     receiver: mpsc::Receiver<Outcome<LogLine>>,
@@ -97,14 +97,14 @@ impl Lines {
         }
     }
 
-    /// Continues on a new connection, after the lines that were printed. The caller adds the tasks again.
+    /// Continues on a new connection, after the lines that were printed. That includes containers which were removed meanwhile.
     pub fn resume(&mut self, client: Client) {
         let last = |task| {
             self.printed
                 .get(task)
                 .map_or(self.opened_ms, |(_, at_ms)| *at_ms)
         };
-        let since_ms = self.sources.keys().map(last).min().max(self.query.since_ms);
+        let since_ms = self.existing().map(last).min().max(self.query.since_ms);
         let query = Query {
             tail: None,
             since_ms,
@@ -114,8 +114,11 @@ impl Lines {
             printed: std::mem::take(&mut self.printed),
             opened_ms: self.opened_ms,
             search: self.search.take(),
+            sources: std::mem::take(&mut self.sources),
+            is_behind: true,
             ..Self::new(client, query)
         };
+        self.request(self.existing().cloned().collect(), false);
     }
 
     /// Adds the tasks of some services. The engine merges the old lines of tasks that are added together by time.
@@ -279,6 +282,7 @@ impl Lines {
             }
         }
         if std::mem::take(&mut self.is_behind) && self.query.follow {
+            self.query.tail.take_if(|lines| *lines > 0);
             self.request(self.existing().cloned().collect(), true);
         }
         Ok(None)
@@ -298,10 +302,18 @@ impl Lines {
 
     /// Notes a line, and returns whether it is new. A reader that connects again can repeat lines.
     pub fn is_new(&mut self, line: &LogLine) -> bool {
-        let is_new = self
-            .printed
+        // A node of 0.2 ignores the range.
+        let range = self
+            .sources
             .get(&line.task)
-            .is_none_or(|(seq, _)| line.seq > *seq);
+            .map(|own| own.range)
+            .unwrap_or_default();
+        let is_new = (range.since_ms.unwrap_or(0)..range.until_ms.unwrap_or(u64::MAX))
+            .contains(&line.at_ms)
+            && self
+                .printed
+                .get(&line.task)
+                .is_none_or(|(seq, _)| line.seq > *seq);
         if is_new {
             self.printed
                 .insert(line.task.clone(), (line.seq, line.at_ms));
@@ -349,8 +361,8 @@ impl Lines {
                 return Ok(());
             }
         };
-        let mut stream = request.send(&mut client).await?;
         let failed = |status: tonic::Status| client::refusal("cannot read the logs", &status);
+        let mut stream = request.send(&mut client).await.map_err(failed)?;
         while let Some(line) = stream.message().await.map_err(failed)? {
             self.print(&line, printer);
         }

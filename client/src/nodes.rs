@@ -101,12 +101,17 @@ impl Nodes {
     pub async fn record(self, is_on: bool) -> Vec<Failure> {
         const DOING: &str = "cannot change the recording";
         let mut failures = Vec::new();
-        for mut client in self.answering.values().cloned() {
+        for (name, mut client) in Vec::from_iter(self.clients()) {
+            let doing = if name.is_empty() {
+                DOING
+            } else {
+                &format!("{DOING} of node {name}")
+            };
             let reply = client
                 .node
                 .record(client.request(RecordRequest { is_on }))
                 .await;
-            failures.extend(reply.err().map(|status| refusal(DOING, &status)));
+            failures.extend(reply.err().map(|status| refusal(doing, &status)));
         }
         failures.extend(self.failures(DOING));
         failures

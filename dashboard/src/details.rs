@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{DiskUsageReply, Image};
 use client::logs::{Lines, Query};
 use client::nodes::Nodes;
 use cluster::view::Resources;
@@ -23,8 +22,6 @@ pub(crate) struct Details {
     pub(crate) last_lines: BTreeMap<TaskId, Vec<String>>,
     /// The output of the run that the page names.
     pub(crate) output: Option<String>,
-    /// By the name of the node, which is empty on a single machine.
-    pub(crate) disks: BTreeMap<String, (DiskUsageReply, Vec<Image>)>,
 }
 
 type Shared = watch::Sender<Details>;
@@ -92,7 +89,7 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
     };
     let with_time = async {
         while matches!(place.tab, Tab::Volumes | Tab::Nodes) {
-            measure(ui, details).await;
+            ui.wants_disks.notify_one();
             // No event announces that files have grown.
             sleep(DISK_PAUSE).await;
         }
@@ -124,7 +121,18 @@ async fn read_last_lines(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
     Some(())
 }
 
-async fn measure(ui: &Ui, details: &Shared) -> Option<()> {
+/// Measures the disks for all pages. Never returns.
+pub(crate) async fn follow_disks(ui: &Ui) {
+    loop {
+        ui.wants_disks.notified().await;
+        let began = std::time::Instant::now();
+        measure(ui).await;
+        // Nodes look at each file, which must not keep them busy.
+        sleep(began.elapsed() * 20).await;
+    }
+}
+
+async fn measure(ui: &Ui) -> Option<()> {
     let nodes = Nodes::all(&mut ui.client().ok()?).await.ok()?;
     let mut asked = Vec::new();
     for (name, mut client) in nodes.clients() {
@@ -138,7 +146,8 @@ async fn measure(ui: &Ui, details: &Shared) -> Option<()> {
                 disk.into_inner(),
                 client.images(None).await.unwrap_or_default(),
             );
-            details.send_modify(|own| _ = own.disks.insert(name.to_owned(), found));
+            ui.model
+                .send_modify(|own| _ = own.disks.insert(name.to_owned(), found));
             Some(())
         });
     }

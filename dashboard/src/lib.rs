@@ -77,6 +77,8 @@ struct Ui {
     viewers: watch::Sender<()>,
     /// A page has opened.
     opened: Notify,
+    /// A page shows sizes.
+    wants_disks: Notify,
     /// Has a permit for each further shell.
     shells: Semaphore,
 }
@@ -146,6 +148,7 @@ impl Dashboard {
                 model: watch::Sender::default(),
                 viewers: watch::Sender::default(),
                 opened: Notify::new(),
+                wants_disks: Notify::new(),
                 shells: Semaphore::new(limits::SHELLS),
             }),
         })
@@ -180,7 +183,12 @@ impl Dashboard {
             .with_state(self.ui.clone());
         let serving =
             client::http::serve(self.listener, router, limits::CONNECTIONS, Duration::MAX);
-        tokio::join!(serving, self.ui.follow_state(), self.ui.follow_usage());
+        tokio::join!(
+            serving,
+            self.ui.follow_state(),
+            self.ui.follow_usage(),
+            details::follow_disks(&self.ui)
+        );
     }
 }
 

@@ -71,13 +71,7 @@ async fn open(ui: &Ui, place: &Place, is_page: bool) -> Outcome<Lines> {
         place,
         if is_page { LOG_TASKS } else { usize::MAX },
     );
-    Lines::search(
-        ui.client()?,
-        (name, view.as_ref()),
-        (query, &search),
-        wanted,
-    )
-    .await
+    Lines::search(ui.client()?, name, view.as_ref(), query, &search, wanted).await
 }
 
 /// Begins again with an empty page for each connection to the engine.

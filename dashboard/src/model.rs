@@ -36,6 +36,8 @@ pub(crate) struct Model {
     pub(crate) jobs: Option<cluster::jobs::Overview>,
     pub(crate) outlook: Option<cluster::view::Outlook>,
     pub(crate) usage: Usage,
+    /// By the name of the node, which is empty on a single machine.
+    pub(crate) disks: BTreeMap<String, (api::node::DiskUsageReply, Vec<api::node::Image>)>,
 }
 
 impl Model {

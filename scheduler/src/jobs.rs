@@ -104,11 +104,14 @@ pub fn check_restore(
         if home == Some(node) {
             continue;
         }
-        if found.member.availability != Availability::Active
-            || Selector::of(&round, &service.spec).check(found).is_err()
-        {
+        let is_active = found.member.availability == Availability::Active;
+        if !is_active || Selector::of(&round, &service.spec).check(found).is_err() {
+            let cause = match is_active {
+                true => "does not match its constraints, platform or addresses",
+                false => "is cordoned or drained",
+            };
             return Err(format!(
-                "`{}` cannot run on {name}; choose another node with `--node`",
+                "`{}` cannot run on {name}, which {cause}; choose another node with `--node`",
                 user.service
             ));
         }

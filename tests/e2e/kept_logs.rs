@@ -193,3 +193,53 @@ fn a_commit_that_was_rolled_back_names_the_command_for_its_logs() {
         .exits(0)
         .says("/settings");
 }
+
+#[test]
+fn a_flood_keeps_its_last_lines_and_evicts_no_other_service() {
+    let machine = Machine::new("kept-flood");
+    let file = "services:
+  quiet: {image: orc/demo, command: demo echo calm}
+  flood:
+    build: box
+    command: sh -c 'echo first; truncate -s 140M /zeros; cat /zeros; echo; echo last'
+    logging: {options: {max-size: 1g}}";
+    machine.with_box().compose(file).run("up quiet").ok();
+    for _ in 0..2 {
+        machine.run("up -d flood").ok();
+        machine.run("wait flood").ok();
+        machine.run("down").ok();
+    }
+    let found = machine.run("logs --all --no-log-prefix --grep ^[a-z]+$");
+    assert_eq!(found.ok(), "calm\nlast\nfirst\nlast");
+    let size = machine.shell("du -sm \"$ORC_DATA_DIR/logs\" | cut -f1");
+    assert!(
+        (200..=257).contains(&size.ok().parse::<u32>().unwrap()),
+        "{size}"
+    );
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_follower_gets_the_lines_of_a_container_that_was_replaced_while_it_had_no_engine() {
+    crate::support::skip_own_setup();
+    let machine = Machine::new("kept-follower");
+    machine
+        .with_box()
+        .compose(COUNTER)
+        .file(".env", "VERSION=one")
+        .run("up -d")
+        .ok();
+    let follower = machine.start("logs -f");
+    follower.says("one");
+    let pid = machine.pids_of("orc logs -f")[0];
+    machine.kill(pid, "STOP");
+    machine.kill_engine();
+    let last = machine.run("logs --tail 1").stdout;
+    eventually("it counts on", || {
+        machine.run("logs --tail 1").stdout != last
+    });
+    machine.file(".env", "VERSION=two").run("up -d").ok();
+    machine.kill(pid, "CONT");
+    follower.says("two");
+    assert_eq!(versions(&follower.text()), ["one", "two"]);
+}

@@ -18,7 +18,9 @@ use tokio::sync::Mutex;
 
 use crate::backend::Backend;
 use crate::core::LogAuthor;
-use crate::limits::{KEPT_LOG_BYTES, KEPT_LOG_MS, KEPT_NODE_BYTES, KEPT_SERVICE_BYTES};
+use crate::limits::{
+    KEPT_LEAST_BYTES, KEPT_LOG_BYTES, KEPT_LOG_MS, KEPT_NODE_BYTES, KEPT_SERVICE_BYTES,
+};
 
 const ABOUT: &str = "about.json";
 
@@ -142,7 +144,7 @@ impl Archive {
         warn(self.remove_if(|_, log| log.is_expired(now_ms)).await);
     }
 
-    /// Frees half of the space. Returns false if there was nothing to free.
+    /// Frees half of the space. Returns false if that would gain too little.
     pub(crate) async fn halve(&self) -> bool {
         let total: u64 = self
             .logs
@@ -151,7 +153,7 @@ impl Archive {
             .values()
             .map(ArchivedLog::weight)
             .sum();
-        total > 0
+        total > KEPT_LEAST_BYTES
             && self
                 .change(move |archive, logs| archive.fit(logs, total / 2))
                 .await
@@ -199,6 +201,8 @@ impl Archive {
             false,
         )?;
         logs.insert(task, log);
+        // Without this file, a power cut would cost lines that have long been on the disk. The removal need not wait for it.
+        tokio::task::spawn_blocking(move || fs::File::open(copy.0.join(ABOUT))?.sync_all());
         Ok(())
     }
 

@@ -140,7 +140,7 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Returns the lines of that output which a search finds.
     fn search_log(&self, id: &str, query: LogQuery, mut search: LogSearch) -> Lines {
-        let found = move |record| std::future::ready(Ok(search.take(record)));
+        let found = move |record| std::future::ready(Ok(search.take(ended(record))));
         Box::pin(self.logs(id, query).try_filter_map(found))
     }
 
@@ -150,7 +150,7 @@ pub(crate) trait Backend: Send + Sync {
             tail: Some(crate::limits::COPIED_LINES),
             ..LogQuery::default()
         };
-        to.write(self.logs(id, query)).await
+        to.write(self.logs(id, query).map_ok(ended)).await
     }
 
     async fn processes(&self, id: &str) -> Result<Vec<ProcessStatus>>;
@@ -178,6 +178,12 @@ pub(crate) trait Backend: Send + Sync {
     async fn changes(&self, _id: &str) -> Result<Vec<runtime::Change>> {
         Err(lacks("list changed files"))
     }
+}
+
+/// Marks a last line without a line feed as whole. Docker shows it like a part of a long line, but those have the full size.
+fn ended(mut record: LogLine) -> LogLine {
+    record.partial &= record.bytes.len() >= runtime::limits::LOG_LINE_BYTES;
+    record
 }
 
 /// Creates the error for a container that only the built-in back end can run.

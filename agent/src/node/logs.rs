@@ -135,6 +135,9 @@ impl Reader {
             ..query
         };
         let count = self.open(task, query).await.count().await;
+        if count == 0 {
+            return Box::pin(stream::empty());
+        }
         Box::pin(
             self.open(task, query)
                 .await

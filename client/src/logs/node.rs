@@ -8,7 +8,6 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Streaming};
 
-use crate::Reply;
 use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
 use crate::limits::LOGS_CHECK;
@@ -29,7 +28,10 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) async fn send(&self, client: &mut Client) -> Outcome<Streaming<LogLine>> {
+    pub(super) async fn send(
+        &self,
+        client: &mut Client,
+    ) -> Result<Streaming<LogLine>, tonic::Status> {
         if let Some(search) = &self.search {
             let request = client.request(SearchRequest {
                 logs: Some(self.logs.clone()),
@@ -39,10 +41,14 @@ impl Request {
                 // An engine of 0.2 can still send all lines.
                 Err(status)
                     if status.code() == Code::Unimplemented && search.pattern.is_empty() => {}
-                reply => return reply.or_refused("cannot search the logs"),
+                reply => return reply.map(tonic::Response::into_inner),
             }
         }
-        client.logs(self.logs.clone()).await
+        Ok(client
+            .node
+            .logs(client.request(self.logs.clone()))
+            .await?
+            .into_inner())
     }
 }
 
@@ -80,8 +86,16 @@ impl Reader {
     }
 
     /// Passes on lines, and notes the time of each task's last one.
-    async fn forward(&self, last_ms: &mut BTreeMap<String, u64>) -> Outcome {
-        let mut stream = self.request.send(&mut self.node().await?).await?;
+    async fn forward(&mut self, last_ms: &mut BTreeMap<String, u64>) -> Outcome {
+        let mut stream = self
+            .request
+            .send(&mut self.node().await?)
+            .await
+            .map_err(|status| {
+                // Another attempt would get the same answer.
+                self.request.logs.follow &= status.code() != Code::Unimplemented;
+                client::refusal("cannot read the logs", &status)
+            })?;
         let failed = |status: tonic::Status| match self.place.node_name.as_str() {
             "" => client::refusal("cannot read the logs", &status),
             node => Failure::new(format!("lost the connection to node {node}")),
@@ -114,16 +128,15 @@ impl Reader {
     async fn wait_for_node(&mut self) -> bool {
         loop {
             sleep(LOGS_CHECK).await;
+            if self.node().await.is_ok() {
+                return true;
+            }
             if let Ok(stack) = self.client.stack(&self.place.stack).await {
                 let services = stack.iter().flat_map(|stack| stack.services.values());
-                let ids: Vec<_> = services
-                    .flat_map(|service| service.tasks.keys())
-                    .map(ToString::to_string)
-                    .collect();
-                self.request.logs.tasks.retain(|task| ids.contains(task));
-            }
-            if self.request.logs.tasks.is_empty() || self.node().await.is_ok() {
-                return !self.request.logs.tasks.is_empty();
+                let mut ids = services.flat_map(|service| service.tasks.keys());
+                if !ids.any(|id| self.request.logs.tasks.contains(&id.to_string())) {
+                    return false;
+                }
             }
         }
     }

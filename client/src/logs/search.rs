@@ -35,8 +35,10 @@ impl Lines {
     /// Creates a reader for the replicas of a stack that `wanted` accepts by their service and slot. `view` is `None` after `down`.
     pub async fn search(
         mut client: Client,
-        (stack, view): (&str, Option<&StackView>),
-        (query, search): (Query, &Search),
+        stack: &str,
+        view: Option<&StackView>,
+        query: Query,
+        search: &Search,
         wanted: impl Fn(&str, u32) -> bool,
     ) -> Outcome<Self> {
         let mut scope = Scope {
@@ -60,10 +62,8 @@ impl Lines {
             ..Self::new(client.clone(), query)
         };
         // A bad pattern gets one error, and not one from each node.
-        lines
-            .request_for(Vec::new(), query)
-            .send(&mut client)
-            .await?;
+        let checked = lines.request_for(Vec::new(), query).send(&mut client).await;
+        checked.map_err(|status| refusal("cannot search the logs", &status))?;
         if let Some(view) = view {
             lines.add_tasks(view, |service, task| wanted(service, task.slot));
         }
@@ -119,7 +119,12 @@ impl Lines {
                 source.name += &format!(" r{}", own.number);
             }
         }
-        self.sources.insert(task, source).is_none()
+        // A state from a backup uses the ids of later tasks again, and their logs must not hide a running container.
+        let is_taken = self.sources.get(&task).is_some_and(|old| !old.is_removed);
+        if !is_taken {
+            self.sources.insert(task, source);
+        }
+        !is_taken
     }
 
     async fn add_removed(&mut self, stack: &str, wanted: impl Fn(&str, u32) -> bool) -> Outcome {

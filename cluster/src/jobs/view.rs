@@ -172,6 +172,7 @@ impl State {
             let work = self.work_of(key);
             let can_start = work.as_ref().is_some_and(|work| {
                 !matches!(work, Work::Restore(_))
+                    && home(&key.service).is_none_or(|node| self.is_up(node))
                     && self.obstacle(key, work, &Cause::Command).is_none()
             });
             let saves = match (&work, self.service(&key.service)) {

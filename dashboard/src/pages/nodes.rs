@@ -105,7 +105,7 @@ impl View<'_> {
     }
 
     pub(super) fn disk_of(&self, node: NodeId) -> Option<&(DiskUsageReply, Vec<Image>)> {
-        let disks = &self.details.disks;
+        let disks = &self.model.disks;
         disks
             .get("")
             .or_else(|| disks.get(self.model.nodes.get(&node)?.name()))

@@ -119,7 +119,7 @@ impl View<'_> {
         html! {
             @if !service.removing {
                 @if can_start(service) { (button("start", "Start", "Its stopped containers start, after their dependencies.", None)) }
-                @if can_stop(service) && service.tasks.values().any(|view| view.task.has_run()) {
+                @if can_stop(service) && service.tasks.values().any(|view| view.task.container().is_some()) {
                     (button("restart", "Restart", "All its containers stop and start again, at the same time.", None))
                 }
                 @if can_stop(service) && self.allows(stack, ManualCommand::Stop) {

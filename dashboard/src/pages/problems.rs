@@ -113,7 +113,9 @@ impl<'a> View<'a> {
             self.model
                 .outlook
                 .iter()
-                .flat_map(|own| own.problems.clone()),
+                .flat_map(|own| own.problems.clone())
+                // Failed jobs get a line with a link to their run.
+                .filter(|text| !text.starts_with("job `")),
         );
         let mut all = Vec::from_iter(texts.iter().map(|text| sentence(Tone::Bad, None, text)));
         for source in &self.model.sources {

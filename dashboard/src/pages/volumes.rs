@@ -61,11 +61,7 @@ impl View<'_> {
     }
 
     fn volume(&self, row: &Row) -> Markup {
-        let nodes = Vec::from_iter(
-            row.nodes
-                .iter()
-                .filter_map(|id| Some(self.model.nodes.get(id)?.name())),
-        );
+        let nodes = Vec::from_iter(row.nodes.iter().filter_map(|id| self.model.nodes.get(id)));
         let sizes = row
             .nodes
             .iter()
@@ -82,7 +78,7 @@ impl View<'_> {
             tr {
                 th.long { (row.name) }
                 td.wide { @for key in &row.users { a href=(self.link(&key.stack, Tab::Overview, &key.service)) { (key) } " " } }
-                td { (nodes.join(", ")) }
+                td { @for node in &nodes { div { (node.name()) @if node.state.is_down() { " " (badge(Tone::Bad, "down")) } } } }
                 td.short { (sizes.copied().reduce(u64::saturating_add).map_or("–".to_owned(), |bytes| size(bytes as f64))) }
                 td {
                     @match backup.map(|view| (&view.job.last_success, view.job.failure())) {

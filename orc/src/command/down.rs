@@ -9,7 +9,7 @@ use client::ops::grace;
 /// Flags of `orc down`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Args {
-    /// Also remove the stack's named and anonymous volumes with their data, and its history
+    /// Also remove the stack's named and anonymous volumes with their data, its history and its logs
     #[arg(short, long)]
     volumes: bool,
     /// Seconds to wait for a container to stop before killing it

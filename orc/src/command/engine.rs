@@ -169,10 +169,9 @@ async fn record(choice: Option<&str>, global: &Global, output: &Output) -> Outco
     }
     for (name, mut client) in nodes.clients() {
         let reply = client.node.recorded(client.request(Done {})).await;
-        let choice = if reply.or_refused(DOING)?.is_on {
-            "on"
-        } else {
-            "off"
+        let choice = match reply {
+            Err(status) if status.code() == tonic::Code::Unimplemented => "needs an upgrade",
+            reply => ["off", "on"][usize::from(reply.or_refused(DOING)?.is_on)],
         };
         output.line(format!("{name}  {choice}").trim_start());
     }

@@ -91,12 +91,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         output.line(&format!("{address} -> {}:{port}", args.service));
     }
     output.note("Ctrl-C ends the forwarding.");
-    let mut connections = JoinSet::new();
+    let (mut connections, mut was_full) = (JoinSet::new(), false);
     loop {
         tokio::select! {
             Some(((address, port), socket)) = listeners.next(), if connections.len() < FORWARDS => {
                 let socket = socket.doing(|| format!("cannot accept a connection on {address}"))?;
                 connections.spawn(target.clone().serve(socket, port));
+                if connections.len() == FORWARDS && !std::mem::replace(&mut was_full, true) {
+                    output.warning(&format!("{FORWARDS} connections are open; further ones wait until one ends"));
+                }
             }
             Some(ended) = connections.join_next() => if let Ok(Err(failure)) = ended {
                 output.warning(&failure.while_doing(&format!("cannot forward to `{}`", args.service)).in_one_line());
@@ -114,14 +117,20 @@ impl Target {
         // The user's program reports a reset.
         if tunnel::join(socket, &mut incoming, &outgoing).await.is_ok() {
             // Ending the call earlier would discard the bytes that are on their way.
-            let _ = incoming.message().await;
+            let _ = tokio::time::timeout(FORWARD_WAIT, incoming.message()).await;
         }
         Ok(())
     }
 
     /// Connects to the best replica. While the service is being replaced, moved or started, it waits for that.
     async fn connect(&self, port: u16) -> Outcome<Tunnel> {
-        let (mut client, deadline) = (self.site.connect().await?, Instant::now() + FORWARD_WAIT);
+        // The user may have stopped the engine on purpose.
+        let mut client = self
+            .site
+            .running()
+            .await?
+            .ok_or_else(|| Failure::new("the engine does not run"))?;
+        let deadline = Instant::now() + FORWARD_WAIT;
         let (mut view, mut watch) = (client.stack(&self.stack).await?, None::<StackWatch>);
         let mut may_wait = true;
         loop {

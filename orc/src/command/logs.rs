@@ -212,7 +212,7 @@ async fn open(
                 .retain(|name| name != service && *name != pick::replica_name(service, slot));
             wanted(service, slot)
         };
-        Lines::search(client, (&stack.name, view), (query, &search), wanted).await?
+        Lines::search(client, &stack.name, view, query, &search, wanted).await?
     } else {
         let mut lines = Lines::new(client, query);
         view.inspect(|view| lines.add_tasks(view, |service, task| wanted(service, task.slot)));

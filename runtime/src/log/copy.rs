@@ -67,15 +67,16 @@ impl LogCopy {
 
     /// Drops the oldest lines until at most `limit` bytes are left. Returns the size.
     pub fn shorten(&self, limit: u64) -> Result<u64> {
-        let (mut kept, mut is_full) = (0, false);
+        let (mut kept, mut room) = (0, limit);
         for (_, path) in files(&self.0)?.iter().rev() {
             let mut shorten = || {
                 let bytes = path.metadata()?.len();
-                is_full |= kept + bytes > limit;
-                match (is_full, kept) {
-                    (false, _) => Ok(bytes),
-                    (true, 0) => drop_start(path, bytes.saturating_sub(limit)),
-                    (true, _) => fs::remove_file(path).map(|()| 0),
+                let fitting = bytes.min(room);
+                room -= fitting;
+                match fitting {
+                    0 => fs::remove_file(path).map(|()| 0),
+                    _ if fitting < bytes => drop_start(path, bytes - fitting),
+                    _ => Ok(bytes),
                 }
             };
             kept += shorten().map_err(Error::file("cannot shorten", path))?;
@@ -102,7 +103,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_shortened_copy_keeps_its_last_lines() {
-        for (limit, first) in [(100, 1), (39, 3), (20, 3), (15, 4)] {
+        for (limit, first) in [(100, 1), (39, 2), (20, 3), (15, 4)] {
             let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
             fs::write(file(other.path(), 1), "1 1 o F a\n2 2 o F b\n").unwrap();
             fs::write(file(other.path(), 3), "3 3 o F c\n4 4 o F d\n").unwrap();

@@ -102,9 +102,10 @@ impl Reader {
     /// Starts watching before the first read, so that no line is missed in between.
     fn find_start(&mut self) -> Result<()> {
         self.is_positioned = true;
-        if self.query.follow {
-            std::fs::create_dir_all(&self.directory)
-                .map_err(Error::file("cannot create", &self.directory))?;
+        // A container gets the directory at its first start, but one that was removed must not get it back.
+        if self.query.follow
+            && (std::fs::create_dir(&self.directory).is_ok() || self.directory.exists())
+        {
             self.watch = Some(
                 Follower::new(&self.directory)
                     .map_err(Error::file("cannot watch", &self.directory))?,

@@ -127,6 +127,11 @@ fn commands_reach_a_container(machine: &Machine) {
     machine.run("unpause").ok();
     machine.run("restart -t 1").ok();
     machine.run("exec app demo cat /note").says("copied").ok();
+    machine.run("up -d --force-recreate -t 1").ok();
+    eventually(
+        "the log of the removed container has both of its runs",
+        || machine.run("logs --all --grep ^1$ --no-log-prefix").stdout == "1\n1\n1\n",
+    );
 }
 
 fn exits_and_restarts(machine: &Machine) {

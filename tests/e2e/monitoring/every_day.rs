@@ -157,12 +157,12 @@ services:
     drop(dashboard);
 
     // A new dashboard has no samples of its own from before its start.
-    let first_ms = "(own => +own.start + own.step * own.values.split('|').findIndex(Boolean))(document.querySelector('figure .plot').dataset)";
+    let first_ms = "(own => +own.start + own.step * own.values.split('|').concat('end').findIndex(Boolean))(document.querySelector('figure .plot').dataset)";
     let dashboard = crate::support::eventually_some("a plot begins before its dashboard", || {
         let (began_ms, dashboard) = (client::now_ms(), Dashboard::start(&machine, &["ui"]));
         browser.open(&format!("{}stacks/shop", dashboard.link));
         browser.shows("figure.memory strong", "iB");
-        (browser.eval(first_ms).as_u64() < Some(began_ms)).then_some(dashboard)
+        (browser.eval(first_ms).as_u64()? < began_ms).then_some(dashboard)
     });
     machine
         .compose(&file.replace("8080", "8081"))

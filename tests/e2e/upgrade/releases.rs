@@ -142,6 +142,14 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
 fn waits_for(cluster: &Cluster, release: &str, node: usize) {
     if release == VERSION_0_2 {
         assert_eq!(cluster.status(1)["Version"], "0.2");
+        let search = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
+        let found = cluster
+            .on(1)
+            .program(crate::support::program().as_ref(), &search);
+        found
+            .says("ready to accept connections")
+            .never_says("listening")
+            .exits(0);
         return;
     }
     let rotate = ["cluster", "ca", "rotate"];
