@@ -83,10 +83,11 @@ peers() {
     local names=(orc Caddy Traefik HAProxy) name i rates delays
     write_peers
     ms "$orc" -p peers -f peers.yaml up -d --wait >/dev/null
-    # The proxies take turns, because the speed of a machine drifts.
+    # The proxies take turns, because the speed of a machine drifts. wrk reads no answers during its own handshakes, for up to
+    # 0.25 s. In a shorter run, that pause would be the 99th percentile.
     for ((i = 0; i < runs; i++)); do
         for name in "${names[@]}"; do
-            wrk -t1 -c64 -d4 -s report.lua "https://shop.test:${ports[$name]}/" | grep ^result >>"$name.results"
+            wrk -t1 -c64 -d15 -s report.lua "https://shop.test:${ports[$name]}/" | grep ^result >>"$name.results"
         done
     done
     for name in "${names[@]}"; do
@@ -97,7 +98,7 @@ peers() {
         row "$name: p99" ms "${delays[@]}"
         row "$name: peak memory" MiB "$(awk '$1 == "VmHWM:" { print $2 / 1024 }' "/proc/$(pgrep -nf "${commands[$name]}")/status")"
     done
-    ms "$orc" -p peers down >/dev/null
+    ms "$orc" -p peers down -t 0 >/dev/null
 }
 
 # write_routes STACK COUNT VERSION : the first of the routes answers with the version

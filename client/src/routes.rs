@@ -29,13 +29,19 @@ pub struct Routes {
 impl Client {
     /// Returns the routes without asking the nodes.
     pub async fn routes_overview(&mut self) -> Outcome<Overview> {
+        self.ask_for_routes(RoutesRequest::default()).await
+    }
+
+    pub(crate) async fn route_settings(&mut self) -> Outcome<cluster::routes::Settings> {
+        let request = RoutesRequest {
+            only_settings: true,
+        };
+        Ok(self.ask_for_routes(request).await?.settings)
+    }
+
+    async fn ask_for_routes(&mut self, request: RoutesRequest) -> Outcome<Overview> {
         let doing = "cannot list the routes";
-        match self
-            .monitor
-            .routes(RoutesRequest {})
-            .await
-            .or_refused(doing)
-        {
+        match self.monitor.routes(request).await.or_refused(doing) {
             Ok(reply) => from_json(&reply.overview_json, "the routes")
                 .map_err(|status| incompatible_reply(&status)),
             Err(failure) => Err(self.explain_refusal(doing, failure).await),

@@ -74,8 +74,20 @@ impl api::control::monitor_server::Monitor for Monitor {
         Ok(Response::new(OutlookReply { outlook_json }))
     }
 
-    async fn routes(&self, _: Request<RoutesRequest>) -> Result<Response<RoutesReply>, Status> {
-        let overview = self.state.read(cluster::State::routes_overview).await?;
+    async fn routes(
+        &self,
+        request: Request<RoutesRequest>,
+    ) -> Result<Response<RoutesReply>, Status> {
+        let only_settings = request.get_ref().only_settings;
+        let read = move |state: &cluster::State| {
+            if !only_settings {
+                return state.routes_overview();
+            }
+            let mut overview = cluster::routes::Overview::default();
+            overview.settings = state.routing.settings.clone();
+            overview
+        };
+        let overview = self.state.read(read).await?;
         let overview_json = api::convert::to_json(&overview);
         Ok(Response::new(RoutesReply { overview_json }))
     }

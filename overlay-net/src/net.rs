@@ -190,7 +190,7 @@ impl Net {
         self.dns.serve(netns_id, sockets)
     }
 
-    /// Returns the process that uses a port of this host, in the engine's namespace, or `None` if the port is free.
+    /// Returns the process that uses a port of this host, or `None` if the port is free or this engine publishes it.
     pub async fn port_owner(
         &self,
         protocol: Protocol,
@@ -202,6 +202,8 @@ impl Net {
                 Ok(match host.relay_pid() {
                     Some(relay) => port_owner::find_on_host(protocol, ip, port)
                         .filter(|owner| owner.pid != relay),
+                    // The kernel takes milliseconds to list its sockets.
+                    None if host.balancer.holds(protocol, ip, port) => None,
                     None => port_owner::find(protocol, ip, port),
                 })
             })

@@ -45,7 +45,10 @@ pub struct AwaitCopiesReply {
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RoutesRequest {}
+pub struct RoutesRequest {
+    #[prost(bool, tag = "1")]
+    pub only_settings: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoutesReply {
     #[prost(bytes = "vec", tag = "1")]

@@ -129,6 +129,10 @@ impl Remote {
         self.channel.clone()
     }
 
+    pub(crate) fn runtime(&self) -> Option<&Runtime> {
+        self.runtime.0.as_ref()
+    }
+
     pub(crate) async fn logins(&self, text: &str) -> Option<String> {
         (self.find_logins)(text.to_owned()).await
     }
@@ -140,7 +144,7 @@ impl Remote {
             api::membership_client(self.channel()),
             std::sync::mpsc::channel(),
         );
-        self.runtime.0.as_ref().map(move |runtime| {
+        self.runtime().map(move |runtime| {
             runtime.spawn(async move {
                 answer
                     .send(client.check_host(CheckHostRequest { project_json }).await)

@@ -125,6 +125,13 @@ impl Site {
         self.remote().map(|remote| remote.host.as_str())
     }
 
+    /// Returns the runtime that drives the connection. Its tasks exchange messages with the engine without waking another thread.
+    #[must_use]
+    pub fn runtime(&self) -> tokio::runtime::Handle {
+        let own = self.remote().and_then(|remote| remote.runtime());
+        own.map_or_else(tokio::runtime::Handle::current, |own| own.handle().clone())
+    }
+
     /// Returns the data directory on the engine's host. It is empty without an engine.
     #[must_use]
     pub fn data_dir(&self) -> &Path {

@@ -95,8 +95,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     loop {
         tokio::select! {
             Some(((address, port), socket)) = listeners.next(), if connections.len() < FORWARDS => {
-                let socket = socket.doing(|| format!("cannot accept a connection on {address}"))?;
-                connections.spawn(target.clone().serve(socket, port));
+                let socket = socket.and_then(TcpStream::into_std).doing(|| format!("cannot accept a connection on {address}"))?;
+                connections.spawn_on(target.clone().serve(socket, port), &target.site.runtime());
                 if connections.len() == FORWARDS && !std::mem::replace(&mut was_full, true) {
                     output.warning(&format!("{FORWARDS} connections are open; further ones wait until one ends"));
                 }
@@ -111,7 +111,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 type Tunnel = (Streaming<ForwardPart>, mpsc::Sender<ForwardPart>);
 
 impl Target {
-    async fn serve(self, socket: TcpStream, port: u16) -> Outcome {
+    async fn serve(self, socket: std::net::TcpStream, port: u16) -> Outcome {
+        let socket =
+            TcpStream::from_std(socket).doing(|| "cannot use the connection".to_owned())?;
         let opened = self.connect(port).await;
         let (mut incoming, outgoing) = opened.inspect_err(|_| _ = socket.set_zero_linger())?;
         // The user's program reports a reset.

@@ -59,6 +59,17 @@ impl Balancer {
         }
     }
 
+    /// Returns whether this port is published.
+    pub(crate) fn holds(
+        &self,
+        protocol: crate::spec::Protocol,
+        ip: Option<IpAddr>,
+        port: u16,
+    ) -> bool {
+        let mut all = self.held.values().map(|held| &held.published);
+        all.any(|own| (own.protocol, own.host_ip, own.host_port) == (protocol, ip, port))
+    }
+
     /// Changes the balancer to `wanted`, and returns the differences. `bridges` are the networks' bridges.
     pub(crate) fn change(
         &mut self,

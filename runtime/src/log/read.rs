@@ -46,6 +46,7 @@ struct Reader {
     /// fast as the reader reads would keep it busy forever.
     end: Option<u64>,
     is_positioned: bool,
+    reads: u64,
     /// Whether `ready` has the last lines that the query can return.
     is_complete: bool,
 }
@@ -64,6 +65,7 @@ impl Reader {
             last,
             end: None,
             is_positioned: false,
+            reads: 0,
             is_complete: false,
             search,
         }
@@ -88,8 +90,11 @@ impl Reader {
                 return Ok(None);
             }
             if self.read_more()? {
-                // Lets other tasks run while a long log is read.
-                tokio::task::yield_now().await;
+                // Lets other tasks run while a long log is read. Each time wakes another thread.
+                self.reads += 1;
+                if self.reads.is_multiple_of(16) {
+                    tokio::task::yield_now().await;
+                }
                 continue;
             }
             match self.watch.as_mut().filter(|_| self.directory.exists()) {

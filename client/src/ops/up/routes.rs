@@ -33,7 +33,7 @@ pub(super) async fn check(client: &mut Client, put: &ApplyStack) -> Outcome<Opti
     if routed(put).next().is_none() {
         return Ok(None);
     }
-    let mut settings = client.routes_overview().await?.settings;
+    let mut settings = client.route_settings().await?;
     let lowest = client.lowest_port().await;
     let has_new_ports = settings.ports.is_none() && lowest > settings.ports().0;
     if has_new_ports {
