@@ -221,9 +221,9 @@ impl Tools {
             .map_err(|error| net_failure(&error))
     }
 
-    async fn remove_container(&self, task: TaskId, author: Option<LogAuthor>) -> ActionResult {
+    async fn remove_container(&self, task: TaskId, author: Option<Box<LogAuthor>>) -> ActionResult {
         if let Some(author) = author {
-            self.archive.keep(&*self.runtime, task, author).await;
+            self.archive.keep(&*self.runtime, task, *author).await;
         }
         of_runtime(self.runtime.remove(&task.to_string()).await)
     }

@@ -204,7 +204,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
     let node = NodeService::new(&tools, builder, &config.data_dir);
     let keeper = keeper::Keeper::new(node.clone(), tools, config.member.is_some());
-    let keeping = tokio::spawn(keeper.clone().run(stopped.clone()));
+    let mut tasks = vec![tokio::spawn(keeper.clone().run(stopped.clone()))];
     let (known_sender, known) = watch::channel(false);
     let session = session::Session {
         manager,
@@ -219,12 +219,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         known: known_sender,
         stopped,
     };
-    let tasks = vec![
-        tokio::spawn(main_loop.run()),
-        tokio::spawn(session.run()),
-        tokio::spawn(routing),
-        keeping,
-    ];
+    tasks.push(tokio::spawn(main_loop.run()));
+    tasks.push(tokio::spawn(session.run()));
+    tasks.push(tokio::spawn(routing));
     Ok(Agent {
         node,
         known,

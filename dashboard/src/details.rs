@@ -88,7 +88,10 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
         }
     };
     let with_time = async {
-        while matches!(place.tab, Tab::Volumes | Tab::Nodes) {
+        if !matches!(place.tab, Tab::Volumes | Tab::Nodes) {
+            return;
+        }
+        loop {
             ui.wants_disks.notify_one();
             // No event announces that files have grown.
             sleep(DISK_PAUSE).await;

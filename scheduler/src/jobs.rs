@@ -104,12 +104,7 @@ pub fn check_restore(
         if home == Some(node) {
             continue;
         }
-        let is_active = found.member.availability == Availability::Active;
-        if !is_active || Selector::of(&round, &service.spec).check(found).is_err() {
-            let cause = match is_active {
-                true => "does not match its constraints, platform or addresses",
-                false => "is cordoned or drained",
-            };
+        if let Some(cause) = why_unfit(&round, &service.spec, found) {
             return Err(format!(
                 "`{}` cannot run on {name}, which {cause}; choose another node with `--node`",
                 user.service
@@ -148,6 +143,18 @@ pub fn check_restore(
         }
     }
     Ok(())
+}
+
+fn why_unfit(
+    round: &Round<'_>,
+    spec: &cluster::ServiceSpec,
+    node: &cluster::Node,
+) -> Option<&'static str> {
+    if node.member.availability != Availability::Active {
+        return Some("is cordoned or drained");
+    }
+    let is_unfit = Selector::of(round, spec).check(node).is_err();
+    is_unfit.then_some("does not match its constraints, platform or addresses")
 }
 
 #[cfg(test)]

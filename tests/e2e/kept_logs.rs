@@ -94,6 +94,10 @@ fn numbered_lines_survive_an_update_a_rollback_a_move_and_killed_engines() {
     cluster.becomes_healthy(2, 3);
     own.run("down -v").ok();
     assert_eq!(own.run("logs --all").ok(), "");
+    for node in 1..=3 {
+        let kept = std::fs::read_dir(cluster.on(node).data().join("logs"));
+        assert_eq!(kept.into_iter().flatten().count(), 0);
+    }
 }
 
 #[test]

@@ -169,7 +169,7 @@ pub enum Action {
     /// Kills all processes of the container.
     Kill(TaskId),
     /// Removes a stopped container and its files. With an author, its log is kept.
-    RemoveContainer(TaskId, Option<super::LogAuthor>),
+    RemoveContainer(TaskId, Option<Box<super::LogAuthor>>),
     /// Runs a health check in the container. Results in [`Outcome::Probed`].
     RunCheck(TaskId, Box<ExecConfig>),
     /// Probes the container from outside. Results in [`Outcome::Probed`].

@@ -259,6 +259,8 @@ fn files(data: &Path) -> Vec<PathBuf> {
                 .iter()
                 .flat_map(|dir| names(&data.join(dir))),
         )
+        // A complete log stays until `down -v`.
+        .filter(|path| !(path.starts_with(data.join("logs")) && path.join("about.json").exists()))
         .collect()
 }
 

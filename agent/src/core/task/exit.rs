@@ -124,7 +124,8 @@ impl LocalTask {
         if self.container != Container::Absent {
             let stored = || self.origin.as_ref()?.author.clone();
             let author = self.task.as_ref().map_or_else(stored, LogAuthor::of);
-            return Step::RemoveContainer.with(Action::RemoveContainer(self.id, author));
+            return Step::RemoveContainer
+                .with(Action::RemoveContainer(self.id, author.map(Box::new)));
         }
         if self.netns != NetnsState::Absent {
             return Step::RemoveNetns.with(Action::RemoveNetns(self.id));
