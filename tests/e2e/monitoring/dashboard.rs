@@ -182,6 +182,8 @@ services:
 #[test]
 fn a_thousand_replicas_are_shown_in_parts() {
     let machine = Machine::new("dashboard-large");
+    // Sixty containers and a browser that draws a hundred plots need the processors.
+    let _alone = crate::support::alone();
     // No node fits the replicas, so they need no containers.
     let file = "name: shop
 services:
