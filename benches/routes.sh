@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures routes beside Caddy, Traefik and HAProxy, and the time until a change is live. Needs these, wrk and openssl.
 #
-#   benches/routes.sh [peers] [change]     RUNS=5
+#   benches/routes.sh [peers] [change]     RUNS=5  DURATION=15
 set -euo pipefail
 # shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -87,7 +87,7 @@ peers() {
     # 0.25 s. In a shorter run, that pause would be the 99th percentile.
     for ((i = 0; i < runs; i++)); do
         for name in "${names[@]}"; do
-            wrk -t1 -c64 -d15 -s report.lua "https://shop.test:${ports[$name]}/" | grep ^result >>"$name.results"
+            wrk -t1 -c64 -d"${DURATION:-15}" -s report.lua "https://shop.test:${ports[$name]}/" | grep ^result >>"$name.results"
         done
     done
     for name in "${names[@]}"; do
