@@ -225,7 +225,7 @@ pub const KEPT_LOG_BYTES: u64 = 128 << 10;
 pub const COPIED_LINES: usize = 100_000;
 /// Forwarded connections to the containers of a node.
 pub const FORWARDS: usize = 256;
-/// How long a container may take to accept one.
+/// How long a container may take to accept a forwarded connection.
 pub const FORWARD_CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
 /// The time between two recorded samples.
 pub const RECORD_PERIOD_MS: u64 = 10_000;

@@ -89,6 +89,7 @@ pub(crate) async fn push(ui: &Ui, place: &Place, events: &Events) {
         }
         // A new connection counts as a change, too.
         let _ = model.wait_for(|own| own.changes != changes).await;
+        // A node that keeps failing must not cause a busy loop.
         sleep(RECONNECT).await;
     }
 }

@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::limits::LOGS_CHECK;
 use api::now_ms;
 
-/// Where a log is.
+/// The location of a log.
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) stack: String,

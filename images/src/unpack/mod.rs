@@ -68,7 +68,7 @@ impl From<Error> for EntryError {
 
 /// Unpacks a layer into the empty directory `into`. `lower` are the layers below it, from top to bottom.
 /// Directories that the archive uses without listing them get their metadata from there. `blob_bytes` is the size of the blob, or of
-/// the part that has arrived. One thread decompresses, and another creates the files.
+/// the part that has arrived. Separate threads decompress and create the files.
 ///
 /// # Errors
 /// [`Error::Hostile`], [`Error::Malformed`], [`Error::Limit`], or an I/O error. `into` is incomplete then.
