@@ -97,7 +97,7 @@ impl Lines {
         }
     }
 
-    /// Continues on a new connection, after the lines that were printed. That includes containers which were removed meanwhile.
+    /// Continues on a new connection, after the lines that were printed. It also reads containers that were removed meanwhile.
     pub fn resume(&mut self, client: Client) {
         let last = |task| {
             self.printed

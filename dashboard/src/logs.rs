@@ -57,7 +57,7 @@ async fn open(ui: &Ui, place: &Place, is_page: bool) -> Outcome<Lines> {
     }
     let query = Query {
         follow: is_page,
-        // One more than the page takes, so that it can say that some are left out.
+        // An extra line lets the page say that some are left out.
         tail: (is_page && form.get("level").is_empty()).then_some(LINES_AT_ONCE as u64 + 1),
         since_ms: form.get("since").parse().ok(),
         until_ms: form.get("until").parse().ok(),
