@@ -52,6 +52,8 @@ impl ClusterVersion {
     pub const ROUTES: Self = Self(0, 3);
     /// Adds [`crate::jobs`].
     pub const JOBS: Self = Self(0, 3);
+    /// Lets `failure_action: rollback` return to the image that a name had before.
+    pub const IMAGE_ROLLBACK: Self = Self(0, 3);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 3);
 
@@ -217,6 +219,13 @@ impl State {
             Some(lowest.min(release)).filter(|lowest| *lowest > self.cluster_version)
         });
         lowest.filter(|_| !self.nodes.is_empty())
+    }
+
+    /// Returns whether all nodes know a change, and it only waits for the leader to raise the version.
+    #[must_use]
+    pub fn is_about_to_allow(&self, kind: &ChangeKind) -> bool {
+        let needed = kind.needed_version();
+        needed > self.cluster_version && self.next_cluster_version() >= Some(needed)
     }
 
     /// Returns whether the rules of [`ClusterVersion::BOUNDARIES`] apply.

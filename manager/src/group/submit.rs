@@ -28,7 +28,10 @@ impl Group {
         // An older leader could not even read the request.
         if kind.needed_version() > cluster::ClusterVersion::FIRST {
             let checked = read(&self.0.events, |state| {
-                state.check_change(&kind).map(|()| kind)
+                match state.is_about_to_allow(&kind) {
+                    true => Ok(kind),
+                    false => state.check_change(&kind).map(|()| kind),
+                }
             });
             kind = checked
                 .await

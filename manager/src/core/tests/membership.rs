@@ -122,3 +122,28 @@ fn strangers_get_no_session() {
     let mut bench = Bench::with_two_nodes();
     check(&bench.open_as(9, 9), &["end session 9"]);
 }
+
+#[test]
+fn a_request_waits_for_a_version_that_is_being_written() {
+    let mut bench = Bench::new();
+    let node = NodeId(1);
+    let description = NodeDescription {
+        program: cluster::ClusterVersion::CURRENT.to_string(),
+        ..NodeDescription::default()
+    };
+    bench.request(1, ChangeKind::PutNode { node, description });
+    while bench.replies.is_empty() {
+        bench.write();
+    }
+    assert_eq!(
+        bench.core.state().cluster_version,
+        cluster::ClusterVersion::FIRST
+    );
+    bench.request(2, ChangeKind::PutStore(node, cluster::Store::default()));
+    bench.write_all();
+    assert!(
+        matches!(bench.replies[1], (RequestId(2), Ok(_))),
+        "{:?}",
+        bench.replies
+    );
+}
