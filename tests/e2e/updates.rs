@@ -120,6 +120,30 @@ fn a_rollback_follows_its_own_parallelism() {
     machine.leaves_nothing();
 }
 
+#[test]
+fn a_rollback_returns_to_the_image_before_a_build() {
+    let machine = Machine::new("rollback-build");
+    let up = |command: &str, settings: &str| {
+        let dockerfile = format!("FROM orc/demo\nCMD [\"demo\", {command}]\n");
+        let deploy = "{replicas: 2, update_config: {monitor: 1m, failure_action: rollback}, rollback_config: {monitor: 1ms}}";
+        machine
+            .file("app/Dockerfile", &dockerfile)
+            .compose(&format!(
+                "services: {{web: {{build: app, deploy: {deploy}, {settings}}}}}"
+            ))
+            .run("up -d --wait --build -t 1")
+    };
+    up("\"sleep\"", "").ok();
+    for settings in ["", "environment: [NEW=1]"] {
+        let before = machine.pids_of("demo sleep");
+        up("\"exit\", \"3\"", settings).exits(1).says("rolled back");
+        let after = machine.pids_of("demo sleep");
+        let untouched = after.iter().filter(|pid| before.contains(pid)).count();
+        assert_eq!((after.len(), untouched), (2, 1), "{settings}");
+    }
+    machine.leaves_nothing();
+}
+
 /// Returns a file with a service. Version 1 is healthy while a file exists, and adds `first` to its
 /// check. Version 2 is never healthy.
 fn service_with_check(version: u32, first: &str, rollback: &str) -> String {

@@ -82,7 +82,9 @@ impl Step<'_> {
             Some(old) => {
                 let kept = kept.as_ref().map(|kept| &kept.spec);
                 let mut new = updated_service(key, old, (spec, kept), request, self.is_stuck(key));
-                self.keep_tasks_with_image(key, &mut new, request);
+                if request.newer_images.contains(&key.service) {
+                    self.keep_tasks_with_image(key, &mut new);
+                }
                 new
             }
             None => new_service(spec.clone(), request),

@@ -1,12 +1,24 @@
 //! Updates that replace a service's tasks a few at a time: their start, progress, pause and rollback.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::apply::{Step, check_version, conflict, decision};
 use crate::{
-    NetworkName, Refusal, Service, ServiceKey, StackName, TaskId, Update, UpdateState, UpdateStep,
-    Version,
+    ClusterVersion, NetworkName, Refusal, Service, ServiceKey, ServiceSpec, StackName, State,
+    TaskId, Update, UpdateState, UpdateStep, Version,
 };
+
+impl State {
+    /// Returns whether the rollback of an update changes the image behind a name.
+    #[must_use]
+    pub fn returns_to_image(&self, failed: &ServiceSpec, previous: &ServiceSpec) -> bool {
+        self.cluster_version >= ClusterVersion::IMAGE_ROLLBACK
+            && previous.compose.image == failed.compose.image
+            && previous.image_id.is_some()
+            && previous.image_id != failed.image_id
+    }
+}
 
 impl Step<'_> {
     /// Returns the update that a service has after a new spec was applied. `replaced` means that its tasks will be
@@ -23,7 +35,11 @@ impl Step<'_> {
             return None;
         }
         if replaced {
-            return Update::begin(old, &new.spec, self.at);
+            let mut update = Update::begin(old, &new.spec, self.at)?;
+            if new.newer_image && new.force_update != old.force_update {
+                self.pin_running_image(key, &mut update.previous_spec);
+            }
+            return Some(update);
         }
         let update = old.update.clone()?;
         match update.state {
@@ -35,6 +51,19 @@ impl Step<'_> {
         }
     }
 
+    /// Ties a spec to the image of its oldest container, because the name has moved to another one.
+    fn pin_running_image(&self, key: &ServiceKey, spec: &mut Arc<ServiceSpec>) {
+        if spec.image_id.is_none() && self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK {
+            let tasks = self
+                .state
+                .tasks_of(key)
+                .filter(|task| task.is_wanted() && task.spec.hash == spec.hash);
+            let images = tasks.filter_map(|task| Some((task.created_at, &task.container()?.image)));
+            let oldest = images.filter(|(_, image)| !image.is_empty()).min();
+            Arc::make_mut(spec).image_id = oldest.map(|(_, image)| image.clone());
+        }
+    }
+
     pub(super) fn step_update(
         &mut self,
         key: &ServiceKey,
@@ -43,7 +72,7 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         let service = decision::find_service(self.state, key)?;
         check_version(|| format!("service {key}"), version, service.version)?;
-        let mut service = service.clone();
+        let (mut service, forced) = (service.clone(), service.force_update);
         let Some(update) = service.update.as_mut().filter(|update| update.is_active()) else {
             return Err(conflict(format!("service {key} is not being updated")));
         };
@@ -72,6 +101,11 @@ impl Step<'_> {
                     // The tasks of the old version still run, and are up to date again.
                     Some(former) => service.restore(former),
                     None => super::stack::drop_stale_allocations(&mut service, &failed, &spec),
+                }
+                if self.state.returns_to_image(&failed, &spec) {
+                    // The hash of a spec does not depend on its image's id.
+                    (service.spec, service.force_update) = (spec, forced + 1);
+                    self.keep_tasks_with_image(key, &mut service);
                 }
             }
             UpdateStep::Finish => {

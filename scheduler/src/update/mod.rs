@@ -59,6 +59,7 @@ pub(crate) fn plan_rollout(
         return Rollout::default();
     }
     let pass = RolloutPass {
+        state,
         service,
         policy: Policy::of(service),
         is_exclusive: state.is_exclusive(service),
@@ -134,6 +135,7 @@ pub(crate) fn has_started(task: &Task) -> bool {
 
 /// One pass over the slots of a service.
 struct RolloutPass<'a> {
+    state: &'a State,
     service: &'a Service,
     policy: Policy,
     /// Whether the old task of a slot must stop before the new one starts.

@@ -29,7 +29,10 @@ impl RolloutPass<'_> {
         {
             // `--force-recreate` does not change the spec, so that there is no other one to return to.
             let cannot_roll_back = matches!(update.state, UpdateState::RollingBack(_))
-                || update.previous_spec.hash == self.service.spec.hash;
+                || update.previous_spec.hash == self.service.spec.hash
+                    && !self
+                        .state
+                        .returns_to_image(&self.service.spec, &update.previous_spec);
             match self.policy.failure {
                 OnFailure::RollBack if !cannot_roll_back => {
                     return Some(UpdateStep::RollBack(reason.clone()));

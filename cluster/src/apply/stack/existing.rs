@@ -50,14 +50,13 @@ impl Step<'_> {
 
     /// Takes back a forced replacement for the tasks that have the requested image already. A rollback finds such tasks if
     /// the failed update has not reached them.
-    pub(super) fn keep_tasks_with_image(
-        &self,
-        key: &ServiceKey,
-        new: &mut Service,
-        request: &ApplyStack,
-    ) {
-        let is_for_image = request.newer_images.contains(&key.service) && self.knows_any_order();
-        let Some(image) = new.spec.image_id.as_ref().filter(|_| is_for_image) else {
+    pub(in crate::apply) fn keep_tasks_with_image(&self, key: &ServiceKey, new: &mut Service) {
+        let Some(image) = new
+            .spec
+            .image_id
+            .as_ref()
+            .filter(|_| self.knows_any_order())
+        else {
             return;
         };
         let has_image = |task: &Task| {
