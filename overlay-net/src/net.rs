@@ -212,7 +212,8 @@ impl Net {
 
     /// Connects to the address of a container.
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        if self.relay.is_none() {
+        // Only a container in the host's network has a loopback address.
+        if self.relay.is_none() || address.ip().is_loopback() {
             return TcpStream::connect(address).await;
         }
         let open = move |_: &mut Host| {
