@@ -137,7 +137,10 @@ pub(crate) fn copy_hashed(
     limit: u64,
 ) -> io::Result<(Digest, u64)> {
     let mut reader = HashingReader::new(from.take(limit.saturating_add(1)));
-    io::copy(&mut reader, to)?;
+    io::copy(
+        &mut io::BufReader::with_capacity(crate::limits::COPY_BUFFER_BYTES, &mut reader),
+        to,
+    )?;
     let (digest, bytes) = reader.finish();
     if bytes > limit {
         return Err(io::Error::new(

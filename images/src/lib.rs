@@ -18,6 +18,7 @@ mod archive;
 mod build;
 mod clock;
 mod commit;
+mod compress;
 mod config;
 pub mod copy;
 mod demo;

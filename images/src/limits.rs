@@ -12,8 +12,10 @@ pub const LAYERS: usize = 256;
 pub const PROJECT_BYTES: u64 = 16 << 20;
 /// A longer wait for the disk gets a line in the log.
 pub const SLOW_SYNC: Duration = Duration::from_secs(3);
-/// From this size on, the disk gets an unpacked file at once, while the next files are unpacked.
-pub const EARLY_WRITE_BYTES: u64 = 64 << 10;
+/// The disk begins to write a layer whenever so many further bytes of it have been unpacked.
+pub const EARLY_SYNC_BYTES: u64 = 16 << 20;
+/// For that, each entry counts like so many bytes, because small files take longer.
+pub const ENTRY_WEIGHT_BYTES: u64 = 32 << 10;
 /// Number of documents from an index to an image's manifest: an index may refer to another index.
 pub const INDEX_DEPTH: usize = 3;
 /// Number of platforms of one image, in a build or an archive.
@@ -99,6 +101,11 @@ pub const PULL_DELAY: Duration = Duration::from_millis(200);
 pub const PULL_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Time between two reports of an upload's progress.
 pub const UPLOAD_REPORT: Duration = Duration::from_millis(200);
+/// A layer is compressed in parts of this size.
+pub const GZIP_PART_BYTES: usize = 1 << 20;
+/// Number of these parts that are compressed at the same time.
+pub const GZIP_THREADS: usize = 4;
+
 /// Number of layers of an image that are downloaded or uploaded at the same time.
 pub const PULL_PARALLEL: usize = 3;
 

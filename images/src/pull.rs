@@ -1,8 +1,11 @@
 //! Pulls images: downloads, checks and unpacks the parts that are missing from the store.
 
-use futures_util::future::try_join;
+use std::cmp::Reverse;
+
+use futures_util::future::{OptionFuture, try_join};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
 use super::config::{self, Parsed};
 use super::registry::mirror::{Source, Sources};
@@ -168,7 +171,8 @@ impl ImageStore {
         blocking(move || store.add(&id, record.layers, &names)).await
     }
 
-    /// Downloads several layers at a time, and unpacks them from bottom to top, each while it arrives.
+    /// Downloads several layers at a time, the largest first, and unpacks each while it arrives. A second pass from bottom to
+    /// top unpacks those that depend on the layers below them.
     async fn fetch_layers(
         &self,
         registry: &Registry<'_>,
@@ -185,43 +189,37 @@ impl ImageStore {
                 total: blob.size,
             });
         }
-        let (mut downloads, mut arrivals) = (Vec::new(), Vec::new());
-        for blob in blobs {
-            let ((begin, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
-            arrivals.push((begun, ended));
-            // The receivers are closed only if unpacking has failed, and `try_join` returns that error.
-            downloads.push(async move {
-                let done = self
-                    .download(registry, blob, |reader| drop(begin.send(reader)))
-                    .await;
-                done.map(|()| end.send(()).unwrap_or_default())
-            });
-        }
-        let downloading = stream::iter(downloads)
+        let parts = |position: usize| {
+            let diff_id = parsed.diff_ids[position].clone();
+            (self.clone(), diff_id, chains[..=position].to_vec())
+        };
+        let (ends, arrivals): (Vec<_>, Vec<_>) = blobs.iter().map(|_| oneshot::channel()).unzip();
+        let mut ends = Vec::from_iter(ends.into_iter().enumerate());
+        ends.sort_by_key(|(position, _)| Reverse(blobs[*position].size));
+        let downloads = ends.into_iter().map(|(position, end)| async move {
+            let ((store, diff_id, chain), mut early) = (parts(position), None);
+            let begin = |reader| {
+                early = Some(spawn_blocking(move || {
+                    store.unpack_early(reader, &diff_id, &chain)
+                }));
+            };
+            self.download(registry, &blobs[position], begin).await?;
+            // This limits the number of threads.
+            OptionFuture::from(early).await;
+            // The receiver is closed only if unpacking has failed, and `try_join` returns that error.
+            let _ = end.send(());
+            Ok(())
+        });
+        let downloading = stream::iter(Vec::from_iter(downloads))
             .buffer_unordered(limits::PULL_PARALLEL)
             .try_collect::<()>();
         let unpacking = async {
             let mut layers = Vec::with_capacity(blobs.len());
-            for (position, (begun, ended)) in arrivals.into_iter().enumerate() {
-                let parts = || {
-                    (
-                        self.clone(),
-                        parsed.diff_ids[position].clone(),
-                        chains[..=position].to_vec(),
-                    )
-                };
-                if let Ok(reader) = begun.await {
-                    let (store, diff_id, chain) = parts();
-                    blocking(move || {
-                        store.unpack_early(reader, &diff_id, &chain);
-                        Ok(())
-                    })
-                    .await?;
-                }
+            for (position, ended) in arrivals.into_iter().enumerate() {
                 if ended.await.is_err() {
                     break;
                 }
-                let ((store, diff_id, chain), blob) = (parts(), blobs[position].clone());
+                let ((store, diff_id, chain), blob) = (parts(position), blobs[position].clone());
                 progress(PullProgress::Unpacking {
                     layer: blob.digest.clone(),
                 });
@@ -301,7 +299,7 @@ pub async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     // Otherwise tokio's tasks are compiled again for each caller.
     let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work)
+    spawn_blocking(work)
         .await
         .map_err(Error::io("a task of the image store failed"))?
 }

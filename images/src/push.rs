@@ -1,15 +1,14 @@
 //! Pushes images: uploads the parts that the registry does not have.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::archive::{INDEX_TYPE, MANIFEST_TYPE, index, manifest, platform_entry};
+use crate::compress::Compressor;
 use crate::copy::Tree;
-use crate::digest::{Hasher, copy_hashed};
+use crate::digest::copy_hashed;
 use crate::pull::Progress;
 use crate::registry::{Access, Registry};
 use crate::store::{Blob, Layer, is_demo};
@@ -163,7 +162,9 @@ impl ImageStore {
                 Tree::open(&self.layers().tree(&layer.chain))?.pack_layer(&mut archive)?;
             }
         }
-        let diff_id = archive.finish()?;
+        let diff_id = archive
+            .finish()
+            .map_err(Error::io("cannot compress a layer"))?;
         let mut content = File::open(file.path()).map_err(Error::io("cannot read a layer"))?;
         let hashed = copy_hashed(&mut content, &mut io::sink(), limits::BLOB_BYTES);
         let (digest, size) = hashed.map_err(Error::io("cannot read a layer"))?;
@@ -190,40 +191,6 @@ pub(crate) enum Compressed {
         blob: Blob,
         diff_id: Digest,
     },
-}
-
-/// Compresses an archive, and computes the digest of its uncompressed content.
-struct Compressor<'a> {
-    encoder: GzEncoder<&'a mut File>,
-    hasher: Hasher,
-}
-
-impl<'a> Compressor<'a> {
-    fn new(to: &'a mut File) -> Compressor<'a> {
-        Compressor {
-            // Level 1 of this library uses fixed codes, which make layers much larger.
-            encoder: GzEncoder::new(to, Compression::new(2)),
-            hasher: Hasher::default(),
-        }
-    }
-
-    fn finish(self) -> Result<Digest> {
-        let finished = self.encoder.finish();
-        finished.map_err(Error::io("cannot compress a layer"))?;
-        Ok(self.hasher.finish())
-    }
-}
-
-impl Write for Compressor<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.encoder.write(bytes)?;
-        self.hasher.update(&bytes[..count]);
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.encoder.flush()
-    }
 }
 
 /// Reads a name to push to.

@@ -129,6 +129,8 @@ impl ImageStore {
         let Some((chain, below)) = chains.split_last() else {
             return;
         };
+        // The pull may be cancelled before this thread ends.
+        let _ingest = self.begin_ingest();
         let lock = self.inner.unpacking.get(chain.hex());
         let _guard = locked(&lock);
         if self.layers().bytes(chain).is_none() {

@@ -475,3 +475,28 @@ fn a_blob_must_have_the_content_of_its_layer_although_that_is_unpacked_already()
     ));
     test.pull(&server.reference("app:right")).unwrap();
 }
+
+#[test]
+fn an_unlisted_directory_has_the_mode_of_a_lower_layer_that_arrives_later() {
+    use std::os::unix::fs::MetadataExt;
+    let (mut bottom, mut header) = (tar::Builder::new(Vec::new()), Header::new_gnu());
+    header.set_entry_type(EntryType::Directory);
+    header.set_mode(0o1777);
+    header.set_size(0);
+    bottom.append_data(&mut header, "tmp", &[][..]).unwrap();
+    // The smallest layer has to wait until one of the others is done.
+    let larger = (1..=limits::PULL_PARALLEL).map(|size| layer(&[("tmp/file", &noise(size))]));
+    let layers = Vec::from_iter(bottom.into_inner().into_iter().chain(larger));
+    let mut content = Content::default();
+    content.image(
+        "1",
+        &Vec::from_iter(layers.iter().map(|own| (&own[..], &own[..]))),
+    );
+    let (server, test) = (Server::without_faults(content), TestStore::new());
+    let image = test.pull(&server.reference("app:1")).unwrap();
+    let modes = image
+        .layers
+        .iter()
+        .map(|own| own.join("tmp").metadata().unwrap().mode() & 0o7777);
+    assert_eq!(Vec::from_iter(modes), [0o1777; limits::PULL_PARALLEL + 1]);
+}

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{Builder, JoinHandle};
 
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, linkat, openat, renameat, statat, unlinkat,
@@ -74,17 +75,36 @@ impl Tree {
         parts
             .iter()
             .try_for_each(|(offset, length)| copy_with_holes(data, file, *offset, *length))
-            .and_then(|()| file.set_len(entry.size))
+            // Only a hole at the end leaves the file too short, and asking is cheaper than setting.
+            .and_then(|()| match file.metadata()?.len() == entry.size {
+                true => Ok(()),
+                false => file.set_len(entry.size),
+            })
             .map_err(|source| self.io_error(path, source))?;
-        if self.writes_early && entry.size >= limits::EARLY_WRITE_BYTES {
-            // This advice starts to write the file, and does not wait. Pages that are being written stay in the cache.
-            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
-        }
         self.set_metadata(file.as_fd(), entry, path)?;
         if self.options.replace == Replace::Files {
             return Ok(());
         }
         rustix::fs::futimens(file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
+    }
+
+    /// Lets the disk begin with the entries so far, unless it is still busy with earlier ones.
+    pub(super) fn begin_sync(&mut self) -> crate::Result<()> {
+        if self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.end_sync()?;
+            let root = self.root.clone();
+            // Without the thread, the last sync only takes longer.
+            self.syncing = Builder::new().spawn(move || rustix::fs::syncfs(root)).ok();
+        }
+        Ok(())
+    }
+
+    /// Waits for that sync. A later one would not report its error again.
+    pub(super) fn end_sync(&mut self) -> crate::Result<()> {
+        let result = self.syncing.take().and_then(|thread| thread.join().ok());
+        result
+            .unwrap_or(Ok(()))
+            .map_err(Error::io("cannot write the layer"))
     }
 
     /// Refuses an entry that may not replace what has its name.

@@ -193,7 +193,7 @@ fn unpack_entries<R: Read>(
     rejected: &mut RejectedList,
     skipped: &mut RejectedList,
 ) -> Result<()> {
-    let mut entries = 0;
+    let (mut entries, mut synced) = (0, 0);
     while let Some(entry) = reader.next()? {
         entries += 1;
         if entries > limits::LAYER_ENTRIES {
@@ -201,6 +201,11 @@ fn unpack_entries<R: Read>(
                 what: "number of files in the layer".into(),
                 limit: limits::LAYER_ENTRIES,
             });
+        }
+        let written = tree.bytes() + entries * limits::ENTRY_WEIGHT_BYTES;
+        if written >= synced + limits::EARLY_SYNC_BYTES {
+            synced = written;
+            tree.begin_sync()?;
         }
         let outcome = match item::classify(&entry) {
             Ok(Item::Skip(reason)) => {

@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -20,7 +21,7 @@ use crate::{Error, Result, inside, lower};
 
 /// The directory that an archive is unpacked into.
 pub(super) struct Tree {
-    root: Arc<OwnedFd>,
+    pub(super) root: Arc<OwnedFd>,
     display_path: PathBuf,
     lower: Vec<PathBuf>,
     /// The parent directory of the last entry, because archives list the files of a directory one after the other.
@@ -36,8 +37,8 @@ pub(super) struct Tree {
     pub(super) links_have_metadata: bool,
     /// Whether this is a volume, see [`super::ExactTree`].
     pub(super) is_exact: bool,
-    /// Whether this is a layer, whose user will wait for a sync.
-    pub(super) writes_early: bool,
+    /// A sync that runs while further entries are unpacked.
+    pub(super) syncing: Option<JoinHandle<rustix::io::Result<()>>>,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, EntryError>;
@@ -54,7 +55,6 @@ impl Tree {
         Ok(Tree {
             lower: lower.to_vec(),
             links_have_metadata: false,
-            writes_early: true,
             ..Tree::over(root, path)
         })
     }
@@ -72,7 +72,7 @@ impl Tree {
             options: UnpackOptions::default(),
             links_have_metadata: true,
             is_exact: false,
-            writes_early: false,
+            syncing: None,
         }
     }
 
@@ -125,7 +125,7 @@ impl Tree {
                     .map_err(Error::file("cannot set modes in", &self.display_path))?;
             }
         }
-        Ok(())
+        self.end_sync()
     }
 
     fn dir(&mut self, path: &LayerPath, entry: &Entry) -> Outcome {
@@ -328,6 +328,10 @@ impl Tree {
                 )));
             }
             _ => {}
+        }
+        // A pull begins with a layer before those below it are there.
+        if !self.lower.iter().all(|layer| layer.exists()) {
+            return Err(self.io_error(path, io::Error::other("a layer below it is missing")));
         }
         let dir = self.open_or_create_dir(&parent, name, path)?;
         let metadata = lower::find(&self.lower, path.as_path()).filter(std::fs::Metadata::is_dir);

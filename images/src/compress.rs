@@ -1,0 +1,96 @@
+//! Compresses a layer on several processors. Each part becomes a member of the gzip file, and readers join the members.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::panic::resume_unwind;
+use std::thread::{self, JoinHandle};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use crate::Digest;
+use crate::digest::Hasher;
+use crate::limits::{GZIP_PART_BYTES, GZIP_THREADS};
+
+/// Compresses an archive, and computes the digest of its uncompressed content.
+pub(crate) struct Compressor<'a> {
+    to: &'a mut dyn Write,
+    part: Vec<u8>,
+    running: VecDeque<JoinHandle<io::Result<Vec<u8>>>>,
+    hasher: Hasher,
+}
+
+impl<'a> Compressor<'a> {
+    pub(crate) fn new(to: &'a mut dyn Write) -> Compressor<'a> {
+        Compressor {
+            to,
+            part: Vec::new(),
+            running: VecDeque::new(),
+            hasher: Hasher::default(),
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<Digest> {
+        self.end_part(0).map(|()| self.hasher.finish())
+    }
+
+    /// Hands the current part to a thread, and writes earlier ones until only so many are left.
+    fn end_part(&mut self, left: usize) -> io::Result<()> {
+        let part = std::mem::take(&mut self.part);
+        self.hasher.update(&part);
+        self.running
+            .push_back(thread::Builder::new().spawn(move || {
+                // Level 1 of this library uses fixed codes, which make layers much larger.
+                let mut encoder = GzEncoder::new(Vec::new(), Compression::new(2));
+                encoder.write_all(&part)?;
+                encoder.finish()
+            })?);
+        for oldest in self
+            .running
+            .drain(..self.running.len().saturating_sub(left))
+        {
+            self.to
+                .write_all(&oldest.join().unwrap_or_else(|panic| resume_unwind(panic))?)?;
+        }
+        Ok(())
+    }
+}
+
+impl Write for Compressor<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.part.len() == GZIP_PART_BYTES {
+            self.end_part(GZIP_THREADS - 1)?;
+        }
+        let room = GZIP_PART_BYTES - self.part.len();
+        self.part.reserve_exact(room);
+        self.part.write(&bytes[..bytes.len().min(room)])
+    }
+
+    /// Ends no part, so that the blob depends only on the content.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_of_any_length_returns_whole_and_in_order() {
+        for length in [
+            0,
+            1,
+            GZIP_PART_BYTES,
+            (GZIP_THREADS + 1) * GZIP_PART_BYTES + 1,
+        ] {
+            let content = Vec::from_iter((0..length).map(|at| (at % 251) as u8));
+            let (mut blob, mut plain) = (Vec::new(), Vec::new());
+            let mut compressor = Compressor::new(&mut blob);
+            compressor.write_all(&content).unwrap();
+            assert_eq!(compressor.finish().unwrap(), Digest::of(&content));
+            io::copy(&mut crate::unpack::decoder(&blob[..]).unwrap(), &mut plain).unwrap();
+            assert!(plain == content, "{length}");
+        }
+    }
+}
