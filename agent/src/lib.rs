@@ -45,6 +45,7 @@ mod run;
 mod session;
 mod signatures;
 mod store;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -110,6 +110,10 @@ pub const READ_BYTES: usize = 16 << 10;
 pub const PEER_ANSWER_MS: u64 = 1_000;
 /// The same for an image that no registry can provide instead. The node may be writing it to its disk.
 pub(crate) const BUSY_PEER_ANSWER_MS: u64 = 10_000;
+/// How long a node queues for an image. Afterwards it shares the sender's link, so that a slow node holds up no other.
+pub(crate) const TURN_WAIT: std::time::Duration = std::time::Duration::from_secs(20);
+/// At how many further nodes it queues.
+pub(crate) const OTHER_SENDERS: usize = 7;
 /// How many nodes are asked for an image at a time.
 pub const PEERS_AT_ONCE: usize = 32;
 /// The time between two messages about running pulls.

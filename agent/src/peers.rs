@@ -13,7 +13,7 @@ use api::node::{Image, ImageListRequest, ImageSaveRequest};
 use api::tls::{Expected, Members, connect};
 use cluster::NodeId;
 use cluster::view::NodeAddresses;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{StreamExt, stream};
 use images::{Digest, ImageStore, PullProgress, Variant};
 use tokio::sync::{mpsc, watch};
@@ -22,7 +22,10 @@ use tonic::transport::Channel;
 
 use crate::chain;
 use crate::core::Update;
-use crate::limits::{BUSY_PEER_ANSWER_MS, PEER_ANSWER_MS, PEERS_AT_ONCE, STREAM_PARTS};
+use crate::limits::{
+    BUSY_PEER_ANSWER_MS, OTHER_SENDERS, PEER_ANSWER_MS, PEERS_AT_ONCE, STREAM_PARTS,
+};
+use crate::turns::Turns;
 
 /// The start of the hidden name of an image that was copied by its id. Another node had it, so it may be removed by itself.
 pub(crate) const COPY: &str = "localhost/orc-copy:";
@@ -44,11 +47,13 @@ pub(crate) struct Peers {
     nodes: Arc<Mutex<BTreeMap<NodeId, NodeAddresses>>>,
     /// All nodes, with this one, for the server that answers them.
     members: Arc<watch::Sender<Option<BTreeSet<NodeId>>>>,
+    pub(crate) turns: Turns,
 }
 
 /// An image that another node has.
 struct Offer {
-    node: Channel,
+    node: NodeId,
+    channel: Channel,
     image: Image,
 }
 
@@ -147,15 +152,35 @@ impl Peers {
         let name: Option<Variant> = name.parse().ok();
         let mut offers = self.offers(reference, from).await;
         while let Some(offer) = offers.next().await {
-            let reason = match copy(store, offer, name.clone(), progress).await {
-                Ok(Ok(())) => return Ok(true),
-                Ok(Err(error)) if error.is_out_of_space() => return Err(error),
-                Ok(Err(error)) => chain(&error),
-                Err(status) => status.message().to_owned(),
-            };
-            tracing::warn!("cannot copy `{reference}` from a node: {reason}");
+            // A node that sends wrong bytes must not always get ahead of the one that has made the offer.
+            let others = self
+                .other_senders(offer.node)
+                .filter(|_| from == From::AnyNode);
+            for others in others.into_iter().chain([Vec::new()]) {
+                let reason = match copy(store, &offer, others, name.clone(), progress).await {
+                    Ok(Ok(())) => {
+                        self.turns.note_new_image();
+                        return Ok(true);
+                    }
+                    Ok(Err(error)) if error.is_out_of_space() => return Err(error),
+                    Ok(Err(error)) => chain(&error),
+                    Err(status) => status.message().to_owned(),
+                };
+                tracing::warn!("cannot copy `{reference}` from a node: {reason}");
+            }
         }
         Ok(false)
+    }
+
+    /// Returns a few nodes that may get an image before this one. Each node chooses those whose ids follow its own.
+    fn other_senders(&self, first: NodeId) -> Option<Vec<Channel>> {
+        let (identity, nodes) = (self.identity.as_ref()?, self.nodes());
+        let own = identity.get().node;
+        let others = nodes.range(own..).chain(nodes.range(..own));
+        let others = others.filter(|(id, _)| **id != first).take(OTHER_SENDERS);
+        let channels =
+            others.map(|(id, node)| connect(identity, vec![node.control], Expected::Node(*id)));
+        Some(Vec::from_iter(channels)).filter(|channels| !channels.is_empty())
     }
 
     /// Asks all nodes for an image. For a name, the newest image comes first, and for an id the fastest node.
@@ -203,7 +228,8 @@ impl Peers {
             // A node that does not answer, or is not a manager, cannot help.
             let image = tokio::time::timeout(limit, find).await.ok()??;
             Some(Offer {
-                node: channel,
+                node,
+                channel,
                 image,
             })
         };
@@ -225,30 +251,46 @@ fn is_for(image: &Image, processor: &str) -> bool {
     units::emulator(needed, processor).is_none()
 }
 
+/// Copies an image from the node that begins to send it first, see [`crate::turns`].
 async fn copy(
     store: &ImageStore,
-    offer: Offer,
+    offer: &Offer,
+    others: Vec<Channel>,
     name: Option<Variant>,
     progress: &(impl Fn(PullProgress) + Sync),
 ) -> Result<images::Result<()>, Status> {
     let known = store.known_layers(&offer.image.config_json);
-    let Image { id, size_bytes, .. } = offer.image;
+    let (id, size_bytes) = (offer.image.id.clone(), offer.image.size_bytes);
     let layer: Digest = id
         .parse()
         .map_err(|_| Status::internal(format!("`{id}` is not an id")))?;
-    let mut request = tonic::Request::new(ImageSaveRequest {
-        references: vec![id.clone()],
-    });
-    request.metadata_mut().insert(KNOWN_LAYERS, known.into());
-    let mut client = api::node_client(offer.node);
-    let mut parts = client.image_save(request).await?.into_inner();
+    let ask = |node: Channel| {
+        let mut request = tonic::Request::new(ImageSaveRequest {
+            references: vec![id.clone()],
+        });
+        request.metadata_mut().insert(KNOWN_LAYERS, known.into());
+        async move {
+            let mut parts = api::node_client(node)
+                .image_save(request)
+                .await?
+                .into_inner();
+            Ok::<_, Status>(stream::iter(parts.message().await?.map(Ok)).chain(parts))
+        }
+    };
+    let mut others = FuturesUnordered::from_iter(others.into_iter().map(ask))
+        .filter_map(|parts| std::future::ready(parts.ok()));
+    let mut parts = tokio::select! {
+        parts = ask(offer.channel.clone()) => parts?,
+        Some(parts) = others.next() => parts,
+    };
+    drop(others);
     let (bytes, archive) = mpsc::channel(STREAM_PARTS);
     let store = store.clone();
     let loading = tokio::task::spawn_blocking(move || {
         store.load_one(ChunkReader::new(archive), &id, name.as_ref())
     });
     let mut done = 0;
-    while let Some(part) = parts.message().await? {
+    while let Some(part) = parts.next().await.transpose()? {
         done += part.data.len() as u64;
         // The layers are sent compressed, so their size is not known in advance.
         progress(PullProgress::Downloading {

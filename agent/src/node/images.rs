@@ -227,17 +227,22 @@ pub(super) async fn load(
 }
 
 /// Sends an archive of images.
-pub(super) fn save(
+pub(super) async fn save(
     images: ImageStore,
+    peers: &Peers,
     request: tonic::Request<ImageSaveRequest>,
 ) -> Answers<ImageBytes> {
     let known = request.metadata().get(crate::peers::KNOWN_LAYERS);
     let known = known.and_then(|own| own.to_str().ok()?.parse().ok());
+    let turn = match (known, &request.get_ref().references[..]) {
+        (Some(_), [id]) => peers.turns.take(id, || images.id_of(id).is_some()).await,
+        _ => None,
+    };
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     tokio::spawn(async move {
         let sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
         let saved = blocking(move || {
-            let mut sink = sink;
+            let (mut sink, _turn) = (sink, turn);
             images.save_above(&request.get_ref().references, known.unwrap_or(0), &mut sink)?;
             sink.flush().map_err(|source| Error::Io {
                 doing: "cannot send the archive",

@@ -315,7 +315,9 @@ impl Node for NodeService {
     ) -> Answer<Self::ImageSaveStream> {
         let references = &request.get_ref().references;
         self.check_access(request.extensions(), references).await?;
-        Ok(Response::new(images::save(self.images.clone(), request)))
+        Ok(Response::new(
+            images::save(self.images.clone(), &self.peers, request).await,
+        ))
     }
 
     async fn image_tag(&self, request: Request<ImageTagRequest>) -> Answer<Done> {
