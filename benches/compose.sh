@@ -5,11 +5,18 @@
 #   benches/compose.sh [sizes...]        ORC=target/.../release/orc  RUNS=5
 #   PEER="docker compose" PEER_IMAGE=img PEER_COMMAND='["park"]' benches/compose.sh 1 10 50
 #
+# With ARCHIVE, the output of `docker save PEER_IMAGE`, orc runs the peer's image and command in place of its own.
+#
 # The programs take turns, so that noise affects both. Results are in milliseconds.
 set -euo pipefail
 
 source "$(dirname "$0")/lib.sh"
 trap '"$orc" engine stop >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
+
+if [ -n "${ARCHIVE:-}" ]; then
+    ms "$orc" image load -i "$ARCHIVE" >/dev/null
+    image=$PEER_IMAGE command=$PEER_COMMAND
+fi
 
 measure() { # measure NAME DIRECTORY COMMAND... : appends the results of one round to `figures`
     local name=$1 dir=$2

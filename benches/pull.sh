@@ -7,7 +7,7 @@ set -euo pipefail
 export RUNS=${RUNS:-5}
 # shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
-export LAYOUT=${LAYOUT:-$(tests/images/build "$(dirname "$(dirname "$orc")")/tmp/images")}
+export LAYOUT=${LAYOUT:-$(tests/images/build "$(dirname "$(dirname "$orc")")/tmp/whole-images" postgres redis nginx node)}
 # shellcheck source=benches/two-daemons.sh
 . benches/two-daemons.sh
 cd "$work"
@@ -21,7 +21,7 @@ image=$registry/postgres:17
 ms push postgres:17 >/dev/null
 mapfile -t blobs < <(find registry -name data -size +1M -printf '%h\n' | sed "s|.*/|$registry/v2/postgres/blobs/sha256:|")
 echo "the image has $(du -sm registry | cut -f1) MiB"
-for name in redis:7 nginx:1 python:3; do ms push "$name" >/dev/null; done
+for name in redis:7 nginx:1 node:18; do ms push "$name" >/dev/null; done
 
 empty() {
     ms "$orc" image prune --all >/dev/null
@@ -47,7 +47,7 @@ services:
   db: {image: $image, environment: [POSTGRES_PASSWORD=word], healthcheck: {test: pg_isready -h 127.0.0.1, $often}}
   cache: {image: $registry/redis:7, healthcheck: {test: redis-cli ping, $often}}
   proxy: {image: $registry/nginx:1}
-  app: {image: $registry/python:3, command: python3 -m http.server}
+  app: {image: $registry/node:18, command: [node, -e, "require('http').createServer((_, answer) => answer.end()).listen(80)"]}
 YAML
 compose() { DOCKER_HOST=${hosts[docker]} docker-compose "$@"; }
 ours=() theirs=()
