@@ -142,18 +142,16 @@ fn a_task_without_a_container_shows_why_it_waits() {
 fn a_running_task_shows_its_health_and_restarts() {
     let mut view = task(1, Some(ContainerState::Running));
     check(&view, "running", "running for 1m", "");
-    let container = view.task.status.container.as_mut().unwrap();
-    container.restarts = 2;
-    container.health = Health::Unhealthy {
-        failing_streak: 3,
-        output: "no route\n".into(),
-    };
-    check(
-        &view,
-        "running",
-        "running for 1m (unhealthy)",
-        "3 health checks failed; last output: no route",
-    );
+    for (failing_streak, checks) in [(1, "1 health check"), (3, "3 health checks")] {
+        let container = view.task.status.container.as_mut().unwrap();
+        container.restarts = 2;
+        container.health = Health::Unhealthy {
+            failing_streak,
+            output: "no route\n".into(),
+        };
+        let reason = format!("{checks} failed; last output: no route");
+        check(&view, "running", "running for 1m (unhealthy)", &reason);
+    }
     let container = view.task.status.container.as_mut().unwrap();
     container.health = Health::Healthy;
     container.exit = Some(Exit {

@@ -32,7 +32,16 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
     });
     let members = object(details["Containers"].take()).into_iter();
     details["Containers"] = members
-        .filter_map(|(task, member)| Some((ids::container(task.parse().ok()?), member)))
+        .filter_map(|(task, mut member)| {
+            let task = task.parse().ok()?;
+            let networks = view
+                .container(task)
+                .map(|own| crate::container::describe::networks(view, own));
+            if let Some(endpoint) = networks.as_ref().and_then(|all| all.get(name)) {
+                member["MacAddress"] = endpoint["MacAddress"].clone();
+            }
+            Some((ids::container(task), member))
+        })
         .collect();
     details["IPAM"]["Options"] = Value::Null;
     // Proxies for Swarm ignore the networks of other scopes.

@@ -281,3 +281,48 @@ volumes: {data: {}}
         .says("file 0644 0:0");
     machine.leaves_nothing();
 }
+
+/// Runs an engine whose system calls have a fault, in the syntax of strace.
+fn start_with_fault(machine: &Machine, calls: &str, fault: &str) {
+    skip::unless_installed(&["strace"]);
+    let orc = machine.orc_path();
+    let strace =
+        format!("strace -f --seccomp-bpf -o /dev/null -e {calls} -e inject={calls}:{fault}");
+    machine
+        .shell(&format!("{strace} {orc} engine run >engine.out 2>&1 &"))
+        .ok();
+    eventually("the engine is ready", || {
+        machine.shell("grep 'is ready' engine.out").code == 0
+    });
+}
+
+#[test]
+fn the_log_explains_a_long_wait_for_the_disk() {
+    let machine = Machine::new("engine-slow-sync");
+    start_with_fault(&machine, "syncfs", "delay_enter=4s");
+    for line in [
+        "image pull orc/demo",
+        "image save -o demo.tar orc/demo",
+        "image load -i demo.tar",
+    ] {
+        machine.run(line).ok();
+    }
+    machine
+        .shell("cat engine.out")
+        .says("s for the disk to store images");
+    machine.shows_nothing_left();
+}
+
+#[test]
+fn a_kernel_that_is_too_old_is_named() {
+    let machine = Machine::new("engine-old-kernel");
+    start_with_fault(&machine, "mount_setattr", "error=ENOSYS");
+    machine.compose(
+        "services: {web: {image: orc/demo, command: demo sleep, volumes: ['.:/site:ro']}}",
+    );
+    machine
+        .run("up -d")
+        .exits(1)
+        .says("orc needs Linux 5.12 or later");
+    machine.leaves_nothing();
+}

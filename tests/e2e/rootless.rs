@@ -230,6 +230,18 @@ fn a_database_works_once_the_user_has_followed_the_advice() {
 }
 
 #[test]
+fn the_ids_of_a_directory_service_come_before_the_files() {
+    let machine = Machine::for_user("user-id-service");
+    // Without the plug-in, `newuidmap` checks the files, so this range is a part of theirs.
+    let script = "#!/bin/sh\necho 0: tester $(head -1 /etc/subuid | cut -d: -f2) 777\n";
+    machine.file("getsubids", script).shell("chmod 755 getsubids; echo subid: sss >nsswitch; chmod 644 nsswitch; mount --bind nsswitch /etc/nsswitch.conf").ok();
+    machine
+        .as_user("PATH=$PWD:$PATH orc unshare cat /proc/self/uid_map")
+        .says(" 777")
+        .ok();
+}
+
+#[test]
 fn what_needs_root_is_refused_before_anything_starts() {
     let machine = Machine::for_user("user-refusals");
     for (attribute, remedy) in [

@@ -57,6 +57,15 @@ fn unknown_values_are_refused() {
 }
 
 #[test]
+fn podmans_keep_id_gets_its_replacement() {
+    let text = unsupported(
+        "services:\n  web: {image: a, userns_mode: keep-id}\n",
+        Target::Node,
+    );
+    assert!(text.contains("your own id as `user`"), "{text}");
+}
+
+#[test]
 fn a_cluster_asks_for_more_than_a_node() {
     let fixture = "services:\n  web: {build: ., volumes: ['./conf:/conf', 'data:/data'], cpuset: '0'}\n  db: {provider: {type: x}}\nvolumes:\n  data:\n";
     let loaded = load_fixture(fixture, |request| request.target = Target::Cluster);

@@ -181,7 +181,8 @@ fn answers_have_the_shapes_and_codes_of_docker() {
         .says(r#""Options":null"#);
     let mac = machine.docker("docker exec box demo cat /sys/class/net/eth0/address");
     machine.docker("docker inspect box").says(mac.ok());
-    machine.docker("test -e $(docker inspect -f {{.LogPath}} box)/.; docker rm -f box; docker network rm back").ok();
+    machine.docker("docker network inspect back").says(mac.ok());
+    machine.docker("test -d \"$(docker inspect -f {{.LogPath}} box)\" && docker rm -f box && docker network rm back").ok();
     let ports = r#"{"Image":"orc/demo","Cmd":["demo","sleep"],"ExposedPorts":{"80":{}},"HostConfig":{"PortBindings":{"80":[{"HostPort":"8080"}]}}}"#;
     machine
         .docker(&format!("{CURL} --json '{ports}' http://d/containers/create?name=web; docker start web

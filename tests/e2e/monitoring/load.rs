@@ -74,6 +74,21 @@ fn a_service_scales_by_its_connections() {
 }
 
 #[test]
+fn a_metric_is_read_behind_a_redirect() {
+    let machine = Machine::new("scale-redirect");
+    // This server redirects the name of a directory to that with a slash.
+    let file = "services:
+  web:
+    build: box
+    stop_signal: SIGKILL
+    command: sh -c 'mkdir metrics; echo queue 9 >metrics/index.html; exec httpd -f'
+    deploy: {x-autoscale: {max: 2, target: 1, metric: {port: 80, path: /metrics, name: queue}}}";
+    machine.with_box().compose(file).run("up -d").ok();
+    eventually("it grows", || running(&machine) == 2);
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_followed_stack_scales_and_a_commit_keeps_its_number() {
     let machine = Machine::new("scale-followed");
     let server = GitServer::local(&machine);
