@@ -9,12 +9,7 @@ set -euo pipefail
 
 # shellcheck source=benches/lib.sh disable=SC2154
 source "$(dirname "$0")/lib.sh"
-[ -n "${ORC_BENCH_INSIDE:-}" ] || LAYOUT=$(tests/images/build "$(dirname "$(dirname "$orc")")/tmp/images")
-export LAYOUT
-own_machine "$@"
-cd "$work"
-trap '"$orc" down -v >/dev/null 2>&1; "$orc" engine stop >/dev/null 2>&1; rm -rf "$work"' EXIT
-tar -c -C "$LAYOUT" . | ms "$orc" image load >/dev/null
+own_machine_with_images "$@"
 cat >compose.yaml <<'YAML'
 name: shop
 services:

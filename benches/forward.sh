@@ -5,15 +5,10 @@
 set -euo pipefail
 # shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
-cache=$(dirname "$(dirname "$orc")")/tmp
-export SSHD_PACKAGE=$cache/sshd LAYOUT=${LAYOUT:-$(tests/images/build "$cache/images")}
+export SSHD_PACKAGE=${orc%/*/*}/tmp/sshd
 server=$PWD/tests/git/ssh-server
 "$server" "$work"
-own_machine "$@"
-cd "$work"
-trap '"$orc" down -v >/dev/null 2>&1; "$orc" engine stop >/dev/null 2>&1; rm -rf "$work"' EXIT
-
-tar -c -C "$LAYOUT" . | ms "$orc" image load >/dev/null
+own_machine_with_images "$@"
 cat >compose.yaml <<'YAML'
 name: shop
 services:

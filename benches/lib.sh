@@ -17,6 +17,15 @@ own_machine() {
         --propagation private -- "$BASH" "$script" "$@"
 }
 
+# Does the same, loads the images of the tests, and enters the directory `work`. Its stack is removed at the end.
+own_machine_with_images() {
+    export LAYOUT=${LAYOUT:-$(tests/images/build "${orc%/*/*}/tmp/images")}
+    own_machine "$@"
+    cd "$work"
+    trap '"$orc" down -v >/dev/null 2>&1; "$orc" engine stop >/dev/null 2>&1; rm -rf "$work"' EXIT
+    tar -c -C "$LAYOUT" . | ms "$orc" image load >/dev/null
+}
+
 # Prints the time in microseconds.
 now() { echo "${EPOCHREALTIME/./}"; }
 

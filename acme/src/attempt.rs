@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::x509::Leaf;
-use base64::Engine;
 use client::Client;
 use cluster::routes::{AcmeSettings, Action, Certificate, Issued};
 use cluster::{State, Timestamp};
@@ -193,7 +192,7 @@ impl Attempt {
         let request = request.map_err(|error| error.to_string())?;
         order.finalize_csr(request.der()).await.map_err(failed)?;
         let chain = order.poll_certificate(&POLLING).await.map_err(failed)?;
-        let pem = format!("{}\n{}", chain.trim_end(), key_as_pem(&key));
+        let pem = format!("{}\n{}", chain.trim_end(), key.serialize_pem());
         api::x509::check_for_host(pem.as_bytes(), &self.host)
             .map_err(|problem| format!("the authority's answer {problem}"))?;
         let end = Leaf::of_pem(pem.as_bytes()).and_then(|leaf| leaf.expires_at());
@@ -368,15 +367,4 @@ impl Attempt {
 
 fn of_client(failure: client::failure::Failure) -> Failure {
     failure.in_one_line().into()
-}
-
-fn key_as_pem(key: &KeyPair) -> String {
-    let lines = key
-        .serialized_der()
-        .chunks(48)
-        .map(|part| base64::prelude::BASE64_STANDARD.encode(part) + "\n");
-    format!(
-        "-----BEGIN PRIVATE KEY-----\n{}-----END PRIVATE KEY-----\n",
-        String::from_iter(lines)
-    )
 }

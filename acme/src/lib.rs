@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::now;
 use client::Client;
 use cluster::routes::{AcmeSettings, Certificate};
 use cluster::{ServiceKey, State, Timestamp, Version};
@@ -129,8 +130,4 @@ pub async fn lead(state: manager::Sources, client: Client) -> Result<(), Status>
             () = tokio::time::sleep(sleep.unwrap_or_default()), if sleep.is_some() => {}
         }
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp(api::now_ms())
 }

@@ -10,3 +10,9 @@ pub fn now_ms() -> u64 {
         .unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Returns the same time for the cluster's state.
+#[must_use]
+pub fn now() -> cluster::Timestamp {
+    cluster::Timestamp(now_ms())
+}

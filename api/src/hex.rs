@@ -2,11 +2,18 @@
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Deserializer, Serializer};
+use sha2::{Digest, Sha256};
 
 /// Returns bytes as lower-case hexadecimal digits.
 #[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     HEXLOWER_PERMISSIVE.encode(bytes)
+}
+
+/// Returns the SHA-256 digest of bytes in such digits.
+#[must_use]
+pub fn sha256(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {
+    encode(&Sha256::digest(bytes))
 }
 
 /// Returns the bytes of a text of hexadecimal digits, or `None` if it is something else.

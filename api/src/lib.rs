@@ -36,7 +36,7 @@ mod usage;
 pub mod views;
 pub mod x509;
 
-pub use clock::now_ms;
+pub use clock::{now, now_ms};
 pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
 pub use size::size_text;

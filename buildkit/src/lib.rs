@@ -31,9 +31,9 @@ mod transfer;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::hex::sha256;
 use client::Client;
 use hyper::upgrade::Upgraded;
-use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use register::Register;
@@ -90,8 +90,4 @@ fn error(message: impl Into<String>) -> Status {
 /// Returns a function that puts the failed operation before an error.
 fn while_doing(doing: impl std::fmt::Display) -> impl Fn(Status) -> Status {
     move |status| error(format!("{doing}: {}", status.message()))
-}
-
-fn sha256(bytes: impl AsRef<[u8]>) -> String {
-    api::hex::encode(&Sha256::digest(bytes))
 }

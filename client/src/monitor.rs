@@ -26,7 +26,7 @@ pub struct Receiver {
 impl Receiver {
     fn has_url(&self, url: &str) -> bool {
         let mut stored = ReceiverFormat::ALL.iter().map(|format| format.mark(url));
-        stored.any(|stored| crate::remote::sha256(stored.as_bytes()) == self.file.digest)
+        stored.any(|stored| api::hex::sha256(stored.as_bytes()) == self.file.digest)
     }
 }
 
@@ -99,7 +99,7 @@ impl Client {
         let (mut known, stored) = (self.receivers().await?, format.mark(url));
         let same = known.extract_if(.., |known| known.has_url(url)).next();
         if let Some(same) = &same {
-            if same.file.digest == crate::remote::sha256(stored.as_bytes()) {
+            if same.file.digest == api::hex::sha256(stored.as_bytes()) {
                 return Ok(same.name.clone());
             }
             self.remove_receiver(&same.name).await?;

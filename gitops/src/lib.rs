@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use api::hex::sha256;
 use client::Site;
 use client::engine::dirs::Dirs;
 use client::now_ms;
@@ -219,9 +220,4 @@ async fn sleep_until(at: Option<Timestamp>) {
         }
         None => std::future::pending().await,
     }
-}
-
-/// Returns the SHA-256 digest of some bytes in hexadecimal.
-fn sha256(bytes: &[u8]) -> String {
-    api::hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
 }

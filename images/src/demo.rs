@@ -14,6 +14,7 @@ use rustix::fs::{AtFlags, CWD};
 
 use super::store::{Layer, chain_ids};
 use super::{DEMO_REFERENCE, Digest, Error, Image, ImageStore, Reference, Result};
+use crate::snapshot::set_mode;
 
 /// Increase this number when the content below changes, so that existing images are replaced.
 const LAYOUT: u32 = 1;
@@ -164,9 +165,4 @@ fn copy(from: &Path, to: &Path) -> io::Result<u64> {
     fs::set_permissions(to, Permissions::from_mode(0o755))?;
     std::os::unix::fs::chown(to, Some(0), Some(0))?;
     Ok(bytes)
-}
-
-fn set_mode(path: &Path, mode: u32) -> Result<()> {
-    fs::set_permissions(path, Permissions::from_mode(mode))
-        .map_err(Error::file("cannot set the mode of", path))
 }

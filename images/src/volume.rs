@@ -8,13 +8,13 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::snapshot::set_mode;
 use crate::{Error, Result, limits};
 
 mod checkout;
@@ -241,11 +241,6 @@ fn delete(dir: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-fn set_mode(path: &Path, mode: u32) -> Result<()> {
-    fs::set_permissions(path, Permissions::from_mode(mode))
-        .map_err(Error::file("cannot set the mode of", path))
 }
 
 #[cfg(test)]

@@ -22,10 +22,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::now;
 use backup::Restic;
 use client::Client;
 use cluster::jobs::{Action, JobKey, RESTORE, Repository, Run, Step, VERIFY};
-use cluster::{ChangeKind, NodeId, ResourceAction, State, Timestamp};
+use cluster::{ChangeKind, NodeId, ResourceAction, State};
 use scheduler::Timetable;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -193,10 +194,6 @@ impl Jobs {
     fn restic(&self, repository: Repository) -> Restic {
         Restic::new(repository, &self.data_dir)
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp(api::now_ms())
 }
 
 fn stopped() -> Status {

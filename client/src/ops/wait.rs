@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::now;
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{ContainerStatus, TaskId, Timestamp};
 
@@ -214,10 +215,6 @@ impl WaitCondition {
         }
         missing
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp(crate::now_ms())
 }
 
 /// Suggests `init: true` while an old container does not exit. PID 1 ignores signals for which it has no handler.

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use api::convert::{from_json, to_json};
+use api::hex::sha256;
 use api::membership::CheckHostRequest;
 use compose_spec::Project;
 use serde::{Deserialize, Serialize};
@@ -230,8 +231,4 @@ fn cache_file(kind: &str, key: &[u8]) -> Option<PathBuf> {
 fn remember(path: &Path, content: &[u8]) {
     let _ = path.parent().map(std::fs::create_dir_all);
     let _ = host_ops::file::replace_with(path, content, 0o600, false);
-}
-
-pub(crate) fn sha256(bytes: &[u8]) -> String {
-    api::hex::encode(&<sha2::Sha256 as sha2::Digest>::digest(bytes))
 }

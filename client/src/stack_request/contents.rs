@@ -89,11 +89,8 @@ impl Contents<'_> {
         {
             return;
         }
-        let blobs = BTreeMap::from_iter(
-            self.blobs
-                .iter()
-                .map(|blob| (crate::remote::sha256(blob), blob)),
-        );
+        let blobs =
+            BTreeMap::from_iter(self.blobs.iter().map(|blob| (api::hex::sha256(blob), blob)));
         let content = |name: &String| {
             let (name, digest) = digests.secrets.get_key_value(name)?;
             Some((name.as_str(), blobs.get(digest)?.as_slice()))
@@ -146,7 +143,7 @@ impl Contents<'_> {
     fn add(&mut self, content: Outcome<Vec<u8>>) -> String {
         match content {
             Ok(content) => {
-                let digest = crate::remote::sha256(&content);
+                let digest = api::hex::sha256(&content);
                 self.blobs.push(content);
                 digest
             }

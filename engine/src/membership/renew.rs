@@ -8,9 +8,10 @@ use std::time::Duration;
 use api::convert::{from_json, to_json};
 use api::identity::Issued;
 use api::managers::{CertificateReport, RenewRequest};
+use api::now;
 use api::pki::NodeKey;
 use api::{Identity, tls};
-use cluster::{ClusterVersion, Generation, Role, Timestamp};
+use cluster::{ClusterVersion, Generation, Role};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -174,8 +175,4 @@ async fn becomes_due(identity: &Identity) {
         let left = identity.status().renew_at().ms_since(now());
         sleep(Duration::from_millis(left).min(RENEWAL_CHECK)).await;
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp(client::now_ms())
 }

@@ -245,7 +245,7 @@ fn write_new(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).map_err(Error::file("cannot write", path))
 }
 
-fn set_mode(path: &Path, mode: u32) -> Result<()> {
+pub(crate) fn set_mode(path: &Path, mode: u32) -> Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
         .map_err(Error::file("cannot set the mode of", path))
 }
