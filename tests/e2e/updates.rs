@@ -123,24 +123,33 @@ fn a_rollback_follows_its_own_parallelism() {
 #[test]
 fn a_rollback_returns_to_the_image_before_a_build() {
     let machine = Machine::new("rollback-build");
-    let up = |command: &str, settings: &str| {
+    let up = |command: &str, settings: &str, flags: &str| {
         let dockerfile = format!("FROM orc/demo\nCMD [\"demo\", {command}]\n");
-        let deploy = "{replicas: 2, update_config: {monitor: 1m, failure_action: rollback}, rollback_config: {monitor: 1ms}}";
+        let deploy = "{replicas: 2, update_config: {monitor: '${MONITOR:-1m}', failure_action: rollback}, rollback_config: {monitor: 1ms}}";
         machine
             .file("app/Dockerfile", &dockerfile)
             .compose(&format!(
-                "services: {{web: {{build: app, deploy: {deploy}, {settings}}}}}"
+                "services: {{web: {{build: app, x-probe: {{tcp: 80}}, deploy: {deploy}, {settings}}}}}"
             ))
-            .run("up -d --wait --build -t 1")
+            .run(&format!("up -d --wait --build -t 1{flags}"))
     };
-    up("\"sleep\"", "").ok();
-    for settings in ["", "environment: [NEW=1]"] {
-        let before = machine.pids_of("demo sleep");
-        up("\"exit\", \"3\"", settings).exits(1).says("rolled back");
-        let after = machine.pids_of("demo sleep");
+    up("\"tcp-echo\", \"80\"", "", "").ok();
+    for (settings, flags) in [
+        ("", " --force-recreate"),
+        ("", ""),
+        ("environment: [NEW=1]", ""),
+    ] {
+        let before = machine.pids_of("demo tcp-echo");
+        up("\"exit\", \"3\"", settings, flags)
+            .exits(1)
+            .says("rolled back");
+        let after = machine.pids_of("demo tcp-echo");
         let untouched = after.iter().filter(|pid| before.contains(pid)).count();
-        assert_eq!((after.len(), untouched), (2, 1), "{settings}");
+        assert_eq!((after.len(), untouched), (2, 1), "{settings}{flags}");
     }
+    machine.file(".env", "MONITOR=1ms");
+    up("\"serve\", \"80\"", "", "").ok();
+    assert_eq!(machine.pids_of("demo serve").len(), 2);
     machine.leaves_nothing();
 }
 

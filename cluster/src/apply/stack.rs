@@ -82,6 +82,9 @@ impl Step<'_> {
             Some(old) => {
                 let kept = kept.as_ref().map(|kept| &kept.spec);
                 let mut new = updated_service(key, old, (spec, kept), request, self.is_stuck(key));
+                if kept.is_none() && request.force_recreate.contains(&key.service) {
+                    self.outdate_tasks(key, &mut new);
+                }
                 if request.newer_images.contains(&key.service) {
                     self.keep_tasks_with_image(key, &mut new);
                 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::apply::{Step, check_version, conflict, decision};
 use crate::{
-    ClusterVersion, NetworkName, Refusal, Service, ServiceKey, ServiceSpec, StackName, State,
-    TaskId, Update, UpdateState, UpdateStep, Version,
+    ClusterVersion, Former, NetworkName, Refusal, Service, ServiceKey, ServiceSpec, StackName,
+    State, TaskId, Update, UpdateState, UpdateStep, Version,
 };
 
 impl State {
@@ -36,7 +36,9 @@ impl Step<'_> {
         }
         if replaced {
             let mut update = Update::begin(old, &new.spec, self.at)?;
-            if new.newer_image && new.force_update != old.force_update {
+            // With `--force-recreate`, a request does not say whether its build has changed the image.
+            let may_have_moved = new.newer_image || new.spec.compose.build.is_some();
+            if may_have_moved && new.force_update != old.force_update {
                 self.pin_running_image(key, &mut update.previous_spec);
             }
             return Some(update);
@@ -53,7 +55,15 @@ impl Step<'_> {
 
     /// Ties a spec to the image of its oldest container, because the name has moved to another one.
     fn pin_running_image(&self, key: &ServiceKey, spec: &mut Arc<ServiceSpec>) {
-        if spec.image_id.is_none() && self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK {
+        let processors = self
+            .state
+            .nodes
+            .values()
+            .map(|node| &node.description.architecture);
+        if spec.image_id.is_none()
+            && BTreeSet::from_iter(processors).len() == 1
+            && self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK
+        {
             let tasks = self
                 .state
                 .tasks_of(key)
@@ -72,7 +82,7 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         let service = decision::find_service(self.state, key)?;
         check_version(|| format!("service {key}"), version, service.version)?;
-        let (mut service, forced) = (service.clone(), service.force_update);
+        let mut service = service.clone();
         let Some(update) = service.update.as_mut().filter(|update| update.is_active()) else {
             return Err(conflict(format!("service {key} is not being updated")));
         };
@@ -93,20 +103,8 @@ impl Step<'_> {
                 std::mem::swap(&mut update.previous_spec, &mut service.spec);
                 (update.state, update.started_at) = (UpdateState::RollingBack(reason), self.at);
                 update.failed.clear();
-                let (failed, spec) = (update.previous_spec.clone(), service.spec.clone());
-                match service
-                    .former
-                    .take_if(|former| former.spec.hash == spec.hash)
-                {
-                    // The tasks of the old version still run, and are up to date again.
-                    Some(former) => service.restore(former),
-                    None => super::stack::drop_stale_allocations(&mut service, &failed, &spec),
-                }
-                if self.state.returns_to_image(&failed, &spec) {
-                    // The hash of a spec does not depend on its image's id.
-                    (service.spec, service.force_update) = (spec, forced + 1);
-                    self.keep_tasks_with_image(key, &mut service);
-                }
+                let failed = update.previous_spec.clone();
+                self.return_to_spec(key, &mut service, &failed);
             }
             UpdateStep::Finish => {
                 service.update = match service.update.take() {
@@ -134,6 +132,36 @@ impl Step<'_> {
             self.drop_unused_networks(&key.stack);
         }
         Ok(())
+    }
+
+    /// Completes a service that has got its previous spec back.
+    fn return_to_spec(&self, key: &ServiceKey, service: &mut Service, failed: &ServiceSpec) {
+        let spec = service.spec.clone();
+        let has_other_image = self.state.returns_to_image(failed, &spec);
+        match service
+            .former
+            .take_if(|former| former.spec.hash == spec.hash)
+        {
+            // The tasks of the old version still run, and are up to date again.
+            Some(former) if has_other_image => service.restore(Former { spec, ..former }),
+            Some(former) => service.restore(former),
+            None => {
+                super::stack::drop_stale_allocations(service, failed, &spec);
+                // The hash of a spec does not depend on its image's id.
+                if has_other_image {
+                    self.outdate_tasks(key, service);
+                    self.keep_tasks_with_image(key, service);
+                }
+            }
+        }
+    }
+
+    /// Forces the replacement of all tasks. After a rollback, the failed ones have a higher count than their service.
+    pub(super) fn outdate_tasks(&self, key: &ServiceKey, service: &mut Service) {
+        if self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK {
+            let counts = self.state.tasks_of(key).map(|task| task.force_update + 1);
+            service.force_update = counts.fold(service.force_update, u64::max);
+        }
     }
 
     /// Clears the record of a rollback. The user has seen it when they send the next request for the service.
