@@ -112,7 +112,7 @@ pub const PEER_ANSWER_MS: u64 = 1_000;
 pub(crate) const BUSY_PEER_ANSWER_MS: u64 = 10_000;
 /// How long a node queues for an image. Afterwards it shares the sender's link, so that a slow node holds up no other.
 pub(crate) const TURN_WAIT: std::time::Duration = std::time::Duration::from_secs(20);
-/// At how many further nodes it queues.
+/// Number of other nodes at which a node queues for an image.
 pub(crate) const OTHER_SENDERS: usize = 7;
 /// How many nodes are asked for an image at a time.
 pub const PEERS_AT_ONCE: usize = 32;

@@ -155,7 +155,7 @@ impl Peers {
             // A node that sends wrong bytes must not always get ahead of the one that has made the offer.
             let others = self
                 .other_senders(offer.node)
-                .filter(|_| from == From::AnyNode);
+                .filter(|_| reference == offer.image.id);
             for others in others.into_iter().chain([Vec::new()]) {
                 let reason = match copy(store, &offer, others, name.clone(), progress).await {
                     Ok(Ok(())) => {

@@ -1,7 +1,7 @@
 //! Lets a node send each image to one other node at a time.
 //!
 //! A node that needs an image queues at several nodes, also at those that still wait for it themselves. So the number of
-//! senders doubles with each round, and the first node's link carries 3 copies for 7 nodes.
+//! senders doubles with each round, and the first node's link carries 3 copies for 7 nodes, if all that fits into [`TURN_WAIT`].
 
 use std::collections::BTreeSet;
 

@@ -14,7 +14,7 @@ pub const PROJECT_BYTES: u64 = 16 << 20;
 pub const SLOW_SYNC: Duration = Duration::from_secs(3);
 /// The disk begins to write a layer whenever so many further bytes of it have been unpacked.
 pub const EARLY_SYNC_BYTES: u64 = 16 << 20;
-/// For that, each entry counts like so many bytes, because small files take longer.
+/// Bytes that each entry adds towards [`EARLY_SYNC_BYTES`], because small files take longer.
 pub const ENTRY_WEIGHT_BYTES: u64 = 32 << 10;
 /// Number of documents from an index to an image's manifest: an index may refer to another index.
 pub const INDEX_DEPTH: usize = 3;

@@ -310,6 +310,7 @@ fn the_log_explains_a_long_wait_for_the_disk() {
     machine
         .shell("cat engine.out")
         .says("s for the disk to store images");
+    machine.run("engine stop").ok();
     machine.shows_nothing_left();
 }
 

@@ -28,7 +28,7 @@ impl NodeService {
             return Err(denied());
         };
         let (reference, _) = images::Variant::split(reference);
-        // Nobody can guess an id, and a worker learns ids only from its own tasks.
+        // Nobody can guess an id, but a worker learns those of its tasks, and those that other nodes ask it for.
         if reference.parse::<Digest>().is_ok() {
             return Ok(());
         }

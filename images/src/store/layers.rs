@@ -16,6 +16,8 @@ use crate::{Digest, Error, RejectedEntry, Result};
 #[derive(Debug)]
 pub(crate) struct Layers {
     dir: PathBuf,
+    /// A descriptor that is opened later would miss the write errors that another sync has seen.
+    for_syncs: fs::File,
     tmp: PathBuf,
 }
 
@@ -38,6 +40,7 @@ impl Layers {
         fs::create_dir_all(dir).map_err(Error::file("cannot create", dir))?;
         Ok(Layers {
             dir: dir.to_owned(),
+            for_syncs: fs::File::open(dir).map_err(Error::file("cannot open", dir))?,
             tmp: tmp.to_owned(),
         })
     }
@@ -163,9 +166,8 @@ impl Layers {
 
     /// Syncs all unpacked layers. Must be called before they are added to the index.
     pub(crate) fn sync(&self) -> Result<()> {
-        let dir = fs::File::open(&self.dir).map_err(Error::file("cannot open", &self.dir))?;
         let began = std::time::Instant::now();
-        let result = rustix::fs::syncfs(&dir);
+        let result = rustix::fs::syncfs(&self.for_syncs);
         if began.elapsed() > crate::limits::SLOW_SYNC {
             tracing::warn!(
                 "waited {} s for the disk to store images; that includes what other programs have written to it",

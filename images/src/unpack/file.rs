@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::{Builder, JoinHandle};
 
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, linkat, openat, renameat, statat, unlinkat,
@@ -86,25 +85,6 @@ impl Tree {
             return Ok(());
         }
         rustix::fs::futimens(file, &times(entry.mtime)).map_err(|e| self.entry_error(path, e))
-    }
-
-    /// Lets the disk begin with the entries so far, unless it is still busy with earlier ones.
-    pub(super) fn begin_sync(&mut self) -> crate::Result<()> {
-        if self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
-            self.end_sync()?;
-            let root = self.root.clone();
-            // Without the thread, the last sync only takes longer.
-            self.syncing = Builder::new().spawn(move || rustix::fs::syncfs(root)).ok();
-        }
-        Ok(())
-    }
-
-    /// Waits for that sync. A later one would not report its error again.
-    pub(super) fn end_sync(&mut self) -> crate::Result<()> {
-        let result = self.syncing.take().and_then(|thread| thread.join().ok());
-        result
-            .unwrap_or(Ok(()))
-            .map_err(Error::io("cannot write the layer"))
     }
 
     /// Refuses an entry that may not replace what has its name.

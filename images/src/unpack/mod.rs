@@ -205,7 +205,7 @@ fn unpack_entries<R: Read>(
         let written = tree.bytes() + entries * limits::ENTRY_WEIGHT_BYTES;
         if written >= synced + limits::EARLY_SYNC_BYTES {
             synced = written;
-            tree.begin_sync()?;
+            tree.begin_sync();
         }
         let outcome = match item::classify(&entry) {
             Ok(Item::Skip(reason)) => {

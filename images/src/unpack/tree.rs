@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{Builder, JoinHandle};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -21,7 +21,7 @@ use crate::{Error, Result, inside, lower};
 
 /// The directory that an archive is unpacked into.
 pub(super) struct Tree {
-    pub(super) root: Arc<OwnedFd>,
+    root: Arc<OwnedFd>,
     display_path: PathBuf,
     lower: Vec<PathBuf>,
     /// The parent directory of the last entry, because archives list the files of a directory one after the other.
@@ -38,7 +38,7 @@ pub(super) struct Tree {
     /// Whether this is a volume, see [`super::ExactTree`].
     pub(super) is_exact: bool,
     /// A sync that runs while further entries are unpacked.
-    pub(super) syncing: Option<JoinHandle<rustix::io::Result<()>>>,
+    syncing: Option<JoinHandle<()>>,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, EntryError>;
@@ -125,7 +125,15 @@ impl Tree {
                     .map_err(Error::file("cannot set modes in", &self.display_path))?;
             }
         }
-        self.end_sync()
+        Ok(())
+    }
+
+    /// Lets the disk begin with the entries so far, unless it is still busy. The store's last sync reports all errors.
+    pub(super) fn begin_sync(&mut self) {
+        if self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
+            let root = self.root.clone();
+            self.syncing = Builder::new().spawn(|| _ = rustix::fs::syncfs(root)).ok();
+        }
     }
 
     fn dir(&mut self, path: &LayerPath, entry: &Entry) -> Outcome {
