@@ -93,8 +93,19 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
     };
     let before = processes();
     assert_eq!(cluster.leader(1), 1);
+    let search = || {
+        let words = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
+        n1.program(crate::support::program().as_ref(), &words)
+    };
     for node in order {
         waits_for(&cluster, release, node);
+        // An old node cannot search, and its lines must not be left out silently.
+        let found = search();
+        found.says(if found.code == 0 {
+            "accept connections"
+        } else {
+            "of an earlier release"
+        });
         // Each request looks up a name, and most cross the network between nodes.
         let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
         std::thread::scope(|scope| {
@@ -121,6 +132,10 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
             (0..500).for_each(|_| add_two_entries(n1));
         }
     }
+    search()
+        .says("accept connections")
+        .never_says("listening")
+        .ok();
     n1.run("cluster ca rotate").ok();
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
@@ -142,14 +157,6 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
 fn waits_for(cluster: &Cluster, release: &str, node: usize) {
     if release == VERSION_0_2 {
         assert_eq!(cluster.status(1)["Version"], "0.2");
-        let search = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
-        let found = cluster
-            .on(1)
-            .program(crate::support::program().as_ref(), &search);
-        found
-            .says("ready to accept connections")
-            .never_says("listening")
-            .exits(0);
         return;
     }
     let rotate = ["cluster", "ca", "rotate"];
