@@ -10,6 +10,7 @@
 //! ```
 
 mod decode;
+mod early_sync;
 mod exact;
 mod extended;
 mod file;
@@ -193,7 +194,7 @@ fn unpack_entries<R: Read>(
     rejected: &mut RejectedList,
     skipped: &mut RejectedList,
 ) -> Result<()> {
-    let (mut entries, mut synced) = (0, 0);
+    let (mut entries, mut sync) = (0, early_sync::EarlySync::default());
     while let Some(entry) = reader.next()? {
         entries += 1;
         if entries > limits::LAYER_ENTRIES {
@@ -202,11 +203,7 @@ fn unpack_entries<R: Read>(
                 limit: limits::LAYER_ENTRIES,
             });
         }
-        let written = tree.bytes() + entries * limits::ENTRY_WEIGHT_BYTES;
-        if written >= synced + limits::EARLY_SYNC_BYTES {
-            synced = written;
-            tree.begin_sync();
-        }
+        sync.follow(tree, entries);
         let outcome = match item::classify(&entry) {
             Ok(Item::Skip(reason)) => {
                 skipped.add(&entry.path, reason.to_owned());

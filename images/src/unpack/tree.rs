@@ -6,7 +6,6 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -21,7 +20,7 @@ use crate::{Error, Result, inside, lower};
 
 /// The directory that an archive is unpacked into.
 pub(super) struct Tree {
-    root: Arc<OwnedFd>,
+    pub(super) root: Arc<OwnedFd>,
     display_path: PathBuf,
     lower: Vec<PathBuf>,
     /// The parent directory of the last entry, because archives list the files of a directory one after the other.
@@ -37,8 +36,6 @@ pub(super) struct Tree {
     pub(super) links_have_metadata: bool,
     /// Whether this is a volume, see [`super::ExactTree`].
     pub(super) is_exact: bool,
-    /// A sync that runs while further entries are unpacked.
-    syncing: Option<JoinHandle<()>>,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, EntryError>;
@@ -72,7 +69,6 @@ impl Tree {
             options: UnpackOptions::default(),
             links_have_metadata: true,
             is_exact: false,
-            syncing: None,
         }
     }
 
@@ -126,14 +122,6 @@ impl Tree {
             }
         }
         Ok(())
-    }
-
-    /// Lets the disk begin with the entries so far, unless it is still busy. The store's last sync reports all errors.
-    pub(super) fn begin_sync(&mut self) {
-        if self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
-            let root = self.root.clone();
-            self.syncing = Builder::new().spawn(|| _ = rustix::fs::syncfs(root)).ok();
-        }
     }
 
     fn dir(&mut self, path: &LayerPath, entry: &Entry) -> Outcome {
