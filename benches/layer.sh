@@ -48,6 +48,7 @@ measure_orc() {
     quiet "$nodes" down
 }
 
+# shellcheck disable=SC2153,SC2329  # the peer sets IMAGE, and `sample` calls `start`
 measure_swarm() {
     # Docker trusts a registry without TLS only on loopback, so each node serves the same directory there.
     echo "{version: 0.1, storage: {filesystem: {rootdirectory: $work/registry}}, http: {addr: '127.0.0.1:5000'}}" >../registry.yaml
