@@ -62,7 +62,10 @@ fn podmans_keep_id_gets_its_replacement() {
         "services:\n  web: {image: a, userns_mode: keep-id}\n",
         Target::Node,
     );
-    assert!(text.contains("your own id as `user`"), "{text}");
+    assert!(
+        text.contains("in place of `keep-id`, your own id"),
+        "{text}"
+    );
 }
 
 #[test]
