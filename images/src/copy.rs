@@ -23,6 +23,7 @@ use crate::error::{Error, Result};
 use crate::{inside, unpack_over};
 pub use fingerprint::{FileDigests, Fingerprint, PlainFile};
 use pack::{Packer, stat};
+pub(crate) use pipe::through_hashing_pipe;
 pub use pipe::through_pipe;
 pub use select::Selection;
 

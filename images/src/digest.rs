@@ -100,14 +100,14 @@ impl Write for Hasher {
 }
 
 /// A reader that hashes and counts the bytes that pass through it.
-pub(crate) struct HashingReader<R> {
+struct HashingReader<R> {
     inner: R,
     hasher: Hasher,
     bytes: u64,
 }
 
 impl<R: Read> HashingReader<R> {
-    pub(crate) fn new(inner: R) -> Self {
+    fn new(inner: R) -> Self {
         HashingReader {
             inner,
             hasher: Hasher::default(),
@@ -115,7 +115,7 @@ impl<R: Read> HashingReader<R> {
         }
     }
 
-    pub(crate) fn finish(self) -> (Digest, u64) {
+    fn finish(self) -> (Digest, u64) {
         (self.hasher.finish(), self.bytes)
     }
 }

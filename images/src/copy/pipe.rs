@@ -4,8 +4,9 @@ use std::io::{self, Cursor, Read, Write};
 use std::panic::resume_unwind;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use crate::digest::Hasher;
 use crate::limits::COPY_BUFFER_BYTES;
-use crate::{Error, Result};
+use crate::{Digest, Error, Result};
 
 /// Full buffers that can wait for the reader.
 const BUFFERS: usize = 8;
@@ -18,7 +19,30 @@ pub fn through_pipe<T: Send>(
     write: impl FnOnce(&mut dyn Write) -> Result<T> + Send,
     read: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<T> {
-    let (to, from) = sync_channel(BUFFERS);
+    connect(sync_channel(BUFFERS), write, read)
+}
+
+/// Like [`through_pipe`], and returns the digest of all that was written. A third thread computes it, because either side can be the slower one.
+pub(crate) fn through_hashing_pipe<T: Send>(
+    write: impl FnOnce(&mut dyn Write) -> Result<T> + Send,
+    read: impl FnOnce(&mut dyn Read) -> Result<()>,
+) -> Result<Digest> {
+    let (to, written) = sync_channel::<Vec<u8>>(BUFFERS);
+    let (hashed, from) = sync_channel(BUFFERS);
+    let mut hasher = Hasher::default();
+    std::thread::scope(|scope| {
+        let mut buffers = written.into_iter().inspect(|buffer| hasher.update(buffer));
+        scope.spawn(move || buffers.try_for_each(|buffer| hashed.send(buffer)));
+        connect((to, from), write, read)
+    })?;
+    Ok(hasher.finish())
+}
+
+fn connect<T: Send>(
+    (to, from): (SyncSender<Vec<u8>>, Receiver<Vec<u8>>),
+    write: impl FnOnce(&mut dyn Write) -> Result<T> + Send,
+    read: impl FnOnce(&mut dyn Read) -> Result<()>,
+) -> Result<T> {
     std::thread::scope(|scope| {
         let writing = scope.spawn(move || {
             let mut writer = Writer {

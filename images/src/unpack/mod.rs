@@ -30,9 +30,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use super::{Digest, Error, RejectedEntry, Result, digest::HashingReader, limits};
+use super::{Digest, Error, RejectedEntry, Result, limits};
 
-use crate::copy::{UnpackOptions, through_pipe};
+use crate::copy::{UnpackOptions, through_hashing_pipe};
 use decode::Meter;
 pub(super) use decode::decoder;
 pub(crate) use exact::ExactTree;
@@ -69,7 +69,7 @@ impl From<Error> for EntryError {
 
 /// Unpacks a layer into the empty directory `into`. `lower` are the layers below it, from top to bottom.
 /// Directories that the archive uses without listing them get their metadata from there. `blob_bytes` is the size of the blob, or of
-/// the part that has arrived. Separate threads decompress and create the files.
+/// the part that has arrived. Separate threads decompress, hash and create the files.
 ///
 /// # Errors
 /// [`Error::Hostile`], [`Error::Malformed`], [`Error::Limit`], or an I/O error. `into` is incomplete then.
@@ -83,19 +83,17 @@ pub(super) fn unpack(
     let mut tree = Tree::open(into, lower)?;
     let mut rejected = RejectedList::default();
     let mut skipped = RejectedList::default();
-    let mut diff_id = Digest::of(b"");
-    let write = |plain: &mut dyn Write| decompress(blob, blob_bytes, plain);
-    through_pipe(write, |plain| {
-        let mut hashing = HashingReader::new(plain);
-        unpack_entries(
-            &mut Reader::new(&mut hashing),
-            &mut tree,
-            &mut rejected,
-            &mut skipped,
-        )?;
-        (diff_id, _) = hashing.finish();
-        Ok(())
-    })?;
+    let diff_id = through_hashing_pipe(
+        |plain| decompress(blob, blob_bytes, plain),
+        |plain| {
+            unpack_entries(
+                &mut Reader::new(plain),
+                &mut tree,
+                &mut rejected,
+                &mut skipped,
+            )
+        },
+    )?;
     if !rejected.list.is_empty() {
         return Err(Error::Hostile {
             layer: layer.clone(),
