@@ -31,6 +31,13 @@ pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> boo
         };
         is_changing && !is_node_down
     };
+    let services = view.services.values();
+    if services
+        .flat_map(|service| service.tasks.values())
+        .any(is_busy)
+    {
+        return false;
+    }
     // A service that waits may do so for a dependency.
     let (mut selected, mut next) = (std::collections::BTreeMap::new(), Vec::from_iter(names));
     while let Some(name) = next.pop() {
@@ -45,9 +52,5 @@ pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> boo
     }
     selected.values().any(|service| {
         service.pending.values().any(needs_node) || service.tasks.values().any(is_stuck)
-    }) && !view
-        .services
-        .values()
-        .flat_map(|service| service.tasks.values())
-        .any(is_busy)
+    })
 }

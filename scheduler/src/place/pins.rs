@@ -45,12 +45,15 @@ pub(super) fn group<'a>(
     let mut next = 0;
     while let Some((member, value)) = group.get(next).cloned() {
         next += 1;
+        let owners = Vec::from_iter(value.spec.owners());
+        let has_mounts = !value.spec.compose.volumes.is_empty() || !value.spec.volumes.is_empty();
         let tied = services().filter(|(name, other)| {
             !other.removing
-                && (uses(&value.spec, name)
-                    || uses(&other.spec, &member.service)
-                    || share_path(&value.spec, &other.spec)
-                    || share_volume(state, &value.spec, &other.spec))
+                && (owners.contains(&name.as_str())
+                    || other.spec.owners().any(|owner| owner == member.service)
+                    || has_mounts
+                        && (share_path(&value.spec, &other.spec)
+                            || share_volume(state, &value.spec, &other.spec)))
         });
         for (name, other) in tied {
             if group.iter().all(|(known, _)| known.service != *name) {
@@ -59,10 +62,6 @@ pub(super) fn group<'a>(
         }
     }
     group
-}
-
-fn uses(spec: &ServiceSpec, service: &str) -> bool {
-    spec.owners().any(|owner| owner == service)
 }
 
 /// Returns whether two services mount the same files of one node, and one of them can write to them.
