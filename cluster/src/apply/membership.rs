@@ -98,7 +98,10 @@ impl Step<'_> {
         let token = self.cluster()?.tokens.iter();
         let mut token = token.filter(|(_, token)| token.secret_hash == candidate.secret_hash);
         let Some((id, token)) = token.next() else {
-            return Err(refused_token("the token is unknown, or was revoked"));
+            return Err(refused_token(
+                "the token is unknown, or was revoked",
+                Role::Worker,
+            ));
         };
         let (id, token) = (id.clone(), token.clone());
         let known = self.state.nodes.get(&candidate.node);

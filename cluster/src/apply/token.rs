@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::apply::{Step, conflict_with_hint};
-use crate::{Event, Refusal, Timestamp, Token};
+use crate::{Event, Refusal, Role, Timestamp, Token};
 
 /// How long used and expired tokens are kept, to explain why they are refused.
 const KEEP_TOKENS_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -57,18 +57,21 @@ impl Step<'_> {
 pub(super) fn check_token(token: &Token, is_repeated: bool, now: Timestamp) -> Result<(), Refusal> {
     if now >= token.expires_at {
         let since = ago(now, token.expires_at);
-        return Err(refused_token(&format!("the token expired {since}")));
+        return Err(refused_token(
+            &format!("the token expired {since}"),
+            token.role,
+        ));
     }
     if token.uses == 0 && !is_repeated {
-        return Err(refused_token("the token was already used"));
+        return Err(refused_token("the token was already used", token.role));
     }
     Ok(())
 }
 
-pub(super) fn refused_token(reason: &str) -> Refusal {
+pub(super) fn refused_token(reason: &str, role: Role) -> Refusal {
     conflict_with_hint(
         reason.to_owned(),
-        "run `orc cluster token worker` on the manager to get a new one",
+        &format!("run `orc cluster token {role}` on the manager to get a new one"),
     )
 }
 

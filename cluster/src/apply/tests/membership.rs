@@ -166,6 +166,18 @@ fn a_token_admits_one_node() {
 }
 
 #[test]
+fn the_hint_for_an_expired_token_keeps_its_role() {
+    let mut state = cluster();
+    add_token(&mut state, "a", Role::Manager);
+    let found = text(join(
+        &mut state,
+        2 * HOUR_MS,
+        candidate("a", 2, "n2", "key 2"),
+    ));
+    assert!(found.contains("`orc cluster token manager`"), "{found}");
+}
+
+#[test]
 fn revoked_tokens_admit_nobody() {
     let mut state = cluster();
     for secret in ["a", "b", "c"] {
