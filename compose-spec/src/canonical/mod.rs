@@ -14,7 +14,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::{Form, Object, Rule};
 use crate::merge::{into_build, into_names};
-use crate::project::{AUTOSCALE, BALANCE};
+use crate::project::{AUTOSCALE, BACKUP, BALANCE, JOBS, ROUTES};
 use crate::yaml::node::{Entry, Node, Value};
 pub(crate) use lists::canonicalize_gpus_of;
 use lists::{
@@ -85,11 +85,33 @@ impl Canonical<'_> {
         let Some(map) = node.as_map_mut() else { return };
         map.retain(|key, entry| {
             let Some(rule) = object.field(key) else {
+                self.check_place(key, entry, object, place);
                 let is_rule = object.name == "deploy" && [AUTOSCALE, BALANCE].contains(&key);
                 return lenient || is_rule || (keeps_extensions && key.starts_with("x-"));
             };
             self.canonicalize(&mut entry.node, rule, &place.key(key))
         });
+    }
+
+    /// Warns of orc's own attributes where they have no effect. At the top level, they may define anchors.
+    fn check_place(
+        &mut self,
+        key: &str,
+        entry: &Entry,
+        object: &Object,
+        place: &AttributePath<'_>,
+    ) {
+        let (parent, path) = match key {
+            AUTOSCALE | BALANCE => ("deploy", "services.NAME.deploy"),
+            ROUTES | JOBS | BACKUP | "x-probe" | "x-on-unhealthy" => ("service", "services.NAME"),
+            _ => return,
+        };
+        if ![parent, "project"].contains(&object.name) {
+            let message = format!("`{}` has no effect", place.key(key));
+            let warning = Diagnostic::warning(Code::Suspicious, entry.key, message);
+            self.report
+                .add(warning.hint(format!("move it to `{path}.{key}`")));
+        }
     }
 
     /// Converts the obsolete `external: {name: x}` to `external: true` and `name: x`.

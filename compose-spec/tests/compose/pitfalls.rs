@@ -36,6 +36,50 @@ fn an_unquoted_value_gets_a_warning_if_yaml_changes_it() {
 }
 
 #[test]
+fn an_attribute_of_orc_gets_a_warning_in_the_wrong_place() {
+    for (service, top, expect) in [
+        (
+            "",
+            "volumes: {data: {x-backup: {to: a}}}",
+            "`volumes.data.x-backup` has no effect",
+        ),
+        (
+            "deploy: {x-routes: [a.b]}",
+            "",
+            "move it to `services.NAME.x-routes`",
+        ),
+        (
+            "healthcheck: {x-probe: {tcp: 80}}",
+            "",
+            "`services.NAME.x-probe`",
+        ),
+        (
+            "x-autoscale: {max: 3}",
+            "",
+            "`services.NAME.deploy.x-autoscale`",
+        ),
+        (
+            "x-probe: {tcp: 80}, deploy: {x-mine: 1}",
+            "x-backup: &b {to: a}",
+            "",
+        ),
+        ("labels: {x-jobs: a}", "", ""),
+    ] {
+        for more in [
+            "",
+            "--- compose.override.yaml\nservices: {web: {init: true}}",
+        ] {
+            let found = messages(&format!(
+                "services: {{web: {{image: a, {service}}}}}\n{top}\n{more}"
+            ));
+            let count = usize::from(!expect.is_empty());
+            assert_eq!(found.matches("warning:").count(), count, "{service}{found}");
+            assert!(found.contains(expect), "{found}");
+        }
+    }
+}
+
+#[test]
 fn an_error_names_the_no_break_space_that_causes_it() {
     for (service, expect) in [
         (
