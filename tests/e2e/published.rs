@@ -221,6 +221,23 @@ fn each_kind_of_access_is_shown_and_needs_a_yes() {
 }
 
 #[test]
+fn a_file_over_ssh_uses_the_command_in_the_settings_of_git() {
+    let machine = Machine::new("remote-ssh-command");
+    let server = GitServer::local(&machine);
+    server.push("services: {web: {image: orc/demo}}", "one");
+    // The command runs here what git wants to run on the server.
+    machine.file("own-ssh", "for last; do :; done; exec sh -c \"$last\"");
+    machine
+        .shell("git config --global core.sshCommand \"sh $PWD/own-ssh\"")
+        .ok();
+    let config = machine.run(&format!(
+        "-f ssh://127.0.0.1{} config --services",
+        server.url
+    ));
+    assert_eq!(config.ok().trim(), "web");
+}
+
+#[test]
 fn a_new_commit_keeps_the_data_and_changes_nothing_before_the_yes() {
     let machine = Machine::new("remote-versions");
     let server = GitServer::new(&machine, "127.0.0.1:9419");

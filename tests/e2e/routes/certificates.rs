@@ -28,6 +28,8 @@ impl<'a> Pebble<'a> {
             "listenAddress": format!("{address}:14000"), "managementListenAddress": format!("{address}:15000"),
             "certificate": "pebble.crt", "privateKey": "pebble.key",
             "httpPort": port, "tlsPort": 1, "certificateValidityPeriod": seconds,
+            // Later versions take the period from here.
+            "profiles": {"default": {"validityPeriod": seconds}},
         }});
         machine.file("pebble.json", &settings.to_string());
         let unused = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''";
