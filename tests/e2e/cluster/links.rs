@@ -113,16 +113,15 @@ fn f51_containers_cannot_send_packets_into_the_overlay() {
     // The node itself may send them, which shows that the packet is valid.
     n1.in_network(send);
     eventually("the packets arrive", || received(n2, &device) > before);
-    let before = received(n2, &device);
-    n1.inside(n1.pids_of("demo serve")[0], send);
-    exchanges_nothing(n1, n2, &device, before);
+    // The nodes' own probes use the device too, and may fall into an attempt.
+    eventually("the container's packets do not arrive", || {
+        let before = received(n2, &device);
+        n1.inside(n1.pids_of("demo serve")[0], send);
+        // A request to the node comes later than the packets would.
+        assert!(n1.get("10.0.0.12:9", "/").is_err(), "nothing listens there");
+        received(n2, &device) == before
+    });
     cluster.leaves_nothing();
-}
-
-/// Checks that the device has received nothing. A request to the node comes later than the packets would.
-fn exchanges_nothing(n1: &Machine, n2: &Machine, device: &str, before: u64) {
-    assert!(n1.get("10.0.0.12:9", "/").is_err(), "nothing listens there");
-    assert_eq!(received(n2, device), before);
 }
 
 /// Returns an empty IPv4 packet from 192.0.2.1 to 192.0.2.2.

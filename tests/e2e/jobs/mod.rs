@@ -106,14 +106,14 @@ impl S3 {
     #[allow(clippy::zombie_processes, reason = "it ends with its machine")]
     pub(crate) fn start(machine: &Machine, address: &str) -> Self {
         let user = r#"{"name": "orc", "credentials": [{"accessKey": "backups", "secretKey": "of-the-server"}], "actions": ["Admin"]}"#;
-        // Its sockets have fixed names in `/tmp`.
+        // Its sockets have fixed names in `/tmp`. A descriptor keeps the program in reach if the clone is there too.
         let (weed, sizes) = (
             conda(&["seaweedfs"]).join("weed"),
             "-master.volumeSizeLimitMB 512 -volume.max 50",
         );
         let script = format!(
-            r#"exec >s3.log 2>&1; mount -t tmpfs none /tmp; cd /tmp; echo '{{"identities": [{user}]}}' >users
-            exec {} server -ip {address} -dir . {sizes} -s3 -s3.config users"#,
+            r#"exec >s3.log 2>&1 3<{}; mount -t tmpfs none /tmp; cd /tmp; echo '{{"identities": [{user}]}}' >users
+            ln -s /proc/self/fd/3 weed; exec ./weed server -ip {address} -dir . {sizes} -s3 -s3.config users"#,
             weed.display()
         );
         let mut command = machine.command("unshare".as_ref());
