@@ -93,19 +93,9 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
     };
     let before = processes();
     assert_eq!(cluster.leader(1), 1);
-    let search = || {
-        let words = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
-        n1.program(crate::support::program().as_ref(), &words)
-    };
     for node in order {
         waits_for(&cluster, release, node);
-        // An old node cannot search, and its lines must not be left out silently.
-        let found = search();
-        found.says(if found.code == 0 {
-            "accept connections"
-        } else {
-            "of an earlier release"
-        });
+        search_hides_no_lines(n1);
         // Each request looks up a name, and most cross the network between nodes.
         let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
         std::thread::scope(|scope| {
@@ -132,10 +122,7 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
             (0..500).for_each(|_| add_two_entries(n1));
         }
     }
-    search()
-        .says("accept connections")
-        .never_says("listening")
-        .ok();
+    assert!(search_hides_no_lines(n1), "all nodes can search");
     n1.run("cluster ca rotate").ok();
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
@@ -151,6 +138,18 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
             "{log}"
         );
     }
+}
+
+/// Returns whether a search succeeds. An old node cannot search, and its lines must not be left out silently.
+fn search_hides_no_lines(node: &Machine) -> bool {
+    let words = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
+    let found = node.program(crate::support::program().as_ref(), &words);
+    let expected = match found.code {
+        0 => "accept connections",
+        _ => "of an earlier release",
+    };
+    found.says(expected).never_says("listening");
+    found.code == 0
 }
 
 /// Checks that the cluster behaves like the release that the node still runs.
