@@ -93,7 +93,7 @@ impl Canonical<'_> {
         });
     }
 
-    /// Warns of orc's own attributes where they have no effect. At the top level, they may define anchors.
+    /// Warns of orc's own attributes in the wrong place, or with an `s` too many or too few. At the top level, they may define anchors.
     fn check_place(
         &mut self,
         key: &str,
@@ -101,17 +101,32 @@ impl Canonical<'_> {
         object: &Object,
         place: &AttributePath<'_>,
     ) {
-        let (parent, path) = match key {
+        let all = [
+            AUTOSCALE,
+            BALANCE,
+            ROUTES,
+            JOBS,
+            BACKUP,
+            "x-probe",
+            "x-on-unhealthy",
+        ];
+        let resembles = |own: &&str| own.trim_end_matches('s') == key.trim_end_matches('s');
+        let Some(own) = all.into_iter().find(resembles) else {
+            return;
+        };
+        let (parent, path) = match own {
             AUTOSCALE | BALANCE => ("deploy", "services.NAME.deploy"),
-            ROUTES | JOBS | BACKUP | "x-probe" | "x-on-unhealthy" => ("service", "services.NAME"),
+            _ => ("service", "services.NAME"),
+        };
+        let hint = match object.name {
+            "project" => return,
+            name if name != parent => format!("move it to `{path}.{own}`"),
+            _ if own != key => format!("did you mean `{own}`?"),
             _ => return,
         };
-        if ![parent, "project"].contains(&object.name) {
-            let message = format!("`{}` has no effect", place.key(key));
-            let warning = Diagnostic::warning(Code::Suspicious, entry.key, message);
-            self.report
-                .add(warning.hint(format!("move it to `{path}.{key}`")));
-        }
+        let message = format!("`{}` has no effect", place.key(key));
+        let warning = Diagnostic::warning(Code::Suspicious, entry.key, message);
+        self.report.add(warning.hint(hint));
     }
 
     /// Converts the obsolete `external: {name: x}` to `external: true` and `name: x`.

@@ -36,7 +36,7 @@ fn an_unquoted_value_gets_a_warning_if_yaml_changes_it() {
 }
 
 #[test]
-fn an_attribute_of_orc_gets_a_warning_in_the_wrong_place() {
+fn an_attribute_of_orc_gets_a_warning_if_it_is_misplaced_or_misspelled() {
     for (service, top, expect) in [
         (
             "",
@@ -63,6 +63,8 @@ fn an_attribute_of_orc_gets_a_warning_in_the_wrong_place() {
             "x-backup: &b {to: a}",
             "",
         ),
+        ("x-route: [a.b]", "", "did you mean `x-routes`?"),
+        ("x-backups: {}", "", "did you mean `x-backup`?"),
         ("labels: {x-jobs: a}", "", ""),
     ] {
         for more in [

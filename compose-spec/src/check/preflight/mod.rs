@@ -11,7 +11,7 @@ use std::fmt::Display;
 
 use crate::Metric;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::project::{AUTOSCALE, BACKUP, BALANCE, JOBS, Project, ROUTES, RuleError, Service};
+use crate::project::{BACKUP, Project, RuleError, Service};
 use crate::yaml::node::Node;
 
 pub use resources::cpu_numbers;
@@ -49,7 +49,6 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
         checker.check_logging();
         checker.check_load_rules();
         checker.check_jobs(project);
-        checker.check_misspelled();
         checker.check_routes(project, &mut routes);
     }
     findings.extend(routes.lone_shares(project, tree));
@@ -131,21 +130,6 @@ impl Checker<'_> {
         }
     }
 
-    /// Warns of keys that resemble orc's own. Any key with `x-` is valid, so they would pass without a word.
-    fn check_misspelled(&mut self) {
-        for key in self.service.extensions.0.keys() {
-            let resembles =
-                |own: &&str| own != key && own.trim_end_matches('s') == key.trim_end_matches('s');
-            if let Some(own) = [ROUTES, JOBS, BACKUP].into_iter().find(resembles) {
-                let message = format!("`{}` has no effect", self.attribute(&[key]));
-                let place = self.tree.locate(&["services", self.name, key]);
-                let warning = Diagnostic::warning(Code::Suspicious, place, message);
-                self.findings
-                    .push(warning.hint(format!("did you mean `{own}`?")));
-            }
-        }
-    }
-
     fn check_load_rules(&mut self) {
         for error in [self.service.autoscale().err(), self.service.balance().err()]
             .into_iter()
@@ -173,16 +157,6 @@ impl Checker<'_> {
                 &["network_mode"],
                 message,
                 "use `cpu`, `memory` or a metric of its own",
-            );
-        }
-        for rule in [AUTOSCALE, BALANCE]
-            .into_iter()
-            .filter(|rule| self.service.extensions.0.contains_key(*rule))
-        {
-            let message = format!("`{}` has no effect here", self.attribute(&[rule]));
-            let place = self.tree.locate(&["services", self.name, rule]);
-            self.findings.push(
-                Diagnostic::warning(Code::Suspicious, place, message).hint("move it into `deploy`"),
             );
         }
     }
