@@ -216,7 +216,7 @@ fn unpack_entries<R: Read>(
             Err(EntryError::Failed(error)) => return Err(error),
         }
     }
-    reader.drain()
+    Ok(())
 }
 
 /// A list with a maximum length.
