@@ -170,17 +170,8 @@ impl Monitor {
             .map_err(|_| ("this manager does not have the URL".to_owned(), true))?;
         let url = String::from_utf8_lossy(&url);
         let (kind, body) = crate::body::body(ReceiverFormat::of_stored(&url), message);
-        // An error means that the program has chosen a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let send = async {
-            let builder = reqwest::Client::builder()
-                .redirect(reqwest::redirect::Policy::none())
-                .user_agent("orc");
-            let client = builder
-                .connect_timeout(DELIVERY_TIME / 2)
-                .timeout(DELIVERY_TIME)
-                .build()?;
-            client
+            client_for(&url)?
                 .post(&*url)
                 .header("content-type", kind)
                 .body(body)
@@ -205,5 +196,22 @@ impl Monitor {
                 ))
             }
         }
+    }
+}
+
+fn client_for(url: &str) -> reqwest::Result<reqwest::Client> {
+    // An error means that the program has chosen a provider already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let builder = || {
+        reqwest::Client::builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent("orc")
+            .connect_timeout(DELIVERY_TIME / 2)
+            .timeout(DELIVERY_TIME)
+    };
+    match builder().build() {
+        // The library refuses a host that trusts nobody, although plain HTTP works there.
+        Err(_) if url.starts_with("http:") => builder().tls_certs_only([]).build(),
+        built => built,
     }
 }

@@ -1,8 +1,8 @@
-//! Pulls use the name servers of the host and the credential helpers of the caller.
+//! Pulls use the name servers and certificates of the host, and the credential helpers of the caller.
 
 use std::net::UdpSocket;
 
-use crate::support::{Machine, Registry};
+use crate::support::{Machine, Receiver, Registry};
 
 /// Answers queries for `registry.corp.test` with 127.0.0.1 if `knows` is set, and denies all other names.
 fn name_server(socket: UdpSocket, knows: bool) {
@@ -113,4 +113,19 @@ fn a_restart_brings_the_hosts_new_name_server_and_keeps_the_containers_own_lines
     let file = machine.run("exec -T app demo cat /etc/resolv.conf");
     assert_eq!(file.ok(), "nameserver 127.0.2.2\nsearch own.test");
     machine.leaves_nothing();
+}
+
+#[test]
+fn plain_http_needs_no_trusted_certificates() {
+    let machine = Machine::new("no-authorities");
+    let _registry = Registry::new(&machine, "127.0.0.1:5000");
+    let _receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 0);
+    let start = format!("SSL_CERT_FILE=/dev/null {} image ls", machine.orc_path());
+    machine.shell(&start).ok();
+    machine.run("image pull 127.0.0.1:5000/app:1").ok();
+    machine.run("notify add http://127.0.0.1:7000/").ok();
+    machine
+        .run("notify add https://127.0.0.1:7000/")
+        .says("No CA certificates");
+    machine.run("engine stop").ok();
 }

@@ -5,13 +5,12 @@
 //! while it sends, so silence is measured here.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::Once;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use reqwest::header::{self, HeaderName};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Method, RequestBuilder, Response, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Method, RequestBuilder, Response, Url};
 
 use super::certificates::Certificates;
 use super::retry::{Failure, Pace, wait_of};
@@ -67,16 +66,6 @@ impl Request {
     }
 }
 
-/// Returns the builder of an HTTP client, which needs a TLS provider even if it does not use TLS.
-pub(crate) fn client_builder() -> reqwest::ClientBuilder {
-    static PROVIDER: Once = Once::new();
-    PROVIDER.call_once(|| {
-        // An error means that the program has chosen a provider already.
-        let _chosen = rustls::crypto::ring::default_provider().install_default();
-    });
-    Client::builder()
-}
-
 /// The connections to one registry.
 pub(crate) struct Http {
     client: Client,
@@ -85,13 +74,20 @@ pub(crate) struct Http {
 impl Http {
     /// `plain` is for registries on this machine: no proxy is used for them, as in Docker.
     pub(crate) fn new(plain: bool, certificates: Certificates) -> reqwest::Result<Http> {
-        let trusted: reqwest::Result<Vec<Certificate>> = certificates
-            .trusted
-            .iter()
+        let trusted = (certificates.trusted.iter())
             .map(|pem| Certificate::from_pem(pem))
-            .collect();
-        let builder = client_builder()
-            .tls_certs_merge(trusted?)
+            .collect::<reqwest::Result<Vec<_>>>()?;
+        let builder = || Self::builder(plain, certificates.client.as_deref());
+        // The library refuses a host that trusts nobody, although plain HTTP works there.
+        let client = (builder()?.tls_certs_merge(trusted.clone()).build())
+            .or_else(|_| builder()?.tls_certs_only(trusted).build())?;
+        Ok(Http { client })
+    }
+
+    fn builder(plain: bool, identity: Option<&[u8]>) -> reqwest::Result<ClientBuilder> {
+        // An error means that the program has chosen a provider already.
+        let _chosen = rustls::crypto::ring::default_provider().install_default();
+        let builder = Client::builder()
             .redirect(Policy::none())
             .connect_timeout(limits::CONNECT_TIMEOUT)
             .tcp_user_timeout(limits::UPLOAD_TIMEOUT)
@@ -104,14 +100,11 @@ impl Http {
                 ],
             )
             .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")));
-        let builder = match certificates.client {
-            Some(pem) => builder.identity(reqwest::Identity::from_pem(&pem)?),
+        let builder = match identity {
+            Some(pem) => builder.identity(reqwest::Identity::from_pem(pem)?),
             None => builder,
         };
-        let builder = if plain { builder.no_proxy() } else { builder };
-        Ok(Http {
-            client: builder.build()?,
-        })
+        Ok(if plain { builder.no_proxy() } else { builder })
     }
 
     /// Sends a GET request and follows redirects. `auth` is sent only to the origin of `url`.

@@ -144,11 +144,14 @@ fn reason(error: &reqwest::Error) -> String {
     )
 }
 
-/// Replaces the resolver's message, which names neither the host nor the network.
+/// Replaces the messages of libraries that name neither the host nor a remedy.
 fn explain(root_cause: String, host: Option<&str>) -> String {
+    let host = host.unwrap_or("the registry");
     match root_cause.as_str() {
+        text if text.ends_with("UnknownIssuer") => format!(
+            "the certificate of `{host}` is from an unknown authority; install the package `ca-certificates`, or add that authority to it"
+        ),
         text if text.starts_with("failed to lookup address") => {
-            let host = host.unwrap_or("the registry");
             format!("cannot resolve `{host}`; check your network connection")
         }
         _ => root_cause,
