@@ -87,19 +87,19 @@ ms "$orc" image build -t orc-bench-base "$work/base" >/dev/null
 [ -z "$peer" ] || ms docker build -t orc-bench-base "$work/base" >/dev/null
 for program in orc ${peer:+peer}; do measure_all; done
 
-printf '%-46s %12s %12s %7s   %s\n' "medians of $runs" orc "${peer:+Docker}" "${peer:+ratio}" "at most"
-while IFS='|' read -r name text unit limit; do
+printf '%-46s %12s %12s %7s\n' "medians of $runs" orc "${peer:+Docker}" "${peer:+ratio}"
+while IFS='|' read -r name text unit; do
     ours=${figures[orc $name]} theirs=${figures[peer $name]:-}
     ratio=$(awk -v a="$ours" -v b="${theirs:-0}" 'BEGIN { if (a > 0 && b > 0) printf "1/%.1f", b / a }')
-    printf '%-46s %12s %12s %7s   %s\n' "$text" "$ours $unit" "${theirs:+$theirs $unit}" "$ratio" "$limit"
+    printf '%-46s %12s %12s %7s\n' "$text" "$ours $unit" "${theirs:+$theirs $unit}" "$ratio"
 done <<EOF
-same|nothing changed, 1 service, 100 files|ms|30 ms, 1/10
-twenty-same|nothing changed, 20 services|ms|100 ms, 1/10
-twenty-cold|20 services, cold, COPY and one RUN each|ms|1/2
-line|one line changed, COPY . . is the last step|ms|100 ms, 1/5
-run|one RUN true|ms|50 ms, 1/3
-big-cold|$big MiB in 10,000 files, cold|ms|1/3
-big-same|the same, nothing changed|ms|100 ms, 1/5
-big-file|the same, one file changed|ms|2000 ms, 1/3
-memory|memory above idle while it copies|MiB|50 MiB
+same|nothing changed, 1 service, 100 files|ms
+twenty-same|nothing changed, 20 services|ms
+twenty-cold|20 services, cold, COPY and one RUN each|ms
+line|one line changed, COPY . . is the last step|ms
+run|one RUN true|ms
+big-cold|$big MiB in 10,000 files, cold|ms
+big-same|the same, nothing changed|ms
+big-file|the same, one file changed|ms
+memory|memory above idle while it copies|MiB
 EOF
