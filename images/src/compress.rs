@@ -12,6 +12,10 @@ use crate::Digest;
 use crate::digest::Hasher;
 use crate::limits::{GZIP_PART_BYTES, GZIP_THREADS};
 
+/// The samples of a part are the first KiB of each 32.
+const SAMPLE_BYTES: usize = 1024;
+const SAMPLE_STEP: usize = 32;
+
 /// Compresses an archive, and computes the digest of its uncompressed content.
 pub(crate) struct Compressor<'a> {
     to: &'a mut dyn Write,
@@ -39,12 +43,7 @@ impl<'a> Compressor<'a> {
         let part = std::mem::take(&mut self.part);
         self.hasher.update(&part);
         self.running
-            .push_back(thread::Builder::new().spawn(move || {
-                // Level 1 of this library uses fixed codes, which make layers much larger.
-                let mut encoder = GzEncoder::new(Vec::new(), Compression::new(2));
-                encoder.write_all(&part)?;
-                encoder.finish()
-            })?);
+            .push_back(thread::Builder::new().spawn(move || member(&part))?);
         for oldest in self
             .running
             .drain(..self.running.len().saturating_sub(left))
@@ -54,6 +53,21 @@ impl<'a> Compressor<'a> {
         }
         Ok(())
     }
+}
+
+/// Compresses a part, or only wraps it if samples of it do not shrink. Archives and pictures would take the most time, for no gain.
+fn member(part: &[u8]) -> io::Result<Vec<u8>> {
+    // Level 1 of this library uses fixed codes, which make layers much larger.
+    let fast = Compression::new(2);
+    let samples = Vec::from_iter(part.chunks(SAMPLE_BYTES).step_by(SAMPLE_STEP)).concat();
+    let shrinks = part.len() < GZIP_PART_BYTES || gzip(&samples, fast)?.len() < samples.len();
+    gzip(part, if shrinks { fast } else { Compression::none() })
+}
+
+fn gzip(bytes: &[u8], level: Compression) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), level);
+    encoder.write_all(bytes)?;
+    encoder.finish()
 }
 
 impl Write for Compressor<'_> {
@@ -75,6 +89,20 @@ impl Write for Compressor<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_part_is_only_wrapped_if_all_of_it_is_noise() {
+        use sha2::{Digest, Sha256};
+        let blocks = (0..GZIP_PART_BYTES / 32).map(usize::to_le_bytes);
+        let noise = Vec::from_iter(blocks.flat_map(Sha256::digest));
+        assert!(member(&noise).unwrap() == gzip(&noise, Compression::none()).unwrap());
+        let text = b"some text ".repeat(4000);
+        for at in [0, 100_000, noise.len() - text.len()] {
+            let mut part = noise.clone();
+            part[at..][..text.len()].copy_from_slice(&text);
+            assert!(member(&part).unwrap().len() < part.len() - 30_000, "{at}");
+        }
+    }
 
     #[test]
     fn content_of_any_length_returns_whole_and_in_order() {
