@@ -12,9 +12,9 @@ use crate::Digest;
 use crate::digest::Hasher;
 use crate::limits::{GZIP_PART_BYTES, GZIP_THREADS};
 
-/// The samples of a part are the first KiB of each 32.
+/// The samples of a part are the first KiB of each 31. With a power of two, they would see only the headers of a file in pages.
 const SAMPLE_BYTES: usize = 1024;
-const SAMPLE_STEP: usize = 32;
+const SAMPLE_STEP: usize = 31;
 
 /// Compresses an archive, and computes the digest of its uncompressed content.
 pub(crate) struct Compressor<'a> {
@@ -43,7 +43,7 @@ impl<'a> Compressor<'a> {
         let part = std::mem::take(&mut self.part);
         self.hasher.update(&part);
         self.running
-            .push_back(thread::Builder::new().spawn(move || member(&part))?);
+            .push_back(thread::Builder::new().spawn(move || gzip(&part, level_for(&part)?))?);
         for oldest in self
             .running
             .drain(..self.running.len().saturating_sub(left))
@@ -55,13 +55,13 @@ impl<'a> Compressor<'a> {
     }
 }
 
-/// Compresses a part, or only wraps it if samples of it do not shrink. Archives and pictures would take the most time, for no gain.
-fn member(part: &[u8]) -> io::Result<Vec<u8>> {
+/// Chooses no compression for a part whose samples do not shrink. Archives and pictures would take the most time, for no gain.
+fn level_for(part: &[u8]) -> io::Result<Compression> {
     // Level 1 of this library uses fixed codes, which make layers much larger.
     let fast = Compression::new(2);
     let samples = Vec::from_iter(part.chunks(SAMPLE_BYTES).step_by(SAMPLE_STEP)).concat();
     let shrinks = part.len() < GZIP_PART_BYTES || gzip(&samples, fast)?.len() < samples.len();
-    gzip(part, if shrinks { fast } else { Compression::none() })
+    Ok(if shrinks { fast } else { Compression::none() })
 }
 
 fn gzip(bytes: &[u8], level: Compression) -> io::Result<Vec<u8>> {
@@ -91,16 +91,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_only_wrapped_if_all_of_it_is_noise() {
+    fn noise_is_not_deflated_unless_it_repeats_or_has_gaps() {
         use sha2::{Digest, Sha256};
+        let is_deflated = |part: &[u8]| level_for(part).unwrap() != Compression::none();
         let blocks = (0..GZIP_PART_BYTES / 32).map(usize::to_le_bytes);
         let noise = Vec::from_iter(blocks.flat_map(Sha256::digest));
-        assert!(member(&noise).unwrap() == gzip(&noise, Compression::none()).unwrap());
-        let text = b"some text ".repeat(4000);
-        for at in [0, 100_000, noise.len() - text.len()] {
+        assert!(!is_deflated(&noise));
+        assert!(is_deflated(&noise[..8192].repeat(GZIP_PART_BYTES / 8192)));
+        for at in [0, 100_000, noise.len() - 40_000] {
             let mut part = noise.clone();
-            part[at..][..text.len()].copy_from_slice(&text);
-            assert!(member(&part).unwrap().len() < part.len() - 30_000, "{at}");
+            part[at..][..40_000].fill(0);
+            assert!(is_deflated(&part), "a gap at {at}");
+        }
+        for size in [4096, 8192, 16_384, 32_768, 65_536] {
+            let mut part = noise.clone();
+            for page in part.chunks_mut(size) {
+                page[size / 2..].fill(0);
+            }
+            assert!(is_deflated(&part), "half-filled pages of {size} bytes");
         }
     }
 
