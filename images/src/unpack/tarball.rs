@@ -141,7 +141,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Reads the rest of the stream, so that the digest covers it.
+    /// Reads the rest of the stream, so that its decoder verifies the checksum.
     pub(crate) fn drain(&mut self) -> Result<()> {
         io::copy(&mut self.inner, &mut io::sink()).map_err(Error::io("cannot read the archive"))?;
         Ok(())
