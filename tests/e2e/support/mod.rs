@@ -44,7 +44,12 @@ pub(crate) use wait::{eventually, eventually_some};
 pub(crate) fn program() -> &'static str {
     static CHOSEN: std::sync::LazyLock<Option<String>> =
         std::sync::LazyLock::new(|| std::env::var("ORC_TESTS_PROGRAM").ok());
-    CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orc"))
+    let path = CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orc"));
+    assert!(
+        path.starts_with('/') && path.ends_with("/orc"),
+        "ORC_TESTS_PROGRAM needs an absolute path that ends in /orc, because scripts call the program by that name"
+    );
+    path
 }
 
 /// Returns whether a line of the list is the beginning of this scenario's name.
