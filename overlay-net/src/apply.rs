@@ -101,9 +101,10 @@ impl Host {
         Ok(())
     }
 
-    /// Marks the ports of a namespace that is about to be removed.
+    /// Marks the ports of a namespace that is about to be removed, and keeps traffic away from them. An unanswered connection keeps
+    /// them for minutes, and the next owner of their address has the same MAC address.
     pub(crate) fn mark_ports_for_removal(&mut self, netns: &str) -> Result<()> {
-        let mut requests = Requests::default();
+        let (mut requests, mut bypasses) = (Requests::default(), Requests::default());
         let names: Vec<_> = self
             .observed
             .ports(netns)
@@ -114,9 +115,13 @@ impl Host {
                 continue;
             };
             requests.alias(link.index, plan::LEAVING);
+            bypasses.bypass_port(link.index);
             link.alias = Some(plan::LEAVING.to_owned());
         }
-        self.links.apply_unless(rustix::io::Errno::NODEV, requests)
+        let marked = self.links.apply_unless(rustix::io::Errno::NODEV, requests);
+        // This fails for a port that is gone or has lost its bridge, and such a port gets no traffic.
+        let _ = self.links.apply(bypasses);
+        marked
     }
 
     fn add_bridge(&mut self, name: &str, alias: &str, network: &str) -> Result<()> {

@@ -140,16 +140,23 @@ impl Requests {
             0,
             format!("attach link {index} to bridge {bridge}"),
         );
-        let hairpin = InfoPortData::BridgePort(vec![InfoBridgePort::HairpinMode(true)]);
+        let purpose = format!("enable hairpin mode for port {index}");
+        self.change_port(index, vec![InfoBridgePort::HairpinMode(true)], purpose);
+    }
+
+    /// Makes the bridge forget the MAC addresses behind a port for good. Unlike the removal of the port, this does not wait.
+    pub(crate) fn bypass_port(&mut self, index: u32) {
+        use InfoBridgePort::{Flush, Learning, UnicastFlood};
+        let settings = vec![Learning(false), UnicastFlood(false), Flush];
+        self.change_port(index, settings, format!("bypass port {index}"));
+    }
+
+    fn change_port(&mut self, index: u32, settings: Vec<InfoBridgePort>, purpose: String) {
         let info = vec![
             LinkInfo::PortKind(InfoPortKind::Bridge),
-            LinkInfo::PortData(hairpin),
+            LinkInfo::PortData(InfoPortData::BridgePort(settings)),
         ];
-        self.change_link(
-            index,
-            LinkAttribute::LinkInfo(info),
-            format!("enable hairpin mode for port {index}"),
-        );
+        self.change_link(index, LinkAttribute::LinkInfo(info), purpose);
     }
 
     /// Adds the link to a device group, which rules can match.

@@ -353,5 +353,25 @@ fn a_kernel_without_bridge_tables_and_fib_gets_the_same_repairs() {
         a_foreign_flush_is_repaired,
         a_removed_bridge_is_recreated,
         nothing_is_left_when_the_last_network_goes,
+        an_address_leads_to_its_new_owner_while_the_old_namespace_lingers,
     ]);
+}
+
+/// A closed connection to a dead machine keeps a namespace and its port for minutes. Here a server does that.
+#[test]
+fn an_address_leads_to_its_new_owner_while_the_old_namespace_lingers() {
+    on_a_machine(async |machine| {
+        machine.network(1).await;
+        for name in ["a", "b", "c"] {
+            machine.net.create_netns(name).await.unwrap();
+            // With IPv6, the new owner would announce itself to the bridge.
+            let mut own = endpoint(1, 0, 10);
+            own.addr6 = None;
+            machine.net.attach(name, &[own]).await.unwrap();
+            machine.serve(name, name, 80);
+            let answer = machine.ask(HOST, "10.1.0.10:80").await;
+            assert_eq!(answer, format!("{name} 10.1.0.1"));
+            machine.net.remove_netns(name).await.unwrap();
+        }
+    });
 }
