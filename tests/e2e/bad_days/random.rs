@@ -294,12 +294,23 @@ impl Scenario {
 
 impl Drop for Scenario {
     fn drop(&mut self) {
-        for line in ["cluster status", "-p shop ps -a", "-p shop why"]
-            .iter()
-            .filter(|_| std::thread::panicking())
-        {
+        if !std::thread::panicking() {
+            return;
+        }
+        for line in [
+            "cluster status",
+            "-p shop ps -a",
+            "-p shop why",
+            "-p shop history",
+        ] {
             let shown = self.run(line);
             println!("{}{}", shown.stdout, shown.stderr);
+        }
+        println!("the expected page, and the one before: {:?}", self.pages);
+        for node in 1..=NODES {
+            let ask = |()| self.outside.get(&format!("10.0.0.1{node}:8081"), "/");
+            let pages = [(); 4].map(ask).map(|page| page.map(|page| page.body));
+            println!("n{node} answers {pages:?}");
         }
     }
 }
