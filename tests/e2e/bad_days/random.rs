@@ -271,7 +271,8 @@ impl Scenario {
             let found = manager.run("-p shop logs --all db --grep accept.connections");
             match self.lost() {
                 Some(node) => found.code == 1 && found.stderr.contains(&node),
-                None => found.code == 0 && found.stdout.contains("db-1 r"),
+                // The name has no revision once the history has dropped it.
+                None => found.code == 0 && found.stdout.contains("db-1 "),
             }
         });
     }
