@@ -102,19 +102,19 @@ fn wait_exits_if_no_container_runs_and_names_what_it_waits_for() {
             .iter()
             .any(|container| container["Service"] == "sick" && container["State"] == "running")
     });
+    let messages = machine.work().join("messages");
     let mut wait = machine
         .orc_command(&["wait", "waits"])
-        .stderr(Stdio::piped())
+        .stderr(std::fs::File::create(&messages).expect("a file"))
         .spawn()
         .expect("orc starts");
+    eventually("it names what it waits for", || {
+        std::fs::read_to_string(&messages).is_ok_and(|text| text.contains("waiting for `waits`"))
+    });
     machine
         .orc(&["exec", "-T", "sick", "demo", "write", "/ready", ""])
         .ok();
     assert_eq!(wait.wait().expect("it exits").code(), Some(4));
-    let mut messages = String::new();
-    std::io::Read::read_to_string(&mut wait.stderr.take().expect("a pipe"), &mut messages)
-        .expect("text");
-    assert!(messages.contains("waiting for `waits`"), "{messages}");
     up.wait().expect("it exits");
     machine.compose(&STACK.replace("profiles: [sick]", "profiles: []"));
     machine.leaves_nothing();
