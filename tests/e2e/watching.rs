@@ -60,6 +60,18 @@ impl<'a> Watch<'a> {
         self.machine.pids_of(&format!("/orc {}", self.line))[0]
     }
 
+    /// Runs a script, whose events wait in the kernel until it has ended.
+    fn pause_during(&self, script: &str) {
+        self.machine.kill(self.pid(), "STOP");
+        self.machine.shell(script).ok();
+        self.machine.kill(self.pid(), "CONT");
+        // `nsenter` has stopped with its child.
+        std::process::Command::new("sh")
+            .args(["-c", &format!("kill -CONT {}", self.process.id())])
+            .status()
+            .expect("the shell starts");
+    }
+
     fn interrupt(mut self) -> Option<i32> {
         self.machine.kill(self.pid(), "INT");
         self.process
@@ -183,17 +195,8 @@ fn nothing_is_missed_by_stopped_or_new_containers_or_when_the_kernel_drops_event
         .ok();
     arrives(&machine, "cat app/src/*", "while stopped", 3);
 
-    machine.kill(watch.pid(), "STOP");
     let flood = "cd src; for n in $(seq $(cat /proc/sys/fs/inotify/max_queued_events)); do : >4913; : >x~; done";
-    machine
-        .shell(&format!("{flood}; rm a; mkdir d; echo unseen >d/b"))
-        .ok();
-    machine.kill(watch.pid(), "CONT");
-    // `nsenter` has stopped with its child.
-    std::process::Command::new("sh")
-        .args(["-c", &format!("kill -CONT {}", watch.process.id())])
-        .status()
-        .unwrap();
+    watch.pause_during(&format!("{flood}; rm a; mkdir d; echo unseen >d/b"));
     arrives(
         &machine,
         "echo $(ls app/src) $(cat app/src/d/b)",
@@ -226,9 +229,8 @@ services:
     let runs_of_job = || machine.run("logs -t seed").ok().to_owned();
     let first_run = runs_of_job();
     assert_eq!(first_run.lines().count(), 1);
-    machine
-        .shell("cd src; setpriv --reuid $(stat -c %u .) sh -c 'for n in $(seq 2000); do echo new >f$n; done'")
-        .ok();
+    // All events arrive at once, so the scanner is silent for long, and the speed of the writer does not matter.
+    watch.pause_during("cd src; setpriv --reuid $(stat -c %u .) sh -c 'for n in $(seq 2000); do echo new >f$n; done'");
     let steps = [("rebuilt", 1), ("restarted", 2), ("reloaded", 1)];
     steps
         .iter()

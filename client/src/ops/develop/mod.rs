@@ -10,13 +10,15 @@ mod scan;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use compose_spec::{LoadRequest, Loaded};
 use futures_util::future::try_join_all;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::up;
 use crate::failure::{Failure, Outcome};
@@ -59,13 +61,21 @@ pub struct Event<'a> {
 }
 
 /// The changes that a service has not looked at yet.
-#[derive(Default)]
 struct Inbox {
     paths: Mutex<BTreeSet<PathBuf>>,
     arrival: Notify,
+    is_scanning: watch::Receiver<bool>,
 }
 
 impl Inbox {
+    fn new(scanner: &Scanner) -> Self {
+        Self {
+            paths: Mutex::default(),
+            arrival: Notify::new(),
+            is_scanning: scanner.is_busy.subscribe(),
+        }
+    }
+
     fn add(&self, paths: &BTreeSet<PathBuf>) {
         self.paths
             .lock()
@@ -80,6 +90,15 @@ impl Inbox {
 
     async fn filled(&self) {
         self.arrival.notified().await;
+    }
+
+    /// Waits for a time in the range at which no changes are on their way, or for its end. Without a range, it never returns.
+    async fn quiet(&self, range: Option<Range<Instant>>) {
+        let Some(Range { start, end }) = range else {
+            return std::future::pending().await;
+        };
+        sleep_until(start.min(end)).await;
+        let _ = timeout_at(end, self.is_scanning.clone().wait_for(|is_busy| !is_busy)).await;
     }
 }
 
@@ -135,7 +154,7 @@ impl Watched {
         let inboxes = Arc::new(BTreeMap::from_iter(
             rules
                 .iter()
-                .map(|rule| (rule.service.clone(), Inbox::default())),
+                .map(|rule| (rule.service.clone(), Inbox::new(&scanner))),
         ));
         let ((failed, failure), receivers) = (oneshot::channel(), inboxes.clone());
         std::thread::spawn(move || {

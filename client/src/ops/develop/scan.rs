@@ -12,6 +12,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Instant;
 
 use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use tokio::sync::watch;
 
 use super::rules::Rule;
 use crate::failure::{Failure, Outcome};
@@ -51,6 +52,8 @@ pub(super) struct Scanner {
     /// Paths that may be in the middle of a save, with the time to look again.
     doubtful: BTreeMap<PathBuf, Instant>,
     changed: BTreeSet<PathBuf>,
+    /// True from an event until its changes are handed on. For a large tree, this takes seconds.
+    pub(super) is_busy: watch::Sender<bool>,
 }
 
 impl Scanner {
@@ -95,6 +98,7 @@ impl Scanner {
             known: BTreeMap::new(),
             doubtful: BTreeMap::new(),
             changed: BTreeSet::new(),
+            is_busy: watch::Sender::new(false),
         };
         scanner.compare_all()?;
         let existing = std::mem::take(&mut scanner.changed);
@@ -104,6 +108,7 @@ impl Scanner {
     /// Waits for changes. Returns the paths that were written, created or removed.
     pub(super) fn next(&mut self) -> Outcome<BTreeSet<PathBuf>> {
         while self.changed.is_empty() {
+            self.is_busy.send_replace(false);
             let first = match self.doubtful.values().min() {
                 Some(due) => self
                     .events
@@ -115,6 +120,7 @@ impl Scanner {
                     "the kernel no longer reports changes of files",
                 ));
             }
+            self.is_busy.send_replace(true);
             let events = first
                 .into_iter()
                 .chain(self.events.try_iter().take(WATCH_EVENTS));

@@ -1,6 +1,7 @@
 //! Keeps the containers of one service up to date with its rules.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use cluster::view::TaskView;
@@ -103,7 +104,7 @@ impl<'a> Worker<'a> {
                 // A steady writer must not put the actions off for ever.
                 () = inbox.filled(), if worker.due.as_ref().is_none_or(|(_, since)| since.elapsed() < WATCH_PATIENCE) => {}
                 changed = worker.watch.changed() => changed?,
-                () = tokio::time::sleep_until(due_at.unwrap_or_else(Instant::now)), if due_at.is_some() => worker.act().await?,
+                () = inbox.quiet(due_at) => worker.act().await?,
             }
         }
         Ok(())
@@ -179,9 +180,9 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn due_at(&self) -> Option<Instant> {
+    fn due_at(&self) -> Option<Range<Instant>> {
         let ((_, since), (last, count)) = (self.due.as_ref()?, self.burst);
-        Some((last + WATCH_QUIET[usize::from(count >= WATCH_MANY)]).min(*since + WATCH_PATIENCE))
+        Some(last + WATCH_QUIET[usize::from(count >= WATCH_MANY)]..*since + WATCH_PATIENCE)
     }
 
     /// Sends all waiting files, to all containers at once.
