@@ -102,7 +102,7 @@ async fn run(ui: &Ui, query: &Fields, socket: &mut WebSocket) -> Outcome<String>
                     _ => return Ok(String::new()),
                 };
                 // Waiting here would also hold back the page's receipts, and the news that it has left.
-                if let Some(Err(mpsc::error::TrySendError::Full(_))) = input.map(|own| inputs.try_send(own)) {
+                if let Some(input) = input && let Err(mpsc::error::TrySendError::Full(_)) = inputs.try_send(input) {
                     return Err(Failure::new("the shell was closed, because it does not read its input"));
                 }
             }
