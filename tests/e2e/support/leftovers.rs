@@ -190,14 +190,24 @@ pub(super) fn sweep() {
                 continue;
             };
             if !Path::new(&format!("/proc/{owner}")).exists() {
-                let engine =
-                    fs::read_to_string(entry.path().join("data/engine.id")).unwrap_or_default();
+                let engine = stored_engine_id(&entry.path()).unwrap_or_default();
                 remove_cgroups(engine.trim());
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
         remove_parents_of_dead_tests();
     });
+}
+
+/// Reads the engine's id from the directory of a dead machine. Its data may be in the image of a disk.
+fn stored_engine_id(machine: &Path) -> io::Result<String> {
+    fs::read_to_string(machine.join("data/engine.id")).or_else(|_| {
+        let read = std::process::Command::new("debugfs")
+            .args(["-R", "cat engine.id"])
+            .arg(machine.join("work/disk.img"))
+            .output()?;
+        String::from_utf8(read.stdout).map_err(io::Error::other)
+    })
 }
 
 /// Removes the cgroups that a scenario has created for `cgroup_parent`. They stay if it fails or is killed.
