@@ -246,8 +246,11 @@ enum Reason {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::{from_value, json};
 
+    use super::super::Inbox;
     use super::super::rules::real_path;
     use super::*;
 
@@ -307,5 +310,29 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[tokio::test]
+    async fn an_action_waits_until_the_scanner_has_handed_its_changes_on() {
+        let directory = tempfile::tempdir().unwrap();
+        let top = real_path(directory.path());
+        let watch = from_value(json!({"action": "restart", "path": "."})).unwrap();
+        let rule = Rule::new("web", &Default::default(), &watch, &top);
+        let (mut scanner, _) = Scanner::start(vec![rule], &top).unwrap();
+        let inbox = Inbox::new(&scanner);
+        let runs_out_of = async |patience| {
+            let start = tokio::time::Instant::now();
+            inbox.quiet(Some(start..start + patience)).await;
+            start.elapsed() >= patience
+        };
+
+        std::fs::create_dir(top.join("first")).unwrap();
+        scanner.next().unwrap();
+        assert!(runs_out_of(Duration::from_millis(100)).await);
+
+        let waiting = std::thread::spawn(move || scanner.next());
+        assert!(!runs_out_of(Duration::from_secs(60)).await);
+        std::fs::create_dir(top.join("second")).unwrap();
+        waiting.join().unwrap().unwrap();
     }
 }
