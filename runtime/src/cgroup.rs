@@ -212,11 +212,12 @@ impl Cgroup {
         }
     }
 
-    /// Removes the directories that are empty, without killing any process.
-    pub(crate) fn remove_if_empty(&self) {
-        for directory in self.existing_directories() {
-            let _ = fs::remove_dir(directory);
-        }
+    /// Removes the directories that are empty, without killing any process. Returns whether none remains.
+    pub(crate) fn remove_if_empty(&self) -> bool {
+        self.existing_directories()
+            .filter(|directory| fs::remove_dir(directory).is_err())
+            .count()
+            == 0
     }
 
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {

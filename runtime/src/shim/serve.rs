@@ -47,6 +47,8 @@ pub(super) struct Running {
     connections: BTreeMap<u64, Connection>,
     attached: Vec<Attachment>,
     execs: Vec<requests::Exec>,
+    /// The cgroups of commands that a child or the helper has outlived. The end of a later command removes them.
+    busy_cgroups: Vec<Cgroup>,
     /// The last id of a connection or exec.
     counter: u64,
     main_exit: Option<exit::MainProcessExit>,
@@ -106,6 +108,7 @@ impl Running {
             connections: BTreeMap::new(),
             attached: Vec::new(),
             execs: Vec::new(),
+            busy_cgroups: Vec::new(),
             counter: 0,
             main_exit: None,
             lease_check: bundle.config.leased.map(|_| Instant::now()),

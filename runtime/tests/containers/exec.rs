@@ -1,6 +1,7 @@
 //! Commands that run in a container through `exec`.
 
 use runtime::{Error, ExecConfig};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{Machine, config, exec, start, wait_for_line};
@@ -185,6 +186,32 @@ async fn timeouts_kill_a_command_with_its_children() {
     wait_for_pids(&runtime, 4).await;
     drop(session);
     wait_for_pids(&runtime, 2).await;
+    runtime.remove("c").await.unwrap();
+    machine.assert_clean();
+}
+
+#[test]
+async fn the_cgroup_of_a_command_is_removed_although_a_child_outlived_it() {
+    let machine = Machine::new();
+    let runtime = machine.runtime().await;
+    let mut container = config(&runtime, "c", &["stubborn"]).await;
+    container.init = true;
+    start(&runtime, container).await;
+    wait_for_line(&runtime, "c", "stubborn").await;
+    exec(&runtime, "c", &["background"], |_| {}).await;
+    wait_for_pids(&runtime, 3).await;
+    let cgroup = (machine.cgroups().iter())
+        .flat_map(|engine| engine.join("c").read_dir().into_iter().flatten())
+        .map(|entry| entry.unwrap().path())
+        .find(|path| path.is_dir())
+        .expect("the child keeps its cgroup");
+    let child = std::fs::read_to_string(cgroup.join("cgroup.procs")).unwrap();
+    let child = Pid::from_raw(child.trim().parse().unwrap()).unwrap();
+    kill_process(child, Signal::KILL).unwrap();
+    wait_for_pids(&runtime, 2).await;
+
+    exec(&runtime, "c", &["exit", "0"], |_| {}).await;
+    assert!(!cgroup.exists(), "{} remains", cgroup.display());
     runtime.remove("c").await.unwrap();
     machine.assert_clean();
 }

@@ -236,10 +236,11 @@ impl Running {
             return;
         };
         let exec = self.execs.swap_remove(at);
+        self.busy_cgroups.push(exec.cgroup);
+        self.busy_cgroups.retain(|cgroup| !cgroup.remove_if_empty());
         if let Some(code) = code {
             self.reply(exec.connection, &Reply::Exited { code });
         }
-        exec.cgroup.remove_if_empty();
     }
 
     /// Kills the commands of a client that has disconnected.
