@@ -442,7 +442,7 @@ impl Machine {
     /// Checks that no process, mount, interface, table, cgroup or file of an engine is left.
     pub(crate) fn shows_nothing_left(&self) {
         self.leave_others();
-        let engine = fs::read_to_string(self.data().join("engine.id")).unwrap_or_default();
+        let engine = self.engine_id();
         let look = || leftovers::find(self.holder.pid, &self.network, &self.data(), engine.trim());
         let start = std::time::Instant::now();
         eventually("nothing is left", || {
