@@ -52,7 +52,7 @@ pub(super) struct Scanner {
     /// Paths that may be in the middle of a save, with the time to look again.
     doubtful: BTreeMap<PathBuf, Instant>,
     changed: BTreeSet<PathBuf>,
-    /// True from an event until its changes are handed on. For a large tree, this takes seconds.
+    /// False only while it waits for an event. Reading a large tree takes seconds.
     pub(super) is_busy: watch::Sender<bool>,
 }
 
@@ -98,7 +98,7 @@ impl Scanner {
             known: BTreeMap::new(),
             doubtful: BTreeMap::new(),
             changed: BTreeSet::new(),
-            is_busy: watch::Sender::new(false),
+            is_busy: watch::Sender::new(true),
         };
         scanner.compare_all()?;
         let existing = std::mem::take(&mut scanner.changed);
@@ -108,19 +108,12 @@ impl Scanner {
     /// Waits for changes. Returns the paths that were written, created or removed.
     pub(super) fn next(&mut self) -> Outcome<BTreeSet<PathBuf>> {
         while self.changed.is_empty() {
-            self.is_busy.send_replace(false);
-            let first = match self.doubtful.values().min() {
-                Some(due) => self
-                    .events
-                    .recv_timeout(due.saturating_duration_since(Instant::now())),
-                None => self.events.recv().map_err(RecvTimeoutError::from),
-            };
+            let first = self.events.try_recv().or_else(|_| self.wait());
             if first == Err(RecvTimeoutError::Disconnected) {
                 return Err(Failure::new(
                     "the kernel no longer reports changes of files",
                 ));
             }
-            self.is_busy.send_replace(true);
             let events = first
                 .into_iter()
                 .chain(self.events.try_iter().take(WATCH_EVENTS));
@@ -136,6 +129,19 @@ impl Scanner {
             }
         }
         Ok(std::mem::take(&mut self.changed))
+    }
+
+    /// Waits for an event, or until a doubtful path is due.
+    fn wait(&self) -> Result<Vec<PathBuf>, RecvTimeoutError> {
+        self.is_busy.send_replace(false);
+        let event = match self.doubtful.values().min() {
+            Some(due) => self
+                .events
+                .recv_timeout(due.saturating_duration_since(Instant::now())),
+            None => self.events.recv().map_err(RecvTimeoutError::from),
+        };
+        self.is_busy.send_replace(true);
+        event
     }
 
     fn compare_all(&mut self) -> Outcome {
@@ -319,6 +325,12 @@ mod tests {
         let watch = from_value(json!({"action": "restart", "path": "."})).unwrap();
         let rule = Rule::new("web", &Default::default(), &watch, &top);
         let (mut scanner, _) = Scanner::start(vec![rule], &top).unwrap();
+        let (sender, events) = sync_channel(1);
+        let _unread = std::mem::replace(&mut scanner.events, events);
+        let create = |name| {
+            fs::create_dir(top.join(name)).unwrap();
+            sender.send(vec![top.join(name)]).unwrap();
+        };
         let inbox = Inbox::new(&scanner);
         let runs_out_of = async |patience| {
             let start = tokio::time::Instant::now();
@@ -326,13 +338,16 @@ mod tests {
             start.elapsed() >= patience
         };
 
-        std::fs::create_dir(top.join("first")).unwrap();
+        create("first");
         scanner.next().unwrap();
+        let has_paused = inbox.is_scanning.has_changed().unwrap();
+        assert!(!has_paused, "an event was waiting");
         assert!(runs_out_of(Duration::from_millis(100)).await);
 
-        let waiting = std::thread::spawn(move || scanner.next());
+        let waiting = std::thread::spawn(move || scanner.next().map(|_| scanner));
         assert!(!runs_out_of(Duration::from_secs(60)).await);
-        std::fs::create_dir(top.join("second")).unwrap();
-        waiting.join().unwrap().unwrap();
+        create("second");
+        let _scanner = waiting.join().unwrap().unwrap();
+        assert!(runs_out_of(Duration::from_millis(100)).await);
     }
 }
