@@ -49,12 +49,13 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 24] = [
+const UNSAFE: [&str; 25] = [
     "backup/src/program.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
     "host-ops/src/memory.rs",
     "host-ops/src/names.rs",
+    "host-ops/src/peer.rs",
     "host-ops/src/user_namespace.rs",
     "overlay-net/src/relay/cable.rs",
     "runtime/src/confine/own_ids.rs",

@@ -22,7 +22,6 @@ use crate::engine::{identity, start};
 use crate::failure::Outcome;
 pub use crate::refusal::{incompatible_reply, refusal};
 use crate::report::Report;
-pub(crate) use crate::site::listener_pid;
 use crate::{Reply, Site};
 
 /// A connection to an engine. Cloning it is cheap and shares the connection.

@@ -64,7 +64,7 @@ fn is_ours(name: &str) -> bool {
             &socket,
             &SocketAddrUnix::new_abstract_name(name.as_bytes())?,
         )?;
-        net::sockopt::socket_peercred(&socket)
+        host_ops::peer::of(&socket)
     };
     listener().is_ok_and(|peer| peer.uid.is_root() || peer.uid == rustix::process::geteuid())
 }

@@ -9,4 +9,5 @@ pub mod id_range;
 pub mod memory;
 pub mod mounts;
 pub mod names;
+pub mod peer;
 pub mod user_namespace;

@@ -37,6 +37,64 @@ start(); held.listen(0); filler.connect(name); start()";
 }
 
 #[test]
+fn a_command_does_not_start_the_engine_in_the_middle_of_a_restart() {
+    skip::unless_installed(&["strace"]);
+    let machine = Machine::new("engine-restart-first");
+    with_idle(&machine, "0", &["ls"]).ok();
+    let holds = |script: String| eventually(&script, || machine.shell(&script).code == 0);
+    let (old, orc) = (
+        machine.engine().expect("an engine runs"),
+        machine.orc_path(),
+    );
+    // The restart pauses after it has told the old engine to stop.
+    let strace = "strace -D -o /dev/null -e inject=pidfd_send_signal:signal=STOP";
+    let restart = format!(
+        "ORC_NODE_LABELS=by=restart {strace} {orc} engine restart >restart.out 2>&1 & echo $!"
+    );
+    let restart = machine.shell(&restart).ok().parse().expect("a PID");
+    holds(format!("! test -e /proc/{old}"));
+    let list = format!("{orc} ls >ls.out 2>&1 & echo $!");
+    let list = machine.shell(&list).ok().to_owned();
+    holds(format!(
+        "! test -e /proc/{list} || grep -e '-> FLOCK .* {list} ' /proc/locks"
+    ));
+    machine.kill(restart, "CONT");
+    holds(format!(
+        "! test -e /proc/{restart} && ! test -e /proc/{list}"
+    ));
+    let new = machine.engine().expect("an engine runs");
+    machine
+        .shell(&format!("grep -z by=restart /proc/{new}/environ"))
+        .ok();
+    machine.shell("cat ls.out").says("NAME");
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+fn an_engine_in_another_pid_namespace_is_recognized() {
+    let machine = Machine::new("engine-hidden");
+    with_idle(&machine, "0", &["ls"]).ok();
+    let orc = machine.orc_path();
+    let elsewhere =
+        |line: &str| machine.shell(&format!("unshare --pid --fork --mount-proc {orc} {line}"));
+    elsewhere("ls").ok();
+    for line in ["engine stop", "engine restart"] {
+        elsewhere(line)
+            .exits(1)
+            .says("runs in another PID namespace");
+    }
+    machine
+        .shell("mkdir -m 700 ../copy && cp $ORC_DATA_DIR/engine.id ../copy")
+        .ok();
+    elsewhere("--data-dir ../copy ls")
+        .exits(1)
+        .says("is already running");
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
 fn an_engine_exits_only_when_idle() {
     let machine = Machine::new("idle-engine");
     machine.compose(

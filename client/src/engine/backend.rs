@@ -49,9 +49,10 @@ pub fn set(dirs: &Dirs, socket: Option<&Path>) -> Outcome {
         false => Ok(()),
     };
     refuse_containers()?;
+    // An engine that starts before the file is written would use the old back end.
+    let _starting = super::start::lock_start(dirs)?;
     super::start::stop(dirs)?;
     refuse_containers()?;
-    super::lock::private_dir(&dirs.data)?;
     let written = match socket {
         Some(socket) => {
             host_ops::file::replace(&file(dirs), format!("{}\n", socket.display()).as_bytes())

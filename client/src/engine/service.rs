@@ -6,7 +6,7 @@ use std::time::Instant;
 use std::{fs, io};
 
 use super::dirs::Dirs;
-use super::{identity, start};
+use super::identity;
 use crate::failure::{Context, Failure, Outcome};
 use crate::{limits, project};
 
@@ -113,7 +113,7 @@ impl Service {
         started.map_err(|failure| failure.hint(&hint))?;
         // OpenRC does not wait until a service is ready.
         let deadline = Instant::now() + limits::ENGINE_START;
-        while start::pid(dirs)?.is_none() {
+        while crate::site::listener(&dirs.socket())?.is_none() {
             if Instant::now() > deadline {
                 return Err(
                     Failure::new(format!("the service `{name}` does not answer")).hint(hint),

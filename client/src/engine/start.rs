@@ -16,9 +16,9 @@ use super::dirs::Dirs;
 use super::lock::{Lock, private_dir};
 use super::service::{self, Service};
 use super::{log, privileges};
-use crate::client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
+use crate::site::listener;
 
 /// The message of an engine that accepts connections.
 pub const READY: &str = "ready\n";
@@ -28,9 +28,17 @@ pub const SHUT_DOWN: Signal = Signal::POWER;
 /// Starts the engine unless it is running. Of several simultaneous callers, one starts it and the others wait.
 pub fn start(dirs: &Dirs) -> Outcome {
     privileges::check()?;
+    start_locked(dirs, &lock_start(dirs)?)
+}
+
+/// Keeps other commands from starting the engine. They wait until the lock is dropped.
+pub(super) fn lock_start(dirs: &Dirs) -> Outcome<Lock> {
     private_dir(&dirs.data)?;
-    let _starting = Lock::wait(&dirs.start_lock())?;
-    if client::listener_pid(&dirs.socket())?.is_some() {
+    Lock::wait(&dirs.start_lock())
+}
+
+fn start_locked(dirs: &Dirs, _starting: &Lock) -> Outcome {
+    if listener(&dirs.socket())?.is_some() {
         return Ok(());
     }
     // A new engine would start the containers that the shutdown has stopped.
@@ -171,8 +179,11 @@ pub fn restart(dirs: &Dirs) -> Outcome {
                 .hint("run `orc engine install` to replace it"),
         );
     }
+    privileges::check()?;
+    // A command that reconnects would otherwise start the engine first, with its own program and variables.
+    let starting = lock_start(dirs)?;
     stop(dirs)?;
-    start(dirs)
+    start_locked(dirs, &starting)
 }
 
 /// Makes a running engine stop all containers, and waits until it has exited. Returns whether it was running.
@@ -187,11 +198,16 @@ pub fn shut_down(dirs: &Dirs) -> Outcome<bool> {
 
 /// Returns the process of the engine, if it is running.
 pub fn pid(dirs: &Dirs) -> Outcome<Option<rustix::process::Pid>> {
-    client::listener_pid(&dirs.socket())
+    let hidden = || {
+        Failure::new("cannot access the engine: it runs in another PID namespace")
+            .hint("run this command on the engine's host, outside of any container")
+    };
+    let engine = listener(&dirs.socket())?;
+    engine.map(|own| own.pid.ok_or_else(hidden)).transpose()
 }
 
 fn end(dirs: &Dirs, signal: Signal, limit: std::time::Duration) -> Outcome<bool> {
-    let Some(pid) = client::listener_pid(&dirs.socket())? else {
+    let Some(pid) = pid(dirs)? else {
         return Ok(false);
     };
     let process = match pidfd_open(pid, PidfdFlags::empty()) {
@@ -204,7 +220,7 @@ fn end(dirs: &Dirs, signal: Signal, limit: std::time::Duration) -> Outcome<bool>
         })?,
     };
     // The pid may have been reused in the meantime. The process is the engine if it still listens on the socket.
-    if client::listener_pid(&dirs.socket())? != Some(pid) {
+    if self::pid(dirs)? != Some(pid) {
         return Err(Failure::new("the engine was restarted by another command").hint("try again"));
     }
     pidfd_send_signal(&process, signal).doing(|| "cannot stop the engine".to_owned())?;

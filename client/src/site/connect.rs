@@ -5,6 +5,7 @@ use std::path::Path;
 
 use api::control::VersionRequest;
 use api::unix::ConnectError;
+use host_ops::peer::Peer;
 
 use super::Site;
 use crate::Client;
@@ -71,7 +72,7 @@ fn check_socket_owner(socket: &Path) -> Outcome {
 }
 
 /// Returns the process that listens on a socket, if there is one.
-pub(crate) fn listener_pid(socket: &Path) -> Outcome<Option<rustix::process::Pid>> {
+pub(crate) fn listener(socket: &Path) -> Outcome<Option<Peer>> {
     use std::io::ErrorKind;
     check_socket_owner(socket)?;
     let stream = match std::os::unix::net::UnixStream::connect(socket) {
@@ -90,10 +91,7 @@ pub(crate) fn listener_pid(socket: &Path) -> Outcome<Option<rustix::process::Pid
             );
         }
     };
-    let credentials = rustix::net::sockopt::socket_peercred(&stream);
-    Ok(Some(
-        credentials
-            .doing(|| "cannot identify the process that listens on the socket".to_owned())?
-            .pid,
-    ))
+    host_ops::peer::of(&stream)
+        .map(Some)
+        .doing(|| "cannot identify the process that listens on the socket".to_owned())
 }

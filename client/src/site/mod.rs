@@ -11,7 +11,7 @@ use std::sync::Arc;
 use cluster::{RevisionNote, RevisionOrigin};
 use compose_spec::Target;
 
-pub(crate) use connect::listener_pid;
+pub(crate) use connect::listener;
 
 use crate::engine::backend;
 use crate::engine::dirs::{Dirs, NODE_FILE};

@@ -1,0 +1,46 @@
+//! Identifies the process at the other end of a Unix socket.
+
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+
+use rustix::process::{Pid, Uid};
+
+/// The process that has connected to a socket, or that listens on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    /// `None` if the process is outside of the caller's PID namespace.
+    pub pid: Option<Pid>,
+    pub uid: Uid,
+}
+
+/// Returns the peer of a connected socket. The kernel reports the PID 0 for a hidden process, which the result of rustix's
+/// `socket_peercred` cannot hold.
+///
+/// # Errors
+/// The descriptor is not a socket.
+#[allow(unsafe_code)]
+pub fn of(socket: impl AsFd) -> io::Result<Peer> {
+    let mut peer = libc::ucred {
+        pid: 0,
+        uid: 0,
+        gid: 0,
+    };
+    let (fd, value) = (socket.as_fd().as_raw_fd(), (&raw mut peer).cast());
+    let mut length = size_of::<libc::ucred>() as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes, and all bytes are valid for these integers.
+    match unsafe {
+        libc::getsockopt(
+            fd,
+            libc::SOL_SOCKET,
+            libc::SO_PEERCRED,
+            value,
+            &raw mut length,
+        )
+    } {
+        0 => Ok(Peer {
+            pid: Pid::from_raw(peer.pid),
+            uid: Uid::from_raw_unchecked(peer.uid),
+        }),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
