@@ -60,8 +60,6 @@ pub struct ManagerCore {
     queue: Queue,
     /// The entry that was proposed and is not committed yet.
     in_flight: Option<InFlight>,
-    /// Requests that need the version to which the pending entry raises the cluster.
-    early_requests: Vec<(RequestId, ChangeKind)>,
     sessions: Sessions,
     reports: reports::Reports,
     liveness: liveness::Liveness,
@@ -97,7 +95,6 @@ impl ManagerCore {
             waits: Waits::default(),
             queue: Queue::default(),
             in_flight: None,
-            early_requests: Vec::new(),
             sessions: Sessions::default(),
             liveness: liveness::Liveness::new(cluster::NodeId::of_member(id)),
             is_leading: false,
@@ -188,9 +185,6 @@ impl ManagerCore {
         let failure = match (self.group.is_leader(), self.queue.has_room()) {
             (false, _) => Some(Failure::NotLeader),
             (true, false) => Some(Failure::Overloaded),
-            (true, true) if self.in_flight.is_some() && self.state.is_about_to_allow(&kind) => {
-                return self.early_requests.push((id, kind));
-            }
             (true, true) => {
                 let checked = self.state.check_change(&kind);
                 let checked = checked.and_then(|()| self.state.check_forwarded(&kind));
@@ -216,9 +210,6 @@ impl ManagerCore {
             let is_idle = outputs.is_empty();
             self.handle_raft_outputs(outputs, out);
             self.update_leadership(now, out);
-            for (id, kind) in std::mem::take(&mut self.early_requests) {
-                self.queue_request(id, kind, out);
-            }
             if self.stopped || is_idle && !self.propose_next(now, out) {
                 break;
             }
@@ -227,7 +218,9 @@ impl ManagerCore {
             self.explain_waits(now, out);
         }
         if self.is_leading {
-            self.sessions.send_assignments(&mut self.state, now, out);
+            let is_rising = self.in_flight.is_some() && self.state.next_cluster_version().is_some();
+            self.sessions
+                .send_assignments(&mut self.state, is_rising, now, out);
             self.liveness.send_notices(&self.state, now, out);
         }
         self.save_rows(out);

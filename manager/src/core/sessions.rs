@@ -106,10 +106,12 @@ impl Sessions {
         }
     }
 
-    /// Sends assignments and acknowledgements to agents.
+    /// Sends assignments and acknowledgements to agents. The acknowledgements wait while the cluster's version is rising: an
+    /// engine serves users after its first one, and their commands may need the new version.
     pub(super) fn send_assignments(
         &mut self,
         state: &mut State,
+        is_rising: bool,
         now: Timestamp,
         out: &mut Vec<Output>,
     ) {
@@ -134,14 +136,16 @@ impl Sessions {
                 self.publisher.flush(&mut updates);
             }
         }
-        for node in std::mem::take(&mut self.unacknowledged) {
-            updates.entry(node).or_default();
+        if !is_rising {
+            for node in std::mem::take(&mut self.unacknowledged) {
+                updates.entry(node).or_default();
+            }
         }
         out.extend(updates.into_iter().filter_map(|(node, parts)| {
             let session = self.by_node.get(&node)?;
             let message = AssignmentsMessage {
                 parts,
-                acknowledged: session.durable,
+                acknowledged: if is_rising { 0 } else { session.durable },
                 notice: None,
             };
             Some(Output::Assign {

@@ -124,26 +124,24 @@ fn strangers_get_no_session() {
 }
 
 #[test]
-fn a_request_waits_for_a_version_that_is_being_written() {
+fn a_report_that_raises_the_version_is_acknowledged_after_the_rise() {
     let mut bench = Bench::new();
-    let node = NodeId(1);
+    bench.open_as(1, 1);
     let description = NodeDescription {
         program: cluster::ClusterVersion::CURRENT.to_string(),
         ..NodeDescription::default()
     };
-    bench.request(1, ChangeKind::PutNode { node, description });
-    while bench.replies.is_empty() {
-        bench.write();
+    let report = Report {
+        sequence: 2,
+        description: Some(description),
+        ..Report::default()
+    };
+    let mut lines = bench.report(1, report);
+    while !lines.iter().any(|line| line.ends_with("ack 2")) {
+        lines = bench.write();
     }
     assert_eq!(
         bench.core.state().cluster_version,
-        cluster::ClusterVersion::FIRST
-    );
-    bench.request(2, ChangeKind::PutStore(node, cluster::Store::default()));
-    bench.write_all();
-    assert!(
-        matches!(bench.replies[1], (RequestId(2), Ok(_))),
-        "{:?}",
-        bench.replies
+        cluster::ClusterVersion::CURRENT
     );
 }
