@@ -33,20 +33,21 @@ pub fn install(dirs: &Dirs) -> Outcome<PathBuf> {
     let engine = start::pid(dirs)?.filter(|_| !service.file.exists());
     environment::save(Path::new(&variables), engine)?;
     match service.init {
-        Init::Systemd => write(
-            &service.file,
-            &unit(&paths, &variables, service.is_users()),
-            0o644,
-        )?,
+        Init::Systemd => {
+            write(
+                &service.file,
+                &unit(&paths, &variables, service.is_users()),
+                0o644,
+            )?;
+            // Once the engine has stopped, any command may start the service. It must get the new unit.
+            service.systemctl(&["daemon-reload"])?;
+        }
         Init::OpenRc => write(&service.file, &script(&paths, &variables), 0o755)?,
     }
     // The service replaces an engine that was started on demand. Containers keep running.
     start::stop(dirs)?;
     match service.init {
-        Init::Systemd => {
-            service.systemctl(&["daemon-reload"])?;
-            service.systemctl(&["enable", "--now", &service.name])?;
-        }
+        Init::Systemd => service.systemctl(&["enable", "--now", &service.name])?,
         Init::OpenRc => {
             call("rc-update", &["add", &service.name, "default"])?;
             call("rc-service", &[&service.name, "start"])?;
