@@ -107,7 +107,7 @@ impl Client {
             "restarting the engine, which is another version (orc {})",
             version.program
         ));
-        start::restart(dirs)?;
+        start::replace_outdated(dirs)?;
         *self = site
             .running()
             .await?

@@ -157,7 +157,7 @@ impl Dirs {
         self.data.join("engine.lock")
     }
 
-    /// Returns the lock that a command holds while it starts the engine.
+    /// Returns the lock that a command holds while it starts or replaces the engine.
     pub fn start_lock(&self) -> PathBuf {
         self.data.join("start.lock")
     }

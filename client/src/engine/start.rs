@@ -173,6 +173,16 @@ pub fn stop(dirs: &Dirs) -> Outcome<bool> {
 
 /// Replaces the engine with one of this program. Containers keep running.
 pub fn restart(dirs: &Dirs) -> Outcome {
+    restart_if(dirs, || Ok(true))
+}
+
+/// Like [`restart`], but keeps an engine that another command starts meanwhile. That command is about to use it.
+pub(crate) fn replace_outdated(dirs: &Dirs) -> Outcome {
+    let outdated = pid(dirs)?;
+    restart_if(dirs, || Ok(pid(dirs)? == outdated))
+}
+
+fn restart_if(dirs: &Dirs, must_stop: impl FnOnce() -> Outcome<bool>) -> Outcome {
     if Service::installed(dirs).is_some_and(|service| service.has_other_program()) {
         return Err(
             Failure::new("the engine's service runs another build of orc")
@@ -182,7 +192,9 @@ pub fn restart(dirs: &Dirs) -> Outcome {
     privileges::check()?;
     // A command that reconnects would otherwise start the engine first, with its own program and variables.
     let starting = lock_start(dirs)?;
-    stop(dirs)?;
+    if must_stop()? {
+        stop(dirs)?;
+    }
     start_locked(dirs, &starting)
 }
 

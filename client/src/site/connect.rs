@@ -20,7 +20,7 @@ impl Site {
         if let Some(mut client) = self.running().await? {
             match self.dirs().filter(|dirs| dirs.has_format_1()) {
                 // This program cannot read the answers of that engine.
-                Some(dirs) => start::restart(dirs)?,
+                Some(dirs) => start::replace_outdated(dirs)?,
                 None => match client.control.version(VersionRequest {}).await {
                     Ok(engine) => return check_engine(&engine.get_ref().program).map(|()| client),
                     // The engine was exiting.

@@ -106,8 +106,8 @@ impl Sessions {
         }
     }
 
-    /// Sends assignments and acknowledgements to agents. The acknowledgements wait while the cluster's version is rising: an
-    /// engine serves users after its first one, and their commands may need the new version.
+    /// Sends assignments and acknowledgements to agents. The acknowledgements wait while the cluster's version is rising: a
+    /// starting engine waits for one before it serves users, whose commands may need the new version.
     pub(super) fn send_assignments(
         &mut self,
         state: &mut State,

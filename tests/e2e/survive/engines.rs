@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::kills::STACK;
-use crate::support::Machine;
+use crate::support::{Machine, eventually};
 
 /// The bytes before the build ID in the ELF notes: the lengths of name and ID, `NT_GNU_BUILD_ID`,
 /// and `GNU`.
@@ -68,6 +68,33 @@ fn f05_a_newer_build_adopts_the_containers_of_an_older_one() {
     }
     assert_ne!(machine.engine(), first);
     machine.orc(&["kill", "-s", "KILL", "web"]).ok();
+    machine.leaves_nothing();
+}
+
+/// Two commands find the old engine at the same moment. The second one must not stop the engine of the first.
+#[test]
+fn f05_commands_of_a_newer_build_share_one_restart() {
+    let machine = Machine::new("newer-build-twice");
+    machine.compose(STACK).run("up -d --wait web").ok();
+    let next = other_build(&machine.work()).display().to_string();
+    let holds = |script: &str| eventually(script, || machine.shell(script).code == 0);
+    let lock =
+        "mkfifo go; flock $ORC_DATA_DIR/start.lock sh -c ': >held; cat go' >/dev/null 2>&1 &";
+    machine.shell(lock).ok();
+    holds("test -e held");
+    for name in ["a", "b"] {
+        let up = format!("exec >{name}.out 2>&1; ({next} up -d web; echo $? >{name}.code) &");
+        machine.shell(&up).ok();
+    }
+    holds(
+        "test $(grep -c -e \"-> FLOCK .*:$(stat -c %i $ORC_DATA_DIR/start.lock) \" /proc/locks) = 2",
+    );
+    machine.shell(": >go").ok();
+    holds("test -s a.code && test -s b.code");
+    assert_eq!(machine.shell("cat a.code b.code").ok(), "0\n0");
+    let starts = machine.shell("grep -c 'is ready' $ORC_DATA_DIR/engine.log");
+    assert_eq!(starts.ok(), "2");
+    machine.run("kill -s KILL web").ok();
     machine.leaves_nothing();
 }
 
