@@ -150,9 +150,17 @@ impl Group {
             if is_new_leader {
                 view.leader_since = self.0.clock.now();
             }
-            is_new_leader
-                | set(&mut view.epoch, epoch)
-                | set(&mut view.members, core.member_views())
+            let members = core.member_views();
+            // A promoted node is a worker until it has restarted its services. Its first answer shows that.
+            let is_new = |node: &&NodeId| {
+                !view.members.is_empty()
+                    && !view.members.contains_key(node)
+                    && ![Some(self.node()), leader].contains(&Some(**node))
+            };
+            let new = members.keys().filter(is_new);
+            view.silent
+                .extend(new.map(|node| (*node, self.0.clock.now())));
+            is_new_leader | set(&mut view.epoch, epoch) | set(&mut view.members, members)
         });
     }
 

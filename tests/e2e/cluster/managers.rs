@@ -187,6 +187,22 @@ fn f21_managers_come_and_go_one_step_at_a_time() {
     cluster.leaves_nothing();
 }
 
+/// A node hangs while it is promoted: the command does not call it a manager before it answers as one.
+#[test]
+fn a_promotion_ends_with_the_answer_of_the_new_manager() {
+    let cluster = Cluster::new("promotion", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let engine = n2.engine().expect("an engine");
+    n2.kill(engine, "STOP");
+    n1.run("node promote n2")
+        .exits(0)
+        .says("it becomes a manager when it answers");
+    n2.kill(engine, "CONT");
+    n1.run("node promote n2").exits(0).says("a standby");
+    n2.run("node ls").ok();
+    cluster.dissolves();
+}
+
 /// The log of one manager is deleted, and that of another is damaged: each joins the group as a new member, and fetches
 /// the state and the secrets. A damaged secret is fetched again, too.
 #[test]
