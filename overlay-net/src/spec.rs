@@ -174,6 +174,9 @@ pub struct OverlaySpec {
     pub nodes: BTreeMap<Ipv4Addr, RemoteNode>,
     /// The addresses of tasks on other nodes.
     pub tasks: BTreeMap<IpAddr, RemoteTask>,
+    /// The ports of containers on this host that other nodes may connect to. They need not be backends here, because
+    /// nodes learn at different moments that a task is ready or leaves.
+    pub targets: BTreeSet<(Protocol, SocketAddr)>,
     /// The addresses of tasks, on any node, whose packets never travel in the clear.
     pub encrypted: BTreeSet<IpAddr>,
     /// Whether that holds for all packets.

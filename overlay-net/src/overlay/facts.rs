@@ -31,7 +31,7 @@ pub(crate) enum Fact {
     Node(IpAddr),
     /// A task on another node is a member of this network.
     Member(Arc<str>, IpAddr),
-    /// A container on this host is a backend of a published port, or of a route.
+    /// A container on this host serves a published port, or a route.
     Target(IpAddr, Protocol, u16),
     /// A proxy on this host has this address.
     Proxy(IpAddr),
@@ -50,10 +50,6 @@ impl Fact {
         let Some(spec) = &wanted.overlay else {
             return of_proxies.collect();
         };
-        let routed_here = wanted
-            .routed
-            .iter()
-            .filter(|own| !spec.tasks.contains_key(&own.ip()));
         let networks: BTreeMap<&NetworkId, Arc<str>> =
             bridges.keys().map(|id| (id, id.as_str().into())).collect();
         let nodes = spec.nodes.iter().flat_map(|(address, node)| {
@@ -68,20 +64,16 @@ impl Fact {
             let network = networks.get(task.network.as_ref()?)?;
             Some(Fact::Member(network.clone(), *ip))
         });
-        let targets = wanted.published.iter().flat_map(|port| {
-            let local = port
-                .backends
-                .iter()
-                .filter(|ip| !spec.tasks.contains_key(ip));
-            local.map(|ip| Fact::Target(*ip, port.protocol, port.target_port))
-        });
+        let routed = wanted.routed.iter().map(|own| (Protocol::Tcp, *own));
+        let targets = (spec.targets.iter().copied().chain(routed))
+            .filter(|(_, own)| !spec.tasks.contains_key(&own.ip()))
+            .map(|(protocol, own)| Fact::Target(own.ip(), protocol, own.port()));
         [Fact::DataPort(spec.port)]
             .into_iter()
             .chain(nodes)
             .chain(Fact::about_ways(wanted, spec, marks))
             .chain(members)
             .chain(targets)
-            .chain(routed_here.map(|own| Fact::Target(own.ip(), Protocol::Tcp, own.port())))
             .chain(of_proxies)
             .chain(wanted.vips.keys().copied().map(Fact::Virtual))
             .collect()

@@ -260,6 +260,7 @@ pub(super) mod tests {
                     },
                 )]
                 .into(),
+                targets: backends.map(|ip| (Protocol::Tcp, (ip, 80).into())).into(),
                 encrypted: BTreeSet::new(),
                 encrypts_all: false,
                 tasks: [

@@ -425,6 +425,9 @@ impl Machine {
                 .published
                 .retain(|p| (p.host_ip, p.host_port, p.protocol) != (host_ip, port, protocol));
             let backends = ips(backends);
+            if let Some(overlay) = &mut balance.overlay {
+                (overlay.targets).extend(backends.iter().map(|ip| (protocol, (*ip, 80).into())));
+            }
             balance.published.push(PortForward {
                 host_ip,
                 host_port: port,

@@ -63,6 +63,7 @@ impl Cluster<'_> {
             address: Ipv4Addr::new(10, 255, 0, host),
             underlay: self.underlay(host),
             port: PORT,
+            targets: Default::default(),
             encrypted: Default::default(),
             encrypts_all: false,
             nodes: others

@@ -1,7 +1,9 @@
 //! Users move tasks between nodes, and services outgrow their network.
 
+use std::collections::BTreeSet;
+
 use super::failures::{WEB, servers};
-use crate::support::{Cluster, Load, eventually};
+use crate::support::{Cluster, Load, eventually, eventually_some};
 
 #[test]
 fn no_request_fails_while_a_node_is_drained() {
@@ -35,6 +37,35 @@ volumes: {{data: }}\n"
         .says("stopped until `orc node activate n2`");
     n1.orc(&["node", "activate", "n2"]).ok();
     eventually("db and log run again", || n2.pids_of("demo s").len() == 2);
+    cluster.leaves_nothing();
+}
+
+/// A replica stops, and a node has not heard of it yet: the replica accepts that node's connections while it runs.
+#[test]
+fn a_stopping_replica_serves_nodes_that_lag_behind() {
+    let cluster = Cluster::new("lagging", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    n1.run("node cordon n2").ok();
+    n1.compose(&format!(
+        "{WEB}    pre_stop: [{{command: [demo, sleep]}}]\n    stop_grace_period: 1m\n"
+    ));
+    n1.run("up -d --wait --scale web=2").ok();
+    let servers_behind_n2 = || {
+        let ask = |_| n1.get("10.0.0.12:8080", "/").expect("an answer").body;
+        BTreeSet::from_iter((0..40).map(ask)).len()
+    };
+    n1.answers("10.0.0.12:8080");
+    eventually("n2 uses both replicas", || servers_behind_n2() == 2);
+    let lagging = n2.engine().expect("an engine");
+    n2.kill(lagging, "STOP");
+    let scale = n1.start("scale web=1");
+    let hook = eventually_some("the hook runs", || n1.pids_of("demo sleep").pop());
+    assert_eq!(servers_behind_n2(), 2);
+    n2.kill(lagging, "CONT");
+    n1.kill(hook, "KILL");
+    eventually("one replica is left", || n1.ps().len() == 1);
+    drop(scale);
+    n1.run("down -t 0").ok();
     cluster.leaves_nothing();
 }
 

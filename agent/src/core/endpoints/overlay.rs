@@ -1,14 +1,14 @@
 //! Decides how this node reaches the tasks on the other nodes of its cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ::core::net::{IpAddr, Ipv4Addr};
+use ::core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use cluster::view::NodeAddresses;
 use cluster::{NetworkName, TaskId};
 use overlay_net::wireguard::PublicKey;
-use overlay_net::{OverlaySpec, RemoteNode, RemoteTask};
+use overlay_net::{OverlaySpec, Protocol, RemoteNode, RemoteTask};
 
-use super::{NodeView, addresses};
+use super::{NodeView, addresses, protocol};
 
 /// A task that uses an address, or will use it.
 #[derive(Clone, Copy)]
@@ -54,12 +54,28 @@ impl NodeView<'_> {
             underlay: own.data.ip(),
             port: own.data.port(),
             nodes: others,
+            targets: self.published_targets(),
             encrypted,
             encrypts_all: own.link.as_ref().is_some_and(|link| link.encrypts_all),
             tasks: remote
                 .map(|(address, claim)| (address, self.remote_task(&claim)))
                 .collect(),
         })
+    }
+
+    /// Returns the published ports of this node's tasks, ready or not. So a replica still gets connections while it drains.
+    fn published_targets(&self) -> BTreeSet<(Protocol, SocketAddr)> {
+        let mut targets = BTreeSet::new();
+        let services = self.assigned.services.values();
+        for service in services.filter(|service| !service.ports.is_empty()) {
+            let own = service.tasks.values().filter(|task| task.node == self.node);
+            for address in own.flat_map(|task| self.public_addresses(task)) {
+                targets.extend(service.ports.iter().filter_map(|port| {
+                    Some((protocol(&port.protocol)?, (address, port.target).into()))
+                }));
+            }
+        }
+        targets
     }
 
     fn remote_task(&self, claim: &Claim<'_>) -> RemoteTask {
