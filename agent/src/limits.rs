@@ -20,8 +20,8 @@ pub const RETRY_LONGEST_MS: u64 = 60_000;
 /// The time between leaving the load balancer and the stop signal, if another replica takes over.
 /// Requests that are already on their way still reach the server.
 pub const DRAIN_MS: u64 = 100;
-/// The same for a task that moves to another node. The load balancers of all nodes must learn of that first.
-pub const MOVE_DRAIN_MS: u64 = 1_000;
+/// The same for a task of a cluster that moves, or whose service shrinks. The load balancers of all nodes must learn of that first.
+pub const CLUSTER_DRAIN_MS: u64 = 1_000;
 /// Milliseconds that the open requests of routes get before a replica is signalled, while other replicas are ready.
 pub const ROUTED_DRAIN_MS: u64 = 30_000;
 /// The same without such replicas. New requests wait meanwhile.

@@ -10,7 +10,7 @@ use crate::core::action::Action;
 use crate::core::context::TaskContext;
 use crate::core::endpoints::routes::proxy_addresses;
 use crate::core::translate;
-use crate::limits::{DRAIN_MS, MOVE_DRAIN_MS, ROUTED_DRAIN_MS, SHORT_ROUTED_DRAIN_MS};
+use crate::limits::{CLUSTER_DRAIN_MS, DRAIN_MS, ROUTED_DRAIN_MS, SHORT_ROUTED_DRAIN_MS};
 
 impl LocalTask {
     /// Returns what the restart policy says about the finished run. It is evaluated once, because
@@ -41,6 +41,16 @@ impl LocalTask {
         }
     }
 
+    /// Returns whether there are other nodes, and no update waits for this task: it moves, or its service shrinks.
+    fn can_wait_for_other_nodes(&self, context: &TaskContext<'_>) -> bool {
+        let Some((task, assigned)) = self.task.as_ref().zip(context.assigned) else {
+            return false;
+        };
+        let service = assigned.services.get(&task.service);
+        assigned.nodes.len() > 1
+            && (task.outdated || service.is_some_and(|service| task.slot > service.slots))
+    }
+
     pub(crate) fn stop_container(
         &mut self,
         options: &StopOptions,
@@ -48,16 +58,9 @@ impl LocalTask {
         now: Timestamp,
     ) -> Todo {
         let drains = context.has_ready_peers && self.health.is_passing();
-        let moves = self.task.as_ref().is_some_and(|task| task.outdated);
         let routed_ms = self.routed_drain_ms(context);
         let drain_ms = match drains {
-            true if moves
-                && context
-                    .assigned
-                    .is_some_and(|assigned| assigned.nodes.len() > 1) =>
-            {
-                MOVE_DRAIN_MS
-            }
+            true if self.can_wait_for_other_nodes(context) => CLUSTER_DRAIN_MS,
             true => DRAIN_MS,
             // The proxies of other nodes need a moment to hear of it.
             false if routed_ms > 0 => DRAIN_MS,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ::core::net::IpAddr;
 use cluster::view::NodeAddresses;
-use cluster::{NodeId, TaskId};
+use cluster::{DesiredState, NodeId, StopOptions, TaskId};
 use overlay_net::{Conflict, OverlaySpec, Protocol};
 
 use super::bench::{Bench, NODE, network_name, plain};
@@ -164,6 +164,30 @@ fn routes_follow_the_nodes_and_the_tasks_on_them() {
     bench.assigned.services.insert(key, elsewhere);
     bench.up();
     bench.check("do balance 1 other nodes with [10.0.0.8 at 10.255.0.2]");
+}
+
+#[test]
+fn other_nodes_get_a_second_to_stop_using_a_replica_without_a_successor() {
+    for (slots, drain_ms) in [(1, 1_000), (2, 100)] {
+        let mut bench = Bench::new();
+        bench.task("web", 1, plain());
+        bench.task("web", 2, plain());
+        bench.publish("web");
+        bench.assigned.nodes = [(NODE, node(1)), (NodeId(2), node(2))].into();
+        for service in bench.assigned.services.values_mut() {
+            service.slots = slots;
+        }
+        bench.up();
+        bench.change(2, |task| {
+            task.desired = DesiredState::Remove(StopOptions::default());
+        });
+        bench.work();
+        bench.clear();
+        bench.pass(drain_ms - 1);
+        bench.check("");
+        bench.pass(1);
+        bench.check("do signal 2 15\nreport 2 started stopping generation 1");
+    }
 }
 
 #[test]
