@@ -152,14 +152,12 @@ impl Group {
             }
             let members = core.member_views();
             // A promoted node is a worker until it has restarted its services. Its first answer shows that.
-            let is_new = |node: &&NodeId| {
-                !view.members.is_empty()
-                    && !view.members.contains_key(node)
-                    && ![Some(self.node()), leader].contains(&Some(**node))
-            };
-            let new = members.keys().filter(is_new);
-            view.silent
-                .extend(new.map(|node| (*node, self.0.clock.now())));
+            for (node, member) in &members {
+                let is_new = !view.members.is_empty() && !view.members.contains_key(node);
+                if is_new && !member.is_voter && *node != self.node() {
+                    view.silent.insert(*node, self.0.clock.now());
+                }
+            }
             is_new_leader | set(&mut view.epoch, epoch) | set(&mut view.members, members)
         });
     }
