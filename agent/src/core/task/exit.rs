@@ -41,14 +41,14 @@ impl LocalTask {
         }
     }
 
-    /// Returns whether there are other nodes, and no update waits for this task: it moves, or its service shrinks.
+    /// Returns whether there are other nodes, and the task moves or is scaled away. Updates and `down` do not wait that long.
     fn can_wait_for_other_nodes(&self, context: &TaskContext<'_>) -> bool {
         let Some((task, assigned)) = self.task.as_ref().zip(context.assigned) else {
             return false;
         };
         let service = assigned.services.get(&task.service);
         assigned.nodes.len() > 1
-            && (task.outdated || service.is_some_and(|service| task.slot > service.slots))
+            && (task.outdated || service.is_some_and(|own| (1..task.slot).contains(&own.slots)))
     }
 
     pub(crate) fn stop_container(

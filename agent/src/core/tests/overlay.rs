@@ -167,8 +167,17 @@ fn routes_follow_the_nodes_and_the_tasks_on_them() {
 }
 
 #[test]
-fn other_nodes_get_a_second_to_stop_using_a_replica_without_a_successor() {
-    for (slots, drain_ms) in [(1, 1_000), (2, 100)] {
+fn other_nodes_reach_the_published_ports_of_tasks_that_are_no_backends_here() {
+    let mut scene = cluster("1R 2r 3- (4R)");
+    check_port(&mut scene, None, "2 5");
+    let targets = overlay(&scene).expect("a connection").targets;
+    let open = |last| (Protocol::Tcp, ([10, 0, 0, last], 80).into());
+    assert_eq!(targets, [2, 3, 4].map(open).into());
+}
+
+#[test]
+fn other_nodes_get_a_second_to_stop_using_a_replica_that_is_scaled_away() {
+    for (slots, drain_ms) in [(1, 1_000), (2, 100), (0, 100)] {
         let mut bench = Bench::new();
         bench.task("web", 1, plain());
         bench.task("web", 2, plain());
