@@ -206,13 +206,16 @@ pub(crate) fn misplaced_services(round: &Round<'_>) -> Vec<ServiceKey> {
     misplaced.map(|(key, _)| key).collect()
 }
 
-/// Returns whether a node can run another task of a service.
-pub(crate) fn fits(
+/// Returns whether a slot can move to a node. A slot with data, or of a global service, belongs to its node.
+pub(crate) fn can_move(
     round: &mut Round<'_>,
     key: &ServiceKey,
     service: &Service,
-    node: NodeId,
+    (slot, node): (u32, NodeId),
 ) -> bool {
+    if service.spec.is_global() || slot_pin(round, key, service, slot).is_some() {
+        return false;
+    }
     let (placement, load) = placement(round, key, service);
     placement.ranking.fits(load, node, &placement.requirements)
 }

@@ -59,10 +59,8 @@ impl ServicePass<'_> {
             let old = beside
                 .or(replaces)
                 .and_then(|id| round.state.tasks.get(&id));
-            let wanted = old.and_then(|old| old.moves_to).filter(|&node| {
-                place::slot_pin(round, self.key, self.service, slot).is_none()
-                    && place::fits(round, self.key, self.service, node)
-            });
+            let wanted = (old.and_then(|old| old.moves_to))
+                .filter(|&node| place::can_move(round, self.key, self.service, (slot, node)));
             let node = match wanted {
                 Some(node) => node,
                 None => self.choose_node(round, slot, vacancy)?,

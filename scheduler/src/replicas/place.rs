@@ -17,7 +17,8 @@ impl ServicePass<'_> {
         let leaves_node = place::must_leave(round, &self.pins, &self.selector, task);
         let leaves_network = replace::outdated_networks(round, task).next().is_some();
         if task.outdated {
-            let leaves = leaves_node || leaves_network || task.moves_to.is_some();
+            let moves = task.moves_to.is_some() && !self.service.spec.is_global();
+            let leaves = leaves_node || leaves_network || moves;
             return !leaves && self.cancel_replacement(round, task);
         }
         if !self.service.is_current(task) {
@@ -92,9 +93,7 @@ impl ServicePass<'_> {
             self.add_task_wait(round, task, WaitReason::transient("queued for a move"));
             return false;
         }
-        if place::slot_pin(round, self.key, self.service, task.slot).is_none()
-            && place::fits(round, self.key, self.service, node)
-        {
+        if place::can_move(round, self.key, self.service, (task.slot, node)) {
             set_outdated(round, task, true);
         } else {
             let stay = MembershipAction::MoveTasks(vec![(task.id, None)]);

@@ -145,6 +145,31 @@ fn a_rebalance_moves_one_task_of_a_service_at_a_time() {
 }
 
 #[test]
+fn a_move_ends_when_its_service_becomes_global() {
+    let on_host = json!([{"target": 80, "published": "80", "mode": "host"}]);
+    let cases = [&json!([]), &on_host].map(|ports| [(ports.clone(), false), (ports.clone(), true)]);
+    for (ports, has_begun) in cases.concat() {
+        let mut bench = cluster_with(2, json!({"image": "x", "ports": ports}));
+        bench.converge();
+        let moves = vec![(bench.task("web", 1).id, Some(NodeId(2)))];
+        change(&mut bench, MembershipAction::MoveTasks(moves));
+        if has_begun {
+            bench.decide();
+        }
+        let global = json!({"image": "x", "ports": ports, "deploy": {"mode": "global"}});
+        bench.up(one(global)).unwrap();
+        bench.converge();
+        let mut nodes = Vec::from_iter(bench.state.tasks.values().map(|task| task.node.0));
+        nodes.sort_unstable();
+        assert_eq!(
+            (nodes, &*bench.waits()),
+            (vec![1, 2], ""),
+            "{ports} {has_begun}"
+        );
+    }
+}
+
+#[test]
 fn tasks_go_to_the_nodes_that_have_what_they_need() {
     let text = str::to_owned;
     for (attribute, value, need) in [
