@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::limits::{CLOCK_DIFFERENCE_MS, MOVE_LEASE_MS};
 use cluster::{
     ChangeKind, DataAction, DesiredState, Forgotten, MoveStep, NetworkName, NodeState, Phase,
-    ResourceAction, StackName, Task, Volume, VolumeName,
+    ResourceAction, StackName, Task, Volume, VolumeMove, VolumeName,
 };
 
 use crate::decide::Round;
@@ -93,11 +94,12 @@ pub(crate) fn moves(round: &mut Round<'_>) {
             .get(&node)
             .is_some_and(|node| node.state == NodeState::Ready)
     };
+    // A longer lease is from a clock that was ahead, and could keep the services stopped for a year.
+    let (now, leases) = (round.now, 1..=MOVE_LEASE_MS + CLOCK_DIFFERENCE_MS);
+    let has_lease = |moving: VolumeMove| leases.contains(&moving.until.ms_since(now));
     for (name, volume) in &state.volumes {
         match volume.tracking.moving {
-            Some(moving)
-                if round.now < moving.until && is_ready(moving.from) && is_ready(moving.to) =>
-            {
+            Some(moving) if has_lease(moving) && is_ready(moving.from) && is_ready(moving.to) => {
                 round.wake_at(Some(moving.until))
             }
             Some(moving) => {

@@ -1,10 +1,11 @@
 //! Keeps tasks with their volumes: stops them while a volume moves, and removes those that it has left behind.
 
-use cluster::{Availability, NodeId, NodeState, StopOptions, Task, Volume};
+use cluster::{Availability, NodeId, NodeState, State, StopOptions, Task, Volume};
 
 use super::ServicePass;
 use crate::decide::Round;
 use crate::place::slot_pin;
+use crate::update::has_started;
 use crate::wait::WaitReason;
 
 impl ServicePass<'_> {
@@ -40,11 +41,10 @@ impl ServicePass<'_> {
     /// Stops or removes a task because of its volumes. Returns whether nothing else may happen to it.
     pub(super) fn follow_volumes(&self, round: &mut Round<'_>, task: &Task) -> bool {
         let (state, moving) = (round.state, self.moving_volume(round, task.slot, task.node));
+        let mut volumes = state.volumes_of(task).chain(moving);
         if state.tracks_data()
-            && state
-                .volumes_of(task)
-                .chain(moving)
-                .any(|volume| volume.is_away_from(task))
+            && (volumes.any(|volume| volume.is_away_from(task))
+                || is_away_from_inherited(state, task))
         {
             self.set_removed(round, task);
             return true;
@@ -105,4 +105,14 @@ impl ServicePass<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether the anonymous volumes that a task will inherit have left its node. The task lists them only after its
+/// first report.
+fn is_away_from_inherited(state: &State, task: &Task) -> bool {
+    let of_slot = state.anonymous_volumes(&task.service, Some(task.slot));
+    let mut own = of_slot
+        .filter(|(owner, _)| owner.generation == task.volume_renewals)
+        .peekable();
+    !has_started(task) && own.peek().is_some() && own.all(|(_, volume)| volume.is_away_from(task))
 }

@@ -8,3 +8,4 @@ mod several_nodes;
 mod shared_networks;
 mod start;
 mod stop;
+mod volume_moves;
