@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use agent::core::RoutePlan;
-use cluster::{NodeId, ServiceKey, State};
+use cluster::{NodeId, ServiceKey, State, Task};
 
 use super::Violation;
 
@@ -13,14 +13,18 @@ pub(crate) fn check_routes<'a>(
     state: &State,
     plans: impl Iterator<Item = (NodeId, &'a RoutePlan)>,
 ) -> Result<(), Violation> {
-    let orders = state.proxy_orders();
-    if orders.routes.is_empty() == state.stacks.contains_key(&ServiceKey::proxy().stack) {
+    let (orders, proxy) = (state.proxy_orders(), ServiceKey::proxy());
+    if orders.routes.is_empty() == state.stacks.contains_key(&proxy.stack) {
         return Err(format!(
             "the proxy does not fit {} routes",
             orders.routes.len()
         ));
     }
     for (node, plan) in plans.filter(|(node, _)| state.runs_proxy(*node)) {
+        let own = state.tasks_of(&proxy).filter(|task| task.node == node);
+        if !orders.routes.is_empty() && !own.map(Task::is_ready).eq([true]) {
+            return Err(format!("node {node} does not have one ready proxy"));
+        }
         if *plan.orders != orders {
             return Err(format!("the proxy of node {node} has old orders"));
         }
