@@ -1,6 +1,6 @@
 //! Data stays: despite all faults, each container finds what the one before it has written.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use cluster::compose_spec::Project;
@@ -32,8 +32,8 @@ pub(crate) struct Markers {
     down_at: BTreeMap<usize, Timestamp>,
     /// When each slot has last started on an empty volume, by the start of the volume's path.
     empty_at: BTreeMap<String, Timestamp>,
-    /// Anonymous volumes whose node was lost before it could report them. The next task gets an empty one with that name.
-    unreported: BTreeSet<PathBuf>,
+    /// Anonymous volumes whose host was lost before it could report them. Another host creates an empty one with that name.
+    unreported: BTreeMap<PathBuf, usize>,
 }
 
 impl Markers {
@@ -41,15 +41,17 @@ impl Markers {
         let down = state.nodes.values().filter(|node| node.state.is_down());
         self.down_at
             .extend(down.map(|node| (host_of(node.id.0), now)));
-        let is_unreported = |path: &PathBuf| {
-            path.to_string_lossy().contains(".anonymous.")
-                && (state.volumes.keys()).all(|name| volume_path(&name.0) != *path)
+        let listed = |path: &PathBuf| {
+            (state.volumes.values()).find(|volume| volume_path(&volume.spec.name.0) == *path)
         };
         for (path, (_, host)) in &self.last {
-            if self.down_at.get(host) == Some(&now) && is_unreported(path) {
-                self.unreported.insert(path.clone());
+            let is_lost = self.down_at.get(host) == Some(&now);
+            if is_lost && path.to_string_lossy().contains(".anonymous.") && listed(path).is_none() {
+                self.unreported.insert(path.clone(), *host);
             }
         }
+        (self.unreported)
+            .retain(|path, host| listed(path).is_none_or(|own| own.node != Some(node_of(*host))));
         for volume in state.volumes.values() {
             if let Some(((_, host), node)) = self
                 .last
@@ -80,7 +82,7 @@ impl World {
                 path.to_string_lossy(),
                 markers.last.get(path).map(|(marker, _)| *marker),
             );
-            let is_known = text.contains(STACK) && !markers.unreported.remove(path);
+            let is_known = text.contains(STACK) && markers.unreported.remove(path).is_none();
             if is_known && machine.markers.get(path).copied() != last {
                 return Err(format!(
                     "task {task} has started without the data in {text}"

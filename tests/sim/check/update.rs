@@ -57,6 +57,11 @@ impl Availability {
             if !is_removed || !is_outdated(state, service, task) {
                 continue;
             }
+            // A successor may have started under `start-first`, before the order was changed.
+            let mut own = state.tasks_in_slot(&task.service, task.slot);
+            if own.any(|next| next.is_wanted() && next.ready_at.is_some()) {
+                continue;
+            }
             if starts_first(&service.spec) {
                 if !is_available(state, &task.service, service, task.slot) {
                     return Err(format!(
@@ -76,7 +81,8 @@ impl Availability {
                 ));
             }
         }
-        let ready = state.tasks.values().filter(|task| task.is_ready());
+        // A decision about a task of a lost node may take effect just after that node has returned.
+        let ready = (state.tasks.values()).filter(|task| task.is_ready() && state.is_up(task.node));
         self.ready = ready.map(|task| (task.id, goal(task))).collect();
         let lost = state.tasks.values().filter(|task| !state.is_up(task.node));
         self.lost = lost.map(|task| (task.service.clone(), task.slot)).collect();
