@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    NodeId, Phase, Service, ServiceKey, StackName, State, Task, Version, Volume, VolumeName,
-    stable_hash,
+    NodeId, Phase, Service, ServiceKey, ServiceSpec, StackName, State, Task, Version, Volume,
+    VolumeName, stable_hash,
 };
 
 /// The slot of an anonymous volume.
@@ -116,11 +116,7 @@ impl State {
     #[must_use]
     pub fn slot_home(&self, key: &ServiceKey, service: &Service, slot: u32) -> Option<&Volume> {
         let mut volumes = self.slot_volumes(key, service, slot).into_iter();
-        volumes.find_map(|(owner, volume)| {
-            let is_at =
-                |target| anonymous_name(key, slot, owner.generation, target) == volume.spec.name.0;
-            (!service.spec.per_node_targets().any(is_at)).then_some(volume)
-        })
+        volumes.find_map(|(_, volume)| (!volume.is_per_node(&service.spec)).then_some(volume))
     }
 
     /// Returns the generation of the anonymous volumes for a new task.
@@ -164,7 +160,30 @@ impl State {
     }
 }
 
+impl Volume {
+    /// Returns whether this is an anonymous volume at a path that each node has for itself.
+    #[must_use]
+    pub fn is_per_node(&self, spec: &ServiceSpec) -> bool {
+        self.tracking.owner.as_ref().is_some_and(|owner| {
+            let name =
+                |target| anonymous_name(&owner.service, owner.slot, owner.generation, target);
+            (spec.per_node_targets()).any(|target| name(target) == self.spec.name.0)
+        })
+    }
+}
+
 impl Task {
+    /// Returns whether the task mounts a volume, or may be about to: it lists anonymous ones only after its first report.
+    #[must_use]
+    pub fn may_mount(&self, name: &VolumeName) -> bool {
+        let inherits = |owner: SlotOwner| {
+            (&owner.service, owner.slot, owner.generation)
+                == (&self.service, self.slot, self.volume_renewals)
+        };
+        self.volumes().any(|own| own == name)
+            || !self.has_run() && SlotOwner::parse(name).is_some_and(inherits)
+    }
+
     /// Returns whether the container was ever started.
     pub(crate) fn has_run(&self) -> bool {
         let has_traces = |container: &crate::ContainerStatus| {

@@ -41,7 +41,11 @@ impl ServicePass<'_> {
     /// Stops or removes a task because of its volumes. Returns whether nothing else may happen to it.
     pub(super) fn follow_volumes(&self, round: &mut Round<'_>, task: &Task) -> bool {
         let (state, moving) = (round.state, self.moving_volume(round, task.slot, task.node));
-        let mut volumes = state.volumes_of(task).chain(moving);
+        // A restore takes the data to another node, and leaves the caches behind.
+        let own = state.volumes_of(task);
+        let mut volumes = own
+            .filter(|volume| !volume.is_per_node(&task.spec))
+            .chain(moving);
         if state.tracks_data()
             && (volumes.any(|volume| volume.is_away_from(task))
                 || is_away_from_inherited(state, task))

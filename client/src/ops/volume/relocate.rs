@@ -241,7 +241,7 @@ impl Move<'_> {
             .clone()
             .tasks(|task| task.node == self.plan.moving.from)
             .await?;
-        let uses = |task: &Task| task.volumes().any(|name| self.plan.volumes.contains(name));
+        let uses = |task: &Task| self.plan.volumes.iter().any(|name| task.may_mount(name));
         let inherits = |task: &Task| {
             let mut users = here.iter().map(|view| &view.task).filter(|user| uses(user));
             !task.spec.compose.volumes_from.is_empty()
