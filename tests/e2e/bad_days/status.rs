@@ -154,7 +154,9 @@ fn a_followed_stack_names_its_lost_node_also_during_an_election() {
 #[test]
 fn a_node_starts_although_another_program_has_taken_its_ports() {
     let mut cluster = Cluster::new("taken-ports", 1);
-    cluster.on(1).compose(SHOP).run("up -d --wait").ok();
+    // A slow reboot counts as a loss, and other replicas would then move away.
+    let global = SHOP.replace("replicas: 2", "mode: global");
+    cluster.on(1).compose(&global).run("up -d --wait").ok();
     cluster.power_off(2);
     cluster.plug_in(2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -164,7 +166,11 @@ fn a_node_starts_although_another_program_has_taken_its_ports() {
     );
     n2.run("ls").ok();
     eventually("its replica runs", || !n2.pids_of("demo serve").is_empty());
-    n1.run("cluster status").says("n1 cannot reach");
+    eventually("the status names the node", || {
+        n1.run("cluster status")
+            .to_string()
+            .contains("n1 cannot reach")
+    });
     n2.run("engine logs").says("0.0.0.0:4790").says("in use");
 
     drop(taken);
