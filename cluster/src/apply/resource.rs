@@ -214,11 +214,8 @@ impl State {
                 .service(&owner.service)
                 .is_some_and(|service| service.wants_slot(owner.slot));
             let mut tasks = self.tasks_in_slot(&owner.service, owner.slot);
-            let uses = |task: &crate::Task| {
-                task.volume_renewals == owner.generation
-                    && (!task.has_run() || task.status.volumes.contains(name))
-            };
-            return Vec::from_iter((has_slot && tasks.any(uses)).then(|| owner.service.clone()));
+            let is_used = has_slot && tasks.any(|task| task.may_mount(name));
+            return Vec::from_iter(is_used.then(|| owner.service.clone()));
         }
         let mounts = |key: &ServiceKey, service: &Service| {
             let mut names = service.specs().flat_map(|spec| spec.volumes.values());
