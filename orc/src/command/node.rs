@@ -301,7 +301,7 @@ pub(super) fn detail(view: &NodeView, now: Timestamp) -> String {
             let tasks = match view.waiting.as_slice() {
                 [] => "no task waits for it".to_owned(),
                 [only] => only.clone(),
-                [first, more @ ..] => format!("{first}; and {} more", more.len()),
+                [first, more @ ..] => format!("{first}; {} tasks wait in all", more.len() + 1),
             };
             let moved = match view.node.member.moved_tasks {
                 0 => String::new(),

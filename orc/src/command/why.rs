@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::cluster::load::LoadView;
 use client::cluster::view::{Outlook, StackView};
-use client::cluster::{ServiceKey, TaskId, Timestamp};
+use client::cluster::{NodeState, ServiceKey, TaskId, Timestamp};
 use serde_json::json;
 
 use super::ps::Format;
@@ -17,6 +17,7 @@ use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
 use client::pulls::Pulls;
+use client::task_text::span;
 use client::why::{Explanation, Unreachable, explain};
 
 /// Flags of `orc why`.
@@ -50,7 +51,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let of_routes = problems_of_routes(client.clone(), &view, &args.services);
     let of_jobs = problems_of_jobs(client.clone(), &view, &args.services);
     let ((outlook, problems), of_routes, of_jobs) =
-        tokio::join!(risks(&mut client), of_routes, of_jobs);
+        tokio::join!(risks(&mut client, &view), of_routes, of_jobs);
     let ports = Unreachable::find(&client, &view).await;
     let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook, &ports))?;
     advise_sync(&client, &stack.name, &mut found).await;
@@ -158,12 +159,12 @@ async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation])
 }
 
 /// Returns the leader's judgement, and the problems of the nodes. Requests can fail although all containers run.
-async fn risks(client: &mut Client) -> (Outlook, Vec<String>) {
+async fn risks(client: &mut Client, view: &StackView) -> (Outlook, Vec<String>) {
     if !client.site().is_node() || client.is_worker().await {
         return Default::default();
     }
-    let mut other = client.clone();
-    let (outlook, problems) = tokio::join!(client.outlook(), other.node_problems());
+    let (mut other, silent) = (client.clone(), silent_nodes(client.clone(), view));
+    let (outlook, problems, silent) = tokio::join!(client.outlook(), other.node_problems(), silent);
     let outlook = outlook.unwrap_or_default();
     let problems = problems.into_iter().flatten().map(|problem| problem.text);
     // The stack's own jobs are reported by themselves.
@@ -171,8 +172,27 @@ async fn risks(client: &mut Client) -> (Outlook, Vec<String>) {
         .problems
         .iter()
         .filter(|text| !text.starts_with("job `"));
-    let problems = problems.chain(others.cloned()).collect();
+    let problems = problems.chain(silent).chain(others.cloned()).collect();
     (outlook, problems)
+}
+
+/// Names the suspect nodes of a stack. Until they are down, their tasks keep the last reported state.
+async fn silent_nodes(mut client: Client, view: &StackView) -> Vec<String> {
+    let tasks = || view.services.values().flat_map(|own| own.tasks.values());
+    let nodes = client.cluster().await.map(|cluster| cluster.nodes);
+    let nodes = nodes.into_iter().flatten().map(|view| view.node);
+    nodes
+        .filter_map(|node| match node.state {
+            NodeState::Suspect { since, .. } if tasks().any(|own| own.task.node == node.id) => {
+                Some(format!(
+                    "{} has not answered for {}, so the state of its containers may be out of date",
+                    node.name(),
+                    span(Timestamp(now_ms()), since)
+                ))
+            }
+            _ => None,
+        })
+        .collect()
 }
 
 /// Returns the problems of the routes of some services, or of all. Without a leader, none are known.

@@ -122,6 +122,8 @@ fn frozen_engines_restart_no_container() {
         let nodes = cases[1].0.on(1).orc(&["cluster", "status"]);
         nodes.stdout.contains("but its port answers")
     });
+    let why = cases[1].0.on(1).run("why");
+    why.says("the state of its containers may be out of date");
     eventually("20 s have passed", || frozen.elapsed().as_secs() >= 20);
     signal("CONT");
     for (cluster, _) in &cases {
