@@ -198,6 +198,13 @@ impl VolumeSpec {
         self.compose.labels.contains_key(WORKING_DIRECTORY_LABEL)
     }
 
+    /// Returns whether the name comes from a template for the node. Tasks on other nodes never mount such a volume.
+    #[must_use]
+    pub fn is_named_after_node(&self) -> bool {
+        let template = self.compose.labels.get(crate::TEMPLATE_LABEL);
+        template.is_some_and(|name| crate::template::has_node_template(name))
+    }
+
     /// Returns whether the volume ties its services to one node.
     #[must_use]
     pub fn has_one_home(&self) -> bool {

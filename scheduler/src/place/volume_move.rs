@@ -96,6 +96,12 @@ fn tied_to<'a>(
                 "volume `{name}` has `driver_opts`, so orc does not store its data"
             ));
         }
+        if volume.spec.is_named_after_node() {
+            return Err(format!(
+                "volume `{name}` is named after its node, so no task would mount it elsewhere; \
+                 copy its data with `orc volume export` and `orc volume import`"
+            ));
+        }
         volumes.push(volume);
         if let Some(owner) = &volume.tracking.owner {
             let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));

@@ -99,6 +99,30 @@ fn services_that_need_the_same_node_move_together() {
 }
 
 #[test]
+fn a_volume_that_is_named_after_its_node_stays_there() {
+    let cluster = Cluster::new("move-named", 1);
+    let n1 = cluster.on(1);
+    n1.run("node cordon n2").ok();
+    let file = "name: shop
+services:
+  app: {image: orc/demo, command: demo sleep, volumes: ['data:/d', 'own:/own']}
+volumes: {data: , own: {name: 'own-{{.Node.Hostname}}'}}";
+    n1.compose(file).run("up -d").ok();
+    demo(n1, "app", "write /d/f x").ok();
+    demo(n1, "app", "write /own/f x").ok();
+    n1.run("node activate n2").ok();
+    n1.run("volume move own-n1 n2")
+        .exits(1)
+        .says("is named after its node");
+    n1.run("node drain n1 --with-volumes").ok();
+    assert_eq!([node_of(n1, "app"), files(n1, "app", "/d")], ["n2", "f"]);
+    n1.run("node activate n1").ok();
+    n1.run("volume move shop_data n1").ok();
+    assert_eq!(files(n1, "app", "/own"), "f");
+    cluster.leaves_nothing();
+}
+
+#[test]
 fn the_old_copy_stays_in_use_if_a_node_or_the_command_dies() {
     let mut cluster = Cluster::new("move-failures", 2);
     let n1 = cluster.on(1);

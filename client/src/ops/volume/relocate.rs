@@ -74,7 +74,7 @@ pub async fn move_volume(
     })
 }
 
-/// Moves all volumes away from a node, except those that only its own services on each node use. Returns the failures.
+/// Moves all volumes away from a node, except those of which each node has its own. Returns the failures.
 pub async fn move_all(
     client: &mut Client,
     node: NodeId,
@@ -90,13 +90,9 @@ pub async fn move_all(
     };
     for view in client.resources().await?.volumes {
         let (volume, name) = (&view.volume, &view.volume.spec.name);
-        let is_per_node = view
-            .users
-            .iter()
-            .chain(volume.tracking.owner.as_ref().map(|owner| &owner.service))
-            .map(is_global)
-            .min()
-            == Some(true);
+        let owner = volume.tracking.owner.as_ref().map(|owner| &owner.service);
+        let is_per_node = view.users.iter().chain(owner).map(is_global).min() == Some(true)
+            || volume.spec.is_named_after_node();
         if volume.is_on(node)
             && !volume.removing
             && !volume.spec.is_remote()
