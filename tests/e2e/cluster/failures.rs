@@ -123,9 +123,9 @@ fn frozen_engines_restart_no_container() {
         nodes.stdout.contains("but its port answers")
     });
     let why = cases[1].0.on(1).run("why");
-    why.says("the state of its containers may be out of date");
     eventually("20 s have passed", || frozen.elapsed().as_secs() >= 20);
     signal("CONT");
+    why.says("the state of its containers may be out of date");
     for (cluster, _) in &cases {
         wait_until_ready(cluster.on(1), 3);
         cluster.on(1).orc(&["up", "-d", "--wait"]).ok();
