@@ -95,10 +95,9 @@ impl Requests<'_> {
             Kind::Certificates => Managers(ManagersAction::Certificates(
                 CertificatesAction::SetLife(self.rng.range(1, 9) * 86_400_000),
             )),
-            // The sync sends the first three, and faults cause the others.
-            Kind::Sync | Kind::EndSuspensions | Kind::Prune | Kind::SetRole | Kind::Renumber => {
-                return None;
-            }
+            Kind::Prune => self.cause_prune()?,
+            // The sync sends the first two, and faults cause the others.
+            Kind::Sync | Kind::EndSuspensions | Kind::SetRole | Kind::Renumber => return None,
         })
     }
 
@@ -244,6 +243,15 @@ impl Requests<'_> {
             prune: true,
             ..Retry::default()
         }))
+    }
+
+    /// The sync prunes a stack after a commit has dropped it, and a user has confirmed that. Returns the next of these steps.
+    fn cause_prune(&self) -> Option<ChangeKind> {
+        let mut stacks = self.state.sources.values().next()?.stacks.values();
+        match stacks.next()?.removal {
+            None => read(self.state, None),
+            Some(_) => self.retry(),
+        }
     }
 
     /// Reads a commit, which may lack the stack.
