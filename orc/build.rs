@@ -19,7 +19,7 @@ fn main() {
     };
     println!("cargo::rustc-env=ORC_COMMIT={commit:.10}");
 
-    // A debug build has 470,000 pointers. Relocating them takes 10 ms at each start, and the tests start it all the time.
+    // Relocating the pointers of a debug build takes milliseconds at each start, and the tests start it all the time.
     let has = |variable, word| std::env::var(variable).is_ok_and(|value| value.contains(word));
     if has("PROFILE", "debug")
         && has("CARGO_CFG_TARGET_ENV", "gnu")
