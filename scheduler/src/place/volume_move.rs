@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::view::VolumePlan;
 use cluster::{
     Availability, Node, NodeId, NodeState, Service, ServiceKey, State, Timestamp, Volume,
-    VolumeMove, VolumeName,
+    VolumeMove, VolumeName, VolumeSpec,
 };
 
 use super::filter::Requirements;
@@ -91,17 +91,7 @@ fn tied_to<'a>(
         else {
             continue;
         };
-        if !volume.spec.compose.driver_opts.is_empty() {
-            return Err(format!(
-                "volume `{name}` has `driver_opts`, so orc does not store its data"
-            ));
-        }
-        if volume.spec.is_named_after_node() {
-            return Err(format!(
-                "volume `{name}` is named after its node, so no task would mount it elsewhere; \
-                 copy its data with `orc volume export` and `orc volume import`"
-            ));
-        }
+        check_volume(&volume.spec)?;
         volumes.push(volume);
         if let Some(owner) = &volume.tracking.owner {
             let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));
@@ -156,6 +146,23 @@ fn tied_to<'a>(
         true => Err(format!("node {} does not have it", round.name_of(from))),
         false => Ok((volumes, users)),
     }
+}
+
+/// Refuses a volume that would be of no use on another node.
+fn check_volume(spec: &VolumeSpec) -> Result<(), String> {
+    let name = &spec.name;
+    if !spec.compose.driver_opts.is_empty() {
+        return Err(format!(
+            "volume `{name}` has `driver_opts`, so orc does not store its data"
+        ));
+    }
+    if spec.is_named_after_node() {
+        return Err(format!(
+            "volume `{name}` is named after its node, so no task would mount it elsewhere; \
+             copy its data with `orc volume export` and `orc volume import`"
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a service whose old container runs because the new version has failed. A move would start that version.
