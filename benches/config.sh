@@ -27,7 +27,7 @@ cost() { # cost NAME EXPECTED_EXIT COMMAND...
     row "$name" ms "${ms[@]}"
     row "$name" KiB "${kib[@]}"
     if [[ $name == orc* ]] && command -v valgrind >/dev/null; then
-        valgrind --tool=callgrind --callgrind-out-file=/dev/null "$@" 2>&1 >/dev/null |
+        { valgrind --tool=callgrind --callgrind-out-file=/dev/null "$@" >/dev/null || [ $? = "$expected" ]; } 2>&1 |
             awk -v name="$name" '/refs:/ { printf "%-44s %10s instructions\n", name, $NF }'
     fi
 }
