@@ -7,7 +7,7 @@ pub const MONITOR_MS: u64 = 5_000;
 
 /// The pools of /24 subnets for networks that declare none, each as its first and last subnet. A
 /// later pool is used if nodes route the whole earlier ones elsewhere. VPNs often route all of
-/// 10.0.0.0/8.
+/// 10.0.0.0/8. The pools must leave out 10.192.0.0/13, where the nodes have their own addresses.
 pub const POOLS: [(Ipv4Addr, Ipv4Addr); 3] = [
     (Ipv4Addr::new(10, 201, 0, 0), Ipv4Addr::new(10, 254, 255, 0)),
     (Ipv4Addr::new(172, 16, 0, 0), Ipv4Addr::new(172, 31, 255, 0)),

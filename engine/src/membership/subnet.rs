@@ -9,8 +9,9 @@ use ipnet::{IpNet, Ipv4Net};
 const PREFIX: u8 = 18;
 /// The smallest pool. The nodes get at most a quarter of a pool, and networks the rest.
 const SMALLEST_POOL: u8 = 22;
-/// Where the subnet lies unless the user chooses a pool: the range from which networks get their subnets, too.
-const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 208, 0, 0), 12);
+/// Where the subnet lies unless the user chooses a pool. Networks get no subnets from this range, so those of a machine
+/// that joins later cannot collide with it.
+const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 192, 0, 0), 13);
 
 /// Returns a free subnet in the pool. `seed` decides where the search begins, so that two clusters on one host differ.
 /// `taken` contains the subnets of networks, and those that this host routes elsewhere.
@@ -42,6 +43,15 @@ pub(super) fn choose(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_machine_gives_a_network_a_part_of_the_default_subnet() {
+        let first_network = Ipv4Addr::new(10, 201, 0, 0);
+        for seed in 0..200 {
+            let nodes = choose(None, &seed.to_string(), &[]).unwrap();
+            assert!(nodes.broadcast() < first_network, "{nodes}");
+        }
+    }
 
     #[test]
     fn the_subnet_is_free_and_lies_in_the_pool() {
