@@ -5,8 +5,8 @@ mod volumes;
 use crate::apply::claims::Claims;
 use crate::apply::{address, check_version, conflict, conflict_with_hint};
 use crate::{
-    ApplyStack, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec, State,
-    Version, limits,
+    ApplyStack, Network, NetworkName, NetworkSpec, NodeId, Refusal, Service, ServiceKey,
+    ServiceSpec, StackSpec, State, Version, limits,
 };
 
 /// Checks a whole request. Nothing is changed before all checks have passed.
@@ -279,7 +279,7 @@ fn stays_in_clear(
         && (found.stack != *own || users.any(|user| user.stack != *own))
 }
 
-/// Refuses a network without IPv4 and IPv6, invalid subnets, and subnets that overlap with those of other networks.
+/// Refuses a network without IPv4 and IPv6, invalid subnets, and subnets that overlap with other networks or with nodes.
 pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Refusal> {
     let name = &spec.name;
     if !spec.has_ipv4() && !spec.has_ipv6() {
@@ -316,6 +316,50 @@ pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Ref
                 other.spec.name
             )));
         }
+        let mut existing = state
+            .networks
+            .get(name)
+            .into_iter()
+            .flat_map(Network::subnets);
+        if !existing.any(|own| own == subnet.trunc())
+            && let Some(message) = node_conflict(state, name, subnet, None)
+        {
+            return Err(conflict_with_hint(
+                message,
+                "choose another subnet, or leave it out to get a free one",
+            ));
+        }
     }
     Ok(())
+}
+
+/// Describes a subnet whose bridge would take the packets that nodes send to each other.
+///
+/// A `joining` node does not count. Its stacks are checked before and after its admission, and both checks must agree.
+pub(super) fn node_conflict(
+    state: &State,
+    network: &NetworkName,
+    subnet: ipnet::IpNet,
+    joining: Option<NodeId>,
+) -> Option<String> {
+    let cluster = state.cluster.as_ref().filter(|_| state.has_boundaries())?;
+    let range = cluster.node_subnet;
+    let cause = if crate::overlap(subnet, range.into()) {
+        format!("overlaps with {range}, which the nodes use in the overlay network")
+    } else {
+        let mut nodes = state.nodes.values().filter(|node| Some(node.id) != joining);
+        nodes.find_map(|node| {
+            let mut own = node
+                .description
+                .control
+                .iter()
+                .chain(&node.description.data);
+            let address = own.find(|address| subnet.contains(&address.ip()))?.ip();
+            Some(format!(
+                "contains {address}, the address of {}",
+                node.name()
+            ))
+        })?
+    };
+    Some(format!("network `{network}`: subnet {subnet} {cause}"))
 }

@@ -5,6 +5,7 @@ mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::apply::conflict::node_conflict;
 use crate::apply::{Step, conflict_with_hint};
 use crate::import::Import;
 use crate::index::Index;
@@ -179,6 +180,7 @@ pub(super) fn check_import(
     {
         conflicts.push(format!("volume `{name}` exists there, too"));
     }
+    conflicts.extend(node_conflicts(state, node, import));
     conflicts.extend(port_conflicts(state, import));
     conflicts.extend(route_conflicts(state, role, import));
     conflicts.extend(worker::services(import).filter_map(|(key, service)| {
@@ -203,8 +205,24 @@ pub(super) fn check_import(
     }
     Err(conflict_with_hint(
         format!("its stacks do not fit: {}", conflicts.join("; ")),
-        "`--recreate STACK` gives a stack new containers and subnets; take stacks with a taken name or port down first",
+        "`--recreate STACK` gives a stack new containers and subnets; take stacks with a taken name, port or declared subnet down first",
     ))
+}
+
+/// Checks the declared subnets, too, because `--recreate` keeps them.
+fn node_conflicts(state: &State, node: NodeId, import: &Import) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for (name, network) in &import.networks {
+        let subnets = network.subnets();
+        found.extend(subnets.filter_map(|subnet| node_conflict(state, name, subnet, Some(node))));
+    }
+    for spec in import.stacks.values().flat_map(|own| own.networks.values()) {
+        let subnets = spec.subnets().filter_map(|text| text.parse().ok());
+        found.extend(
+            subnets.filter_map(|subnet| node_conflict(state, &spec.name, subnet, Some(node))),
+        );
+    }
+    found
 }
 
 fn port_conflicts(state: &State, import: &Import) -> Vec<String> {

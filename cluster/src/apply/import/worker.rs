@@ -169,7 +169,6 @@ fn subnet_conflict(state: &State, node: NodeId, network: &Network) -> Option<Str
     let declared = Vec::from_iter(declared.filter(|_| !spec.name.is_shared()));
     let others = state.nodes.values().filter(|other| other.id != node);
     let routes = others.flat_map(|other| other.description.routes.iter().copied());
-    let routes = routes.chain((state.cluster.as_ref()).map(|cluster| cluster.node_subnet.into()));
     let routes = Vec::from_iter(routes);
     let is_private = |subnet: &IpNet| match subnet {
         IpNet::V4(net) => net.network().is_private() && net.broadcast().is_private(),

@@ -20,6 +20,10 @@ fn site() -> State {
     .unwrap();
     let network = network("shop", "shop_default", "10.1.0.0/24");
     state.networks.insert(network.spec.name.clone(), network);
+    let n1 = &mut state.nodes.get_mut(&NodeId(1)).unwrap().description;
+    n1.control = "10.8.0.11:2470".parse().ok();
+    n1.data = "10.9.0.11:4790".parse().ok();
+    n1.routes = vec!["10.7.0.0/16".parse().unwrap()];
     state
 }
 
@@ -180,7 +184,7 @@ fn a_worker_brings_no_reference_to_objects_of_the_cluster() {
             "other nodes route elsewhere",
         ),
         (
-            |import| add_network(import, "10.255.0.0/24"),
+            |import| add_network(import, "10.7.0.0/24"),
             "other nodes route elsewhere",
         ),
     ];
@@ -190,6 +194,53 @@ fn a_worker_brings_no_reference_to_objects_of_the_cluster() {
         let found = text(bring(&mut site(), Role::Worker, import));
         assert!(found.contains(expect), "{expect}: {found}");
     }
+}
+
+fn with_subnet(subnet: &str) -> crate::ApplyStack {
+    let networks = json!({"default": {"ipam": {"config": [{"subnet": subnet}]}}});
+    request(json!({"name": "blog", "services": {"web": {"image": "a"}}, "networks": networks}))
+}
+
+/// Subnets that collide with the nodes of [`site`], each with a part of the refusal.
+const OF_NODES: [(&str, &str); 5] = [
+    ("10.255.0.0/24", "overlaps with 10.255.0.0/29"),
+    ("10.255.0.4/30", "overlaps with 10.255.0.0/29"),
+    ("10.128.0.0/9", "overlaps with 10.255.0.0/29"),
+    ("10.8.0.0/25", "contains 10.8.0.11, the address of n1"),
+    ("10.9.0.0/16", "contains 10.9.0.11, the address of n1"),
+];
+
+#[test]
+fn no_machine_brings_a_network_with_addresses_of_nodes() {
+    for (subnet, expect) in OF_NODES {
+        let (mut running, mut declaring) = (machine(), State::new());
+        add_network(&mut running, subnet);
+        up(&mut declaring, with_subnet(subnet)).unwrap();
+        for role in [Role::Manager, Role::Worker] {
+            for import in [running.clone(), declaring.export()] {
+                let found = text(bring(&mut site(), role, import));
+                assert!(found.contains(expect), "{role}: {found}");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_new_network_has_addresses_of_nodes() {
+    let mut state = site();
+    for (subnet, expect) in OF_NODES {
+        let found = refusal(&mut state, with_subnet(subnet));
+        assert!(found.contains(expect), "{found}");
+    }
+    up(&mut state, with_subnet("10.255.1.0/24")).unwrap();
+
+    // Earlier releases accept such a network, and its stack can still be changed after the upgrade.
+    let mut state = cluster();
+    up(&mut state, with_subnet("10.255.0.0/24")).unwrap();
+    let old = network("blog", "blog_default", "10.255.0.0/24");
+    state.networks.insert(old.spec.name.clone(), old);
+    state.cluster_version = ClusterVersion::CURRENT;
+    up(&mut state, with_subnet("10.255.0.0/24")).unwrap();
 }
 
 #[test]
