@@ -34,7 +34,7 @@ fn start_time(machine: &Machine, service: &str) -> String {
         .to_owned()
 }
 
-/// The machine reboots: containers with a restart policy start in the order of `depends_on`, with
+/// A single machine reboots: containers with a restart policy start in the order of `depends_on`, with
 /// their data and ports. Containers without a policy, or stopped by the user, stay stopped.
 #[test]
 fn f29_a_stack_returns_in_order_after_a_reboot() {
