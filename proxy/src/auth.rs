@@ -103,15 +103,17 @@ impl Login {
         &self,
         request: &Parts,
         uri: &Uri,
-    ) -> Result<Request<Upload>, http::Error> {
+        scheme: &'static str,
+    ) -> Option<Request<Upload>> {
         let mut question = Request::new(Upload::default());
         *question.uri_mut() = self.uri.clone();
         let headers = question.headers_mut();
         headers.clone_from(&request.headers);
         headers.remove(header::CONTENT_LENGTH);
-        headers.insert(headers::METHOD, request.method.as_str().try_into()?);
-        headers.insert(headers::URI, uri.to_string().try_into()?);
-        Ok(question)
+        headers::describe_target(headers, scheme)?;
+        headers.insert(headers::METHOD, request.method.as_str().try_into().ok()?);
+        headers.insert(headers::URI, uri.to_string().try_into().ok()?);
+        Some(question)
     }
 
     /// Copies the chosen headers of a positive answer to the request.

@@ -16,6 +16,9 @@ pub(crate) const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefi
 pub(crate) const URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 pub(crate) const USER: HeaderName = HeaderName::from_static("x-forwarded-user");
 
+/// The prefixes of headers from which login services read the requested URL.
+const TARGET_CLAIMS: [&str; 4] = ["forwarded", "x-forwarded-", "x-original-", "x-rewrite-"];
+
 /// The other end of a connection.
 pub(crate) struct Peer {
     address: IpAddr,
@@ -139,6 +142,8 @@ fn is_forged(name: &HeaderName, origin: Origin, login_headers: &[HeaderName]) ->
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
     (is_claim && !(origin.is_relayed && name.iter().all(is_plain)))
         || login_headers.iter().any(|own| is_alike(name, own.as_ref()))
+        // Services take this header as verified, and most load balancers pass it on from any client.
+        || name == b"x-forwarded-user"
         // CGI turns this header into `HTTP_PROXY`.
         || name == b"proxy"
 }
@@ -211,6 +216,32 @@ pub(crate) fn describe_client(
     headers.insert(header::HOST, host);
 }
 
+/// Makes the headers of a described request name only the host that selected its route.
+///
+/// A login service picks its access rule by these headers. A trusted load balancer may have passed them on from the
+/// client, who could otherwise get a protected route checked against the rule of a public one.
+pub(crate) fn describe_target(headers: &mut HeaderMap, scheme: &'static str) -> Option<()> {
+    let (name, port) = crate::host::parse(headers.get(header::HOST)?.to_str().ok()?)?;
+    let host = match port {
+        Some(port) => format!("{name}:{port}"),
+        None => name.to_string(),
+    };
+    let host = HeaderValue::try_from(host).ok()?;
+    remove(headers, |name| {
+        let has_prefix = |prefix: &&str| {
+            let start = name.as_str().get(..prefix.len()).unwrap_or_default();
+            is_alike(start.as_bytes(), prefix.as_bytes())
+        };
+        *name != FOR && TARGET_CLAIMS.iter().any(has_prefix)
+    });
+    let default_port = if scheme == "https" { 443 } else { 80 };
+    headers.insert(PORT, port.unwrap_or(default_port).into());
+    headers.insert(PROTO, HeaderValue::from_static(scheme));
+    headers.insert(HOST, host.clone());
+    headers.insert(header::HOST, host);
+    Some(())
+}
+
 fn join<'a>(values: impl IntoIterator<Item = &'a HeaderValue>, separator: &str) -> HeaderValue {
     let values = Vec::from_iter(values.into_iter().map(HeaderValue::as_bytes));
     HeaderValue::try_from(values.join(separator.as_bytes())).expect("the parts are valid")
@@ -258,6 +289,7 @@ mod tests {
             (client, variants, ""),
             (proxy, variants, ""),
             (proxy, logins, ""),
+            (proxy, "x-forwarded-user: a", ""),
             (client, "remote-users: a|a_b: c", "remote-users: a|a_b: c"),
             (client, "connection: a|connection: b, C|a: 1|c: 1", ""),
             (client, "upgrade: h2c|keep-alive: 1|proxy: a", ""),

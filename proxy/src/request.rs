@@ -173,7 +173,7 @@ async fn serve(
     let (rule, state) = (&routed.site.rule, &routed.site.state);
     let policy = rule.policy.as_ref().map_err(|_| BAD_ROUTE)?;
     if let Some(uri) = &routed.full_uri {
-        let check = Box::pin(authenticate(client, &routed.site, policy, &mut head, uri));
+        let check = Box::pin(authenticate(client, &routed, policy, &mut head, uri));
         if let Break(response) = check.await? {
             return Ok(response);
         }
@@ -204,7 +204,7 @@ async fn serve(
 
 async fn authenticate(
     client: &Client,
-    site: &Site,
+    routed: &Routed,
     policy: &Policy,
     head: &mut Parts,
     full_uri: &Uri,
@@ -222,8 +222,11 @@ async fn authenticate(
         head.headers.insert(headers::USER, user);
     }
     if let Some(login) = &policy.login {
-        let question = login.question(head, full_uri).map_err(|_| BAD_PATH)?;
-        let mut answer = forward(client, &site.state, &site.state.logins, question).await?;
+        let question = login
+            .question(head, full_uri, routed.scheme)
+            .ok_or(BAD_PATH)?;
+        let state = &routed.site.state;
+        let mut answer = forward(client, state, &state.logins, question).await?;
         headers::clean_response(answer.headers_mut());
         match answer.status().as_u16() {
             ..200 => return Err(BROKEN),

@@ -140,6 +140,29 @@ async fn the_login_service_decides_and_names_the_user() {
 }
 
 #[tokio::test]
+async fn the_login_service_sees_the_host_of_the_route_behind_a_trusted_proxy() {
+    let login = Service::new();
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let auth =
+        json!({"forward": {"service": "web", "port": login.port, "path": "/", "headers": []}});
+    let route = json!({"auth": auth, "action": to(echo("app"), "http1")});
+    proxy.route("app", route).await;
+    trust_the_test(&mut proxy).await;
+    let request = "GET http://APP.localhost:81/|x-forwarded-host: forged|forwarded: host=forged\
+        |x-original-url: https://forged/|x_original_uri: /forged|x-forwarded-prefix: /forged\
+        |x-rewrite-url: /forged|x-forwarded-port: forged\
+        |x-forwarded-proto: https, forged|x-forwarded-user: forged|x-forwarded-for: 192.0.2.7";
+    let _client = proxy.send(request).await;
+    let question = [
+        "x-forwarded-host: app.localhost:81",
+        "x-forwarded-proto: https",
+        "x-real-ip: 192.0.2.7",
+        "!forged",
+    ];
+    assert_has(&login.accept().await.head().await, &question);
+}
+
+#[tokio::test]
 async fn a_route_without_its_login_service_admits_no_request() {
     let mut proxy = Proxy::start(limited(crate::limits::Limits {
         hold: SHORT,
