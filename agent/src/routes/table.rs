@@ -83,7 +83,11 @@ impl Built {
                 .table
                 .routes
                 .insert(id.clone(), Arc::new(route(served, users)));
-            built.local.extend(served.is_alias.then(|| id.clone()));
+            // Any machine can send a `.localhost` name as its `Host`, so the name alone keeps nobody out.
+            let is_local = routes::is_local(&served.route.host) && served.route.allow.is_none();
+            if served.is_alias || is_local {
+                built.local.push(id.clone());
+            }
         }
         built
     }

@@ -27,7 +27,7 @@ services:
     ports: ['5432:5432']
     x-backup: {to: vault, schedule: '0 0 29 2 *'}
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 1m, start_interval: 200ms}
-  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], x-routes: [shop.localhost], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
+  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], x-routes: [{host: shop.localhost, allow: [10.0.0.0/24]}], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
   pulled: {<<: *web, image: 'nginx:1', ports: ['8082:80']}
   global: {<<: *web, image: 'nginx:1', ports: ['8083:80'], deploy: {mode: global}}
 volumes: {data: }

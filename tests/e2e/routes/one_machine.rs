@@ -106,7 +106,8 @@ services:
       - {{host: '*.shop.test', path: /api, strip_path: true}}
       - {{host: '*.shop.test', path: /office, allow: [192.0.2.0/24]}}
       - {{host: '*.shop.test', path: /account, auth: {{forward: 'sso:80/verify', headers: [Remote-User]}}}}
-      - open.localhost
+      - {{host: open.localhost, allow: [198.51.100.0/24]}}
+      - private.localhost
 networks: {{a: , b: , inner: {{internal: true}}}}
 secrets: {{site: {{external: true}}}}")
     };
@@ -163,6 +164,8 @@ secrets: {{site: {{external: true}}}}")
         String::from_utf8_lossy(&answer.unwrap().stdout).to_lowercase()
     };
     assert!(from_outside("open.localhost").contains("x-forwarded-for: 198.51.100.2"));
+    assert!(from_outside("private.localhost").contains(" 403 "));
+    expect(&machine, "private.localhost:8080", &[" 200 "]);
     assert!(from_outside("app.shop.localhost").contains(" 403 "));
 
     let containers = machine.pids_of("python3");
