@@ -19,6 +19,7 @@ use cluster::step::Transfer;
 use serde_json::Value;
 
 pub use labels::name_of_mount;
+pub use limits::OLDEST_RESTIC;
 pub use program::{Error, Running};
 pub use retention::{begins_day, expired};
 pub use view::{Source, View};
@@ -163,14 +164,24 @@ impl Restic {
         self.start(&args, None).await
     }
 
-    /// Lets a snapshot count. Returns its new id.
+    /// Marks a snapshot as complete, and returns its new id.
+    ///
+    /// `restic tag` exits with 0 even if it could not write. The caller removes older backups next, so this
+    /// succeeds only if the repository lists the tagged snapshot.
     pub async fn complete(&self, id: &str) -> Result<String> {
-        let reply = self
-            .run_alone(&["tag", "--add", labels::COMPLETE, id])
+        self.run_alone(&["tag", "--add", labels::COMPLETE, id])
             .await?;
-        let new = reply.iter().find_map(|own| own["new_snapshot_id"].as_str());
-        // Version 0.17 does not print it.
-        Ok(new.unwrap_or(id).to_owned())
+        let reply = self
+            .run(&["snapshots", "--no-lock", "--tag", labels::COMPLETE])
+            .await?;
+        let mut entries = reply.iter().filter_map(Value::as_array).flatten();
+        match entries.find(|entry| entry["original"] == id) {
+            Some(entry) => Ok(labels::read(entry).id),
+            None => Err(Error::new(format!(
+                "cannot mark the new backup as complete, so the earlier backups were kept; check that {} is writable and has free space",
+                self.repository.location
+            ))),
+        }
     }
 
     /// Removes snapshots. With `prune`, also the data that no other snapshot has.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The first version whose exit codes tell a missing repository from a lock.
-pub(crate) const OLDEST_RESTIC: [u32; 2] = [0, 17];
+pub const OLDEST_RESTIC: [u32; 2] = [0, 17];
 /// The time for a check of a target.
 pub(crate) const CHECK: Duration = Duration::from_secs(20);
 /// `restic` doubles its pauses for a quarter of an hour. It reaches this one after about 20 s without the server.

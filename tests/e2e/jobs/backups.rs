@@ -46,6 +46,37 @@ fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_backup_that_cannot_be_tagged_fails_and_keeps_the_previous_one() {
+    let machine = Machine::new("backup-untagged");
+    add_directory(&machine, "vault");
+    machine.compose(&store("keep: {last: 1}"));
+    machine.run("up -d --wait").ok();
+    put(&machine, "first");
+    machine.run("job run store/backup").ok();
+
+    // The real restic gets a read-only snapshot directory for its `tag` command.
+    let wrapper = r#"#!/bin/sh
+        case " $* " in *" tag "*) ;; *) exec "$0.real" "$@" ;; esac
+        chmod 500 "$RESTIC_REPOSITORY/snapshots"
+        trap 'chmod 700 "$RESTIC_REPOSITORY/snapshots"' EXIT
+        setpriv --bounding-set -dac_override "$0.real" "$@""#;
+    machine.file("wrapper", wrapper);
+    machine
+        .shell("install --backup --suffix .real wrapper /usr/local/sbin/restic")
+        .ok();
+    put(&machine, "second");
+    machine
+        .run("job run store/backup")
+        .exits(1)
+        .says("the earlier backups were kept");
+    machine.run("backup restore store").ok();
+    has(&machine, "first");
+    leaves_nothing(machine, "vault");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_target_that_cannot_work_is_found_before_the_night() {
     let machine = Machine::new("backup-targets");
     let add = |flags: &str| {
