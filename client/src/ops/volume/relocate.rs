@@ -350,6 +350,8 @@ impl Move<'_> {
 async fn copy_images(mut target: Client, tasks: &[Task]) {
     let images = tasks
         .iter()
+        // Each node creates this image from its own binary, and would discard a copy.
+        .filter(|task| task.spec.compose.image.as_deref() != Some("orc/demo"))
         .filter_map(|task| Some(task.container()?.image.clone()));
     for reference in images.collect::<BTreeSet<_>>() {
         if let Ok(mut progress) = target
