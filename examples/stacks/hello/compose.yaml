@@ -21,13 +21,14 @@ services:
     healthcheck:
       test: [CMD, demo, get, "http://127.0.0.1/healthz"]
       interval: 5s
-      start_period: 10s
+      start_period: 2m
       start_interval: 100ms # until the first successful check
 
   # Runs once and exits. Other services can wait for its success.
   seed:
     image: orc/demo
     command: [demo, seed, "http://store", "greeting=good to see you", colour=green]
+    restart: on-failure # tries again if the store is slow to answer
     depends_on:
       store:
         condition: service_healthy
@@ -50,7 +51,7 @@ services:
     healthcheck:
       test: [CMD, demo, get, "http://127.0.0.1/healthz"]
       interval: 5s
-      start_period: 10s
+      start_period: 2m
       start_interval: 100ms
 
 volumes:
