@@ -7,6 +7,7 @@ pub(crate) mod counters;
 pub(crate) mod device;
 pub(crate) mod family;
 mod limit;
+pub(crate) mod nested;
 mod parent;
 mod realtime;
 mod still;

@@ -54,6 +54,8 @@ pub const CGROUP_RETRY: Duration = Duration::from_millis(2);
 pub const CGROUP_PARENT_BYTES: usize = 512;
 /// Maximum number of attempts to create a cgroup while other processes remove its parent.
 pub const CGROUP_CREATE_TRIES: u32 = 10;
+/// Attempts to move all processes out of the top cgroup of a container that the engine runs in.
+pub(crate) const CGROUP_VACATE_TRIES: usize = 20;
 /// Maximum number of symbolic links in the path of a mount target; the same as the kernel's.
 pub const LINKS: u32 = 40;
 /// The highest user or group id, as in Docker.

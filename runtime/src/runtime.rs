@@ -58,6 +58,11 @@ impl Runtime {
     /// # Errors
     /// Fails if the directories cannot be used, or if another process has opened the image store.
     pub async fn open(config: RuntimeConfig) -> Result<Runtime> {
+        if config.abilities.is_root()
+            && let Err(error) = crate::cgroup::nested::vacate("/sys/fs/cgroup".as_ref())
+        {
+            tracing::warn!("cannot enable cgroup controllers inside this container: {error}");
+        }
         let inner = blocking(move || Inner::open(config)).await?;
         let runtime = Runtime {
             inner: Arc::new(inner),
