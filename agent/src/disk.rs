@@ -23,7 +23,9 @@ pub struct Space {
 }
 
 impl Space {
-    pub(crate) fn of(directory: &Path) -> Self {
+    /// Measures the file system that contains a directory.
+    #[must_use]
+    pub fn of(directory: &Path) -> Self {
         rustix::fs::statvfs(directory).map_or_else(
             |_| Self::default(),
             |disk| Self {

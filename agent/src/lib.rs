@@ -29,6 +29,7 @@ mod fuzz;
 mod heartbeat;
 mod jobs;
 mod keeper;
+pub mod kernel_probe;
 pub mod limits;
 mod machine;
 mod needs;
@@ -57,6 +58,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
+pub use backup::OLDEST_RESTIC;
 pub use disk::Space;
 pub use execute::TaskSocket;
 pub use images::{

@@ -62,7 +62,7 @@ fn filter_of(path: &str) -> Option<Filter> {
         | ("control.v1.Monitor", "Findings" | "Outlook" | "Routes")
         | ("control.v1.Jobs", "ListJobs")
         | ("node.v1.Node", "RunOutput" | "SearchLogs" | "KeptLogs" | "Recorded")
-        | ("membership.v1.Membership", "Describe")
+        | ("membership.v1.Membership", "Describe" | "Diagnose")
         | ("node.v1.Node", "Logs" | "Inspect" | "Top" | "Stats" | "WatchStats" | "WatchPulls")
         | ("node.v1.Node", "BuildLog" | "BuildCache" | "CheckPaths" | "DiskUsage" | "Proxy") => Ok,
         _ => return None,

@@ -73,6 +73,25 @@ impl Client {
         Ok(left)
     }
 
+    /// Asks the engine to check its host. Returns `None` if the engine is older than 0.4.
+    #[doc(hidden)] // Only for `orc doctor`: the `engine` crate defines both JSON documents.
+    pub async fn diagnose(&mut self, scope_json: Vec<u8>) -> Outcome<Option<Vec<u8>>> {
+        let request = api::membership::DiagnoseRequest { scope_json };
+        match self.membership.diagnose(request).await {
+            Ok(reply) => Ok(Some(reply.into_inner().checks_json)),
+            // An older engine refuses every call that it does not know to a read-only key.
+            Err(status)
+                if matches!(
+                    status.code(),
+                    tonic::Code::Unimplemented | tonic::Code::PermissionDenied
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(status) => Err(refusal("cannot check the engine's host", &status)),
+        }
+    }
+
     /// Returns the cluster, name and role of the engine; all empty on a single machine.
     pub async fn describe(&mut self) -> Outcome<MembershipReply> {
         let described = self.membership.describe(DescribeRequest::default()).await;

@@ -3,6 +3,7 @@
 //! [`serve`] runs the engine, and [`install`] installs it as a system service. Clients find, start and stop it with
 //! `client::engine`.
 
+pub mod doctor;
 mod forward;
 pub mod helpers;
 mod id_lock;

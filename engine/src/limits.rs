@@ -41,3 +41,7 @@ pub(crate) const RENEWAL_RETRY_LONGEST: Duration = Duration::from_secs(10);
 pub(crate) const RENEWAL_CHECK: Duration = Duration::from_secs(30);
 /// How long a shutdown waits for an engine that has the lock, but no socket.
 pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(60);
+/// How long the host check waits for its kernel probe, or for a program to print its version.
+pub(crate) const HOST_CHECK: Duration = Duration::from_secs(30);
+/// The bytes of output that the host check reads from such a process.
+pub(crate) const HOST_CHECK_OUTPUT: u64 = 64 << 10;

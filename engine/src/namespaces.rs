@@ -11,15 +11,6 @@ use host_ops::user_namespace;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::thread::{ThreadNameSpaceType as Kind, move_into_thread_name_spaces};
 
-/// File systems that cannot hold the writable layers of containers, with their numbers in statfs(2).
-const UNFIT: [(u64, &str); 5] = [
-    (0x6969, "NFS"),
-    (0xff53_4d42, "CIFS"),
-    (0xfe53_4d42, "SMB"),
-    (0xf15f, "eCryptfs"),
-    (0x794c_7630, "overlayfs"),
-];
-
 /// The namespaces of this process.
 #[derive(Default)]
 pub(crate) struct Namespaces {
@@ -34,7 +25,7 @@ impl Namespaces {
         if Abilities::detect().is_root() {
             return Ok(Self::default());
         }
-        check_data_directory(dirs)?;
+        crate::doctor::require_data_directory(dirs)?;
         let doing = || "cannot enter the namespaces of the running containers".to_owned();
         let join =
             |process: OwnedFd, kinds| Ok(move_into_thread_name_spaces(process.as_fd(), kinds)?);
@@ -79,20 +70,4 @@ pub fn create() -> Outcome {
         };
         Failure::new("cannot create a user namespace, which containers need without root").because(&error).hint(hint)
     })
-}
-
-fn check_data_directory(dirs: &Dirs) -> Outcome {
-    let doing = || format!("cannot inspect `{}`", dirs.data.display());
-    let kind = u64::try_from(rustix::fs::statfs(&dirs.data).doing(doing)?.f_type);
-    let flags = rustix::fs::statvfs(&dirs.data).doing(doing)?.f_flag;
-    let place = match UNFIT.iter().find(|(number, _)| Ok(*number) == kind) {
-        Some((_, name)) => name,
-        None if flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) => "a mount with `noexec`",
-        None => return Ok(()),
-    };
-    Err(Failure::new(format!(
-        "containers cannot run from `{}`, which is on {place}",
-        dirs.data.display()
-    ))
-    .hint("choose a directory on a local disk with `ORC_DATA_DIR` or `--data-dir`"))
 }

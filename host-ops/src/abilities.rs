@@ -117,7 +117,8 @@ fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn has_cgroup_v2() -> bool {
+/// Returns whether this host uses only cgroup v2.
+pub fn has_cgroup_v2() -> bool {
     statfs(CGROUPS).is_ok_and(|found| u64::try_from(found.f_type) == Ok(CGROUP_V2))
 }
 

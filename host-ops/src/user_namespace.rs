@@ -262,6 +262,11 @@ pub fn unshare_mounts() -> io::Result<()> {
     unshare(UnshareFlags::NEWNS)
 }
 
+/// Moves this process into a new network namespace, and its future children into a new PID namespace.
+pub fn unshare_network_and_pids() -> io::Result<()> {
+    unshare(UnshareFlags::NEWNET | UnshareFlags::NEWPID)
+}
+
 fn unshare(namespace: UnshareFlags) -> io::Result<()> {
     // SAFETY: only the flag FILES, which is never passed, makes this call unsafe.
     Ok(unsafe { unshare_unsafe(namespace) }?)

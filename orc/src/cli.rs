@@ -7,10 +7,10 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp, df,
-    diff, docker, down, engine, events, exec, export, forward, git, graph, history, image, images,
-    import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node, notify,
-    pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top, trust,
-    ui, unshare, up, version, volume, volumes, wait, watch, why,
+    diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history, image,
+    images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node,
+    notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top,
+    trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -156,6 +156,8 @@ pub(crate) enum Command {
     Top(Lazy<top::Args>),
     /// Show what takes the space on the disk of each node
     Df(Lazy<df::Args>),
+    /// Check whether the host can run containers
+    Doctor(Lazy<doctor::Args>),
     /// List the stack's volumes
     Volumes(Lazy<volumes::Args>),
     /// Wait until a service exits

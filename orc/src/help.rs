@@ -65,6 +65,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
         "orc",
         &[
             "ls",
+            "doctor",
             "engine",
             "unshare",
             "completion",

@@ -2,7 +2,8 @@
 //!
 //! The same executable is also the engine (`orc engine run`), the process beside each container
 //! (`orc shim`), the init process inside a container (`orc init`), the link of an ordinary
-//! user's containers to the host's network (`orc relay`), WireGuard where the kernel has none (`orc wireguard`)
+//! user's containers to the host's network (`orc relay`), WireGuard where the kernel has none (`orc wireguard`),
+//! the probe of the host check (`orc kernel-probe`)
 //! and the programs of the built-in image: its tools (`demo`), and the proxy for routes (`demo proxy`).
 //! `main` decides which one to be before it starts a thread.
 
@@ -42,6 +43,7 @@ fn main() -> ExitCode {
         Some(b"init") => exit_code(runtime::init_main(words())),
         Some(b"relay") => exit_code(engine::helpers::relay_main(words())),
         Some(b"wireguard") => exit_code(engine::helpers::wireguard_main(words())),
+        Some(b"kernel-probe") => exit_code(engine::doctor::probe_main(words())),
         Some(b"demo") => demo::main(words()),
         _ => command_line(&program, rest),
     }

@@ -20,6 +20,7 @@ mod data;
 mod dependencies;
 mod devices;
 mod docker;
+mod doctor;
 mod drivers;
 mod engine;
 mod errors;

@@ -103,7 +103,18 @@ const BEFORE_FIRST_START: [&str; 6] = [
 /// # Errors
 /// The directory is open to other users and contains other files. Changing its mode could break their use.
 pub fn close_to_others(data: &Path) -> Outcome<bool> {
-    let doing = || format!("cannot protect the data directory `{}`", data.display());
+    let is_open = needs_closing(data)?;
+    if is_open {
+        fs::set_permissions(data, fs::Permissions::from_mode(0o700))
+            .doing(|| format!("cannot protect the data directory `{}`", data.display()))?;
+    }
+    Ok(is_open)
+}
+
+/// Returns the result of [`close_to_others`] without changing anything.
+#[doc(hidden)] // Only for the engine's host check.
+pub fn needs_closing(data: &Path) -> Outcome<bool> {
+    let doing = || format!("cannot inspect the data directory `{}`", data.display());
     if fs::metadata(data).doing(doing)?.mode() & 0o077 == 0 {
         return Ok(false);
     }
@@ -122,7 +133,6 @@ pub fn close_to_others(data: &Path) -> Outcome<bool> {
         ))
         .hint("choose a new directory, or run `chmod 700` on this one"));
     }
-    fs::set_permissions(data, fs::Permissions::from_mode(0o700)).doing(doing)?;
     Ok(true)
 }
 

@@ -100,7 +100,7 @@ fn start_with(program: Command, dirs: &Dirs) -> Outcome {
 fn child_failure(output: &str, dirs: &Dirs) -> Failure {
     let mut message = String::new();
     let mut causes = Vec::new();
-    let mut hint = None;
+    let mut hint: Option<String> = None;
     for line in output.lines() {
         if let Some(text) = line.strip_prefix("error: ") {
             text.clone_into(&mut message);
@@ -108,6 +108,8 @@ fn child_failure(output: &str, dirs: &Dirs) -> Failure {
             causes.push(text.to_owned());
         } else if let Some(text) = line.strip_prefix("hint: ") {
             hint = Some(text.to_owned());
+        } else if let Some(hint) = &mut hint {
+            *hint += &format!("\n{}", line.trim());
         } else if !line.trim().is_empty() && !message.is_empty() {
             // A detail, or another line of a cause.
             causes.push(line.trim().to_owned());

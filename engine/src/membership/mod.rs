@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use api::membership::membership_server::Membership;
 use api::membership::{
-    CheckHostReply, CheckHostRequest, CreateRequest, DescribeRequest, JoinRequest, LeaveReply,
-    LeaveRequest, MembershipReply, NodeOptions,
+    CheckHostReply, CheckHostRequest, CreateRequest, DescribeRequest, DiagnoseReply,
+    DiagnoseRequest, JoinRequest, LeaveReply, LeaveRequest, MembershipReply, NodeOptions,
 };
 use api::refusal;
 use cluster::{NodeDescription, NodeId};
@@ -230,6 +230,17 @@ impl Membership for MembershipService {
         let findings_json =
             tokio::task::block_in_place(|| client::remote::check_for_client(&project));
         Ok(Response::new(CheckHostReply { findings_json }))
+    }
+
+    async fn diagnose(
+        &self,
+        request: Request<DiagnoseRequest>,
+    ) -> Result<Response<DiagnoseReply>, Status> {
+        let scope = api::convert::from_json(&request.get_ref().scope_json, "the scope")?;
+        let dirs = client::engine::dirs::Dirs::new(Some(&self.data))
+            .map_err(|failure| Status::internal(failure.in_one_line()))?;
+        let checks_json = api::convert::to_json(&crate::doctor::check_here(&dirs, scope).await);
+        Ok(Response::new(DiagnoseReply { checks_json }))
     }
 
     async fn describe(

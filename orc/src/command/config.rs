@@ -59,10 +59,10 @@ pub(crate) struct Args {
         conflicts_with = "no_interpolate"
     )]
     hash: Option<String>,
-    /// List what the file needs and what `up` would reject (orc only)
+    /// Check the file and the host, and list what `up` would reject (orc only)
     #[arg(long, group = "what")]
     check: bool,
-    /// Let `--check` judge the file for any engine of this kind [default: the engine of `up`]
+    /// Let `--check` skip the host, and judge the file for any engine of this kind [default: the engine of `up`]
     #[arg(long, value_enum, requires = "check")]
     target: Option<RunsOn>,
     /// Print the JSON Schema of Compose files, for editors (orc only)

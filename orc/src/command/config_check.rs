@@ -1,6 +1,7 @@
 //! `orc config --check`: lists what a file needs and what `up` would reject. Docker compose has no such flag.
 
 use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
+use engine::doctor::{self, Check, Scope};
 use serde_json::json;
 
 use super::config::Format;
@@ -69,14 +70,19 @@ pub(crate) fn run(
     let others = Vec::from_iter(findings.iter().filter(|found| !is_row(found)).cloned());
     let verdict =
         project::refuse_errors(&findings).and_then(|()| check_request(site, &loaded, &files));
+    let blockers = super::runtime()?.block_on(doctor::blockers(site, Scope::Required))?;
     output.data(&match format {
-        Format::Json => as_json(&loaded, &rows, &errors)?,
-        Format::Yaml => as_table(&loaded, &rows, verdict.is_ok()),
+        Format::Json => as_json(&loaded, &rows, &errors, &blockers)?,
+        Format::Yaml => as_table(&loaded, &rows, verdict.is_ok() && blockers.is_empty()),
     });
     if !others.is_empty() {
         output.diagnostics(&others, &loaded);
     }
-    verdict
+    let host_verdict = super::doctor::refuse(&blockers, output);
+    if host_verdict.is_err() {
+        output.note("to check only the file and not this host, add `--target node`");
+    }
+    verdict.and(host_verdict)
 }
 
 /// Creates the request of `up`, which reads secrets and configs, and checks it.
@@ -122,7 +128,12 @@ fn as_table(loaded: &Loaded, found: &[&Requirement], is_accepted: bool) -> Strin
     text
 }
 
-fn as_json(loaded: &Loaded, found: &[&Requirement], errors: &[&Diagnostic]) -> Outcome<String> {
+fn as_json(
+    loaded: &Loaded,
+    found: &[&Requirement],
+    errors: &[&Diagnostic],
+    blockers: &[Check],
+) -> Outcome<String> {
     let rows: Vec<_> = found
         .iter()
         .map(|requirement| {
@@ -137,7 +148,7 @@ fn as_json(loaded: &Loaded, found: &[&Requirement], errors: &[&Diagnostic]) -> O
             })
         })
         .collect();
-    let errors = Vec::from_iter(errors.iter().map(|error| {
+    let mut errors = Vec::from_iter(errors.iter().map(|error| {
         json!({
             "message": error.message,
             "hint": error.hint,
@@ -145,6 +156,9 @@ fn as_json(loaded: &Loaded, found: &[&Requirement], errors: &[&Diagnostic]) -> O
             "line": error.span.map(|span| span.line),
             "column": error.span.map(|span| span.column),
         })
+    }));
+    errors.extend(blockers.iter().map(|check| {
+        json!({"message": check.message, "hint": check.fix, "file": null, "line": null, "column": null})
     }));
     let outside: Vec<_> = loaded
         .files_outside()

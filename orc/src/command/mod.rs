@@ -17,6 +17,7 @@ pub(crate) mod cp;
 pub(crate) mod df;
 pub(crate) mod diff;
 pub(crate) mod docker;
+pub(crate) mod doctor;
 pub(crate) mod down;
 pub(crate) mod engine;
 pub(crate) mod events;
@@ -74,6 +75,9 @@ use crate::output::Output;
 use crate::remote_file;
 use client::failure::{Context, Failure, Outcome};
 
+/// The commands that can create the first container on a host, and therefore check the host first.
+const CREATE_CONTAINERS: [&str; 5] = ["up", "create", "run", "watch", "git add"];
+
 /// Runs a command.
 pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
     let Description { name, effect } = Description::of(&cli.command);
@@ -92,6 +96,9 @@ pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
             || format!("on {host}"),
             |name| format!("on {name} ({host})"),
         ));
+    }
+    if CREATE_CONTAINERS.contains(&name.as_str()) && !global.dry_run {
+        run_async(doctor::require_usable_host(global, output))?;
     }
     let run = || dispatch(cli.command, global, output);
     match global.overrides && !global.dry_run {
@@ -149,6 +156,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Logout(args) => run_async(login::log_out(&args, global, output)),
         Command::Stats(args) => run_async(stats::run(&args, global, output)),
         Command::Df(args) => run_async(df::run(&args, global, output)),
+        Command::Doctor(args) => run_async(doctor::run(&args, global, output)),
         Command::Top(args) => run_async(top::run(&args, global, output)),
         Command::Volumes(args) => run_async(volumes::run(&args, global, output)),
         Command::Wait(args) => run_async(wait::run(&args, global, output)),

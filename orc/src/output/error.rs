@@ -4,7 +4,7 @@ use anstyle::AnsiColor;
 
 use super::escape::escape;
 use super::paint;
-use super::table::wrap;
+use super::table::wrap_lines;
 use client::failure::{Failure, Problem};
 
 /// Returns the text of a failure; empty if the reason was already printed.
@@ -27,9 +27,7 @@ fn problem_text(problem: &Problem, color: bool, width: Option<usize>) -> String 
             return escape(text.trim_end()).replace('\n', "\n    ");
         };
         let room = width.saturating_sub(used).max(20);
-        let lines = text.trim_end().lines();
-        let lines: Vec<String> = lines.flat_map(|line| wrap(&escape(line), room)).collect();
-        lines.join("\n    ")
+        wrap_lines(&escape(text.trim_end()), room).join("\n    ")
     };
     let mut text = format!(
         "{}: {}\n",

@@ -102,6 +102,15 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
+/// Wraps each line of a text. A line that begins with `$ ` is a command, and stays whole so that it can be copied.
+pub(crate) fn wrap_lines(text: &str, width: usize) -> Vec<String> {
+    let wrap_line = |line: &str| match line.starts_with("$ ") {
+        true => vec![line.to_owned()],
+        false => wrap(line, width),
+    };
+    text.lines().flat_map(wrap_line).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,157 @@
+//! Checks the kernel version, privileges, cgroups and subordinate ids.
+
+use client::engine::privileges;
+use host_ops::abilities::{Abilities, has_cgroup_v2};
+use host_ops::user_namespace::Ids;
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+use super::{Check, USE_PRIVILEGED, is_older, is_rootless};
+
+/// The first kernel with mount_setattr(2), which every container start calls.
+const OLDEST_KERNEL: [u32; 2] = [5, 12];
+const OLDEST_TESTED_KERNEL: [u32; 2] = [5, 15];
+/// The id of `nobody`, which is the highest id in most images.
+const HIGHEST_COMMON_ID: u32 = 65_534;
+
+pub(super) fn kernel() -> Check {
+    kernel_version(&rustix::system::uname().release().to_string_lossy())
+}
+
+fn kernel_version(release: &str) -> Check {
+    const NAME: &str = "kernel";
+    let fix = "upgrade to Linux 5.15 or later";
+    if is_older(release, OLDEST_KERNEL) {
+        Check::error(
+            NAME,
+            &format!("Linux {release} is too old for orc's containers"),
+            fix,
+        )
+    } else if is_older(release, OLDEST_TESTED_KERNEL) {
+        Check::warning(
+            NAME,
+            &format!("orc has not been tested on Linux {release}"),
+            fix,
+        )
+    } else {
+        Check::ok(NAME, &format!("Linux {release}"))
+    }
+}
+
+pub(super) fn privileges() -> Check {
+    const NAME: &str = "privileges";
+    match privileges::check() {
+        Err(failure) => Check::from_failure(NAME, failure, USE_PRIVILEGED),
+        Ok(()) if is_rootless() => Check::ok(NAME, "rootless"),
+        Ok(()) => Check::ok(NAME, "root, with all required capabilities"),
+    }
+}
+
+pub(super) fn sysctls() -> Check {
+    const NAME: &str = "sysctls";
+    match is_read_only("/proc/sys/net") {
+        true => Check::error(
+            NAME,
+            "cannot configure networks: `/proc/sys` is read-only",
+            &format!("run `mount -o remount,bind,rw /proc/sys` as root; {USE_PRIVILEGED}"),
+        ),
+        false => Check::ok(NAME, "`/proc/sys` is writable"),
+    }
+}
+
+/// Checks the cgroups of a root engine, which cannot run containers without them.
+pub(super) fn root_cgroups() -> Check {
+    const NAME: &str = "cgroups";
+    // With v1, the top directory is a tmpfs that is often read-only. Every container uses the `devices` hierarchy.
+    let (version, path) = match has_cgroup_v2() {
+        true => ("cgroup v2", "/sys/fs/cgroup"),
+        false => ("cgroup v1", "/sys/fs/cgroup/devices"),
+    };
+    if is_read_only(path) {
+        let fix = format!(
+            "run `findmnt -nlt cgroup,cgroup2 -o TARGET | xargs -n1 mount -o remount,bind,rw` as root; {USE_PRIVILEGED}"
+        );
+        Check::error(
+            NAME,
+            "cannot create cgroups: `/sys/fs/cgroup` is read-only",
+            &fix,
+        )
+    } else if !std::fs::read_dir("/sys/fs/cgroup").is_ok_and(|mut entries| entries.next().is_some())
+    {
+        let fix = "run `mount -t cgroup2 none /sys/fs/cgroup` as root";
+        Check::error(
+            NAME,
+            "cannot create cgroups: `/sys/fs/cgroup` is not mounted",
+            fix,
+        )
+    } else if std::fs::read_to_string("/sys/fs/cgroup/cgroup.type")
+        .is_ok_and(|kind| kind.trim() != "domain")
+    {
+        // A runtime causes this if it enables controllers while the container's top cgroup has processes.
+        let message = "cannot create cgroups: the top cgroup of this container is in threaded mode";
+        Check::error(NAME, message, "restart the container that orc runs in")
+    } else {
+        Check::ok(NAME, version)
+    }
+}
+
+/// Checks what only some stacks need from a rootless engine.
+pub(super) fn rootless_limits(abilities: &Abilities) -> Vec<Check> {
+    match abilities.ids {
+        Some(ids) => vec![delegated_cgroups(abilities), subordinate_ids(ids)],
+        None => Vec::new(),
+    }
+}
+
+fn delegated_cgroups(abilities: &Abilities) -> Check {
+    const NAME: &str = "cgroups";
+    if let Err(fix) = abilities.check_cgroups(None) {
+        return Check::warning(
+            NAME,
+            "this user cannot create cgroups, so services cannot have resource limits",
+            &fix,
+        );
+    }
+    for controller in ["memory", "pids", "cpu"] {
+        if let Err(fix) = abilities.check_cgroups(Some(controller)) {
+            let message = format!(
+                "the `{controller}` controller is not delegated to this user, so its limits are unavailable"
+            );
+            return Check::warning(NAME, &message, &fix);
+        }
+    }
+    Check::ok(NAME, "cgroup v2, delegated to this user")
+}
+
+fn subordinate_ids(ids: Ids) -> Check {
+    const NAME: &str = "subordinate-ids";
+    let message = match ids.highest.0.min(ids.highest.1) {
+        0 => "containers can only run as root, so images that switch users will fail, including most databases".to_owned(),
+        highest @ ..HIGHEST_COMMON_ID => format!("containers can only use the ids 0 to {highest}, so some images will fail"),
+        highest => return Check::ok(NAME, &format!("containers can use the ids 0 to {highest}")),
+    };
+    Check::warning(NAME, &message, &ids.remedy(HIGHEST_COMMON_ID))
+}
+
+fn is_read_only(path: &str) -> bool {
+    statvfs(path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Status;
+    use super::*;
+
+    #[test]
+    fn kernel_versions_are_compared_by_number() {
+        for (release, status) in [
+            ("4.18.0-553.el8_10.x86_64", Status::Error),
+            ("5.4.0-200-generic", Status::Error),
+            ("5.14.0-503.el9", Status::Warning),
+            ("5.15.167.4-microsoft-standard-WSL2", Status::Ok),
+            ("6.1-rc1", Status::Ok),
+            ("10.0.0", Status::Ok),
+        ] {
+            assert_eq!(kernel_version(release).status, status, "{release}");
+        }
+    }
+}
