@@ -515,3 +515,23 @@ fn parsers_of_the_rules_work() {
         ["a/b.rs", "h/i", "g.md"]
     );
 }
+
+/// Cargo compiles a package again, with everything that depends on it, if a test enables another feature of it.
+#[test]
+fn the_tests_reuse_every_package_that_the_binary_needs() {
+    let packages = |selection: &str| -> BTreeSet<String> {
+        let tree = cargo(&format!(
+            "tree {selection} --prefix none --format {{p}}:{{f}}"
+        ));
+        tree.lines()
+            .map(|line| line.trim_end_matches(" (*)").to_owned())
+            .collect()
+    };
+    let for_binary = packages("--package orc --edges normal,build");
+    let for_tests = packages("--workspace");
+    let rebuilt = Vec::from_iter(for_binary.difference(&for_tests));
+    assert!(
+        rebuilt.is_empty(),
+        "tests add features to {rebuilt:?}; enable them in the workspace's Cargo.toml instead"
+    );
+}

@@ -87,7 +87,7 @@ impl Executor {
             _ => None,
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             let _moving = match &action {
                 Action::RunCheck(task, _) | Action::Probe(task, _) => {
                     tools.runtime.moving(&task.to_string()).await

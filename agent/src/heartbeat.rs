@@ -152,7 +152,7 @@ impl Heartbeats {
             }
             Notice::Probe(suspect, address) => {
                 let (link, node) = (self.link.clone(), self.node);
-                tokio::spawn(async move {
+                host_ops::task::spawn(async move {
                     let probed = Some((suspect, reach::port_answers(address).await));
                     link.borrow().send(
                         node,

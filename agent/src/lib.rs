@@ -207,7 +207,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
     let node = NodeService::new(&tools, builder, &config.data_dir);
     let keeper = keeper::Keeper::new(node.clone(), tools, config.member.is_some());
-    let mut tasks = vec![tokio::spawn(keeper.clone().run(stopped.clone()))];
+    let mut tasks = vec![host_ops::task::spawn(keeper.clone().run(stopped.clone()))];
     let (known_sender, known) = watch::channel(false);
     let session = session::Session {
         manager,
@@ -222,9 +222,9 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         known: known_sender,
         stopped,
     };
-    tasks.push(tokio::spawn(main_loop.run()));
-    tasks.push(tokio::spawn(session.run()));
-    tasks.push(tokio::spawn(routing));
+    tasks.push(host_ops::task::spawn(main_loop.run()));
+    tasks.push(host_ops::task::spawn(session.run()));
+    tasks.push(host_ops::task::spawn(routing));
     Ok(Agent {
         node,
         known,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use cluster::HostNeed;
 use cluster::compose_spec::cpu_numbers;
+use host_ops::task::spawn_blocking;
 use runtime::Runtime;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::Containers;

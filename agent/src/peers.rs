@@ -286,7 +286,7 @@ async fn copy(
     drop(others);
     let (bytes, archive) = mpsc::channel(STREAM_PARTS);
     let store = store.clone();
-    let loading = tokio::task::spawn_blocking(move || {
+    let loading = host_ops::task::spawn_blocking(move || {
         store.load_one(ChunkReader::new(archive), &id, name.as_ref())
     });
     let mut done = 0;

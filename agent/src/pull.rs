@@ -99,7 +99,7 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     request: impl AsyncFnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let runtime = Handle::current();
-    let request_thread = tokio::task::spawn_blocking(move || runtime.block_on(request()));
+    let request_thread = host_ops::task::spawn_blocking(move || runtime.block_on(request()));
     let broken = |error: tokio::task::JoinError| Error::Io {
         doing: "cannot finish a request to a registry",
         source: error.into(),

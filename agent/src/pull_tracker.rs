@@ -100,7 +100,7 @@ impl PullTracker {
     pub(crate) fn watch(&self) -> ReceiverStream<Result<RunningPulls, Status>> {
         let (answers, stream) = mpsc::channel(1);
         let (tracker, mut changes) = (self.clone(), self.pulls.subscribe());
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             loop {
                 changes.mark_unchanged();
                 if answers.send(Ok(tracker.list())).await.is_err() {

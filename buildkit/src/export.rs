@@ -73,7 +73,7 @@ impl Tree {
         }
         saved.flush().await?;
         let saved = saved.into_std().await;
-        let merged = tokio::task::spawn_blocking(move || {
+        let merged = host_ops::task::spawn_blocking(move || {
             Ok(Self {
                 files: layers::merge(&saved, &content)?,
                 content,

@@ -85,7 +85,7 @@ pub(crate) fn tunnel(
     let mut parts = Streaming::new_request(decoder, body, None, Some(MESSAGE_BYTES));
     let (near, far) = tokio::io::duplex(api::limits::CHUNK_BYTES);
     let (reader, mut writer) = tokio::io::split(near);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let received = async {
             while let Ok(Some(part)) = parts.message().await {
                 writer.write_all(&part.data).await?;

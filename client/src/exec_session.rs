@@ -104,7 +104,7 @@ impl Session {
         };
         let (detach, mut detached) = mpsc::channel(1);
         if self.start.stdin {
-            tokio::spawn(read_input(
+            host_ops::task::spawn(read_input(
                 console.input(),
                 self.to.clone(),
                 keys.to_vec(),

@@ -46,7 +46,7 @@ fn upgrade<F: Future<Output = ()> + Send>(
         buildkit::Server::new(call.client(), listings, call.api.scratch())
     });
     let server = server.clone();
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         if let Ok(connection) = upgrade.await {
             serve(server, call, connection).await;
         }

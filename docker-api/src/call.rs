@@ -311,7 +311,7 @@ where
     let (sender, receiver) = mpsc::channel(room);
     let work: futures_util::future::BoxFuture<'static, Result> =
         Box::pin(work(Sink(sender.clone())));
-    tokio::spawn(until_closed(work, sender, on_error));
+    host_ops::task::spawn(until_closed(work, sender, on_error));
     receiver
 }
 

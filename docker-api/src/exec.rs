@@ -121,7 +121,7 @@ pub(crate) async fn start(call: Call) -> Answer {
             }),
         ),
     };
-    tokio::spawn(run(
+    host_ops::task::spawn(run(
         call,
         exec,
         client,

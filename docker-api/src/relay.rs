@@ -44,7 +44,7 @@ pub(crate) fn relay(
         return stream(content_type, output);
     };
     let connection = call.connection.clone();
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let (reader, mut writer) = tokio::io::split(TokioIo::new(upgrade.await.ok()?));
         let write = async {
             while let Some(bytes) = output.recv().await {

@@ -94,7 +94,7 @@ pub(crate) async fn top(call: Call) -> Answer {
             ));
         }
         let (options, processes) = (options.to_owned(), reply.into_inner().processes);
-        let table = tokio::task::spawn_blocking(move || run_ps(&options, &processes)).await;
+        let table = host_ops::task::spawn_blocking(move || run_ps(&options, &processes)).await;
         return ok(table.map_err(std::io::Error::other)??);
     }
     let row = |process: &Process| {

@@ -101,7 +101,7 @@ impl Call {
 /// Returns the space that a volume takes on this node.
 async fn size(call: &Call, name: &VolumeName) -> u64 {
     let directory = call.mount_point(name);
-    tokio::task::spawn_blocking(move || host_ops::file::disk_usage(&directory))
+    host_ops::task::spawn_blocking(move || host_ops::file::disk_usage(&directory))
         .await
         .unwrap_or(0)
 }

@@ -26,6 +26,11 @@ const WORKERS: usize = 2;
 /// Runs the engine until it is stopped, or until it was idle for the time `idle`; `None` disables that limit. Calls
 /// `ready` once the engine answers requests.
 pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome {
+    // A generic body would be compiled again for each caller, together with every future that it awaits.
+    run_boxed(dirs, idle, Box::new(ready))
+}
+
+fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>) -> Outcome {
     privileges::check()?;
     migrate::refuse_newer(&dirs.data)?;
     private_dir(&dirs.data)?;

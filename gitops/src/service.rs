@@ -104,7 +104,7 @@ impl Sources for Follower {
         let checked = self.0.remotes.check(&name).await;
         checked.map_err(|failure| status_of(failure, "sync", &name))?;
         // A task of its own finishes the read, also if the client leaves.
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             let result = async {
                 follower.read_newest(&name, true).await?;
                 if let Some(retry) = retry {

@@ -272,7 +272,7 @@ impl Follower {
             (Storage::of(state, &source), names, host, name, source)
         };
         let (storage, names, host, name, source) = self.0.sources.read(look).await?;
-        let work = tokio::task::spawn_blocking(move || {
+        let work = host_ops::task::spawn_blocking(move || {
             let files = snapshot.open()?;
             Ok(read(&CommitReader {
                 name: &name,

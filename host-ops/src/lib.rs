@@ -10,4 +10,5 @@ pub mod memory;
 pub mod mounts;
 pub mod names;
 pub mod peer;
+pub mod task;
 pub mod user_namespace;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use futures_util::future::{OptionFuture, try_join};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use host_ops::task::spawn_blocking;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 
 use super::config::{self, Parsed};
 use super::registry::mirror::{Source, Sources};
@@ -297,8 +297,6 @@ pub(super) fn check_layers(parsed: &Parsed, count: usize) -> Result<Vec<Digest>>
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    // Otherwise tokio's tasks are compiled again for each caller.
-    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     spawn_blocking(work)
         .await
         .map_err(Error::io("a task of the image store failed"))?

@@ -103,7 +103,7 @@ impl ImageStore {
         reference: &Reference,
     ) -> Result<Blob> {
         let (store, layer, name) = (self.clone(), layer.clone(), reference.familiar());
-        let compressing = tokio::task::spawn_blocking(move || store.compressed(&layer, &name));
+        let compressing = host_ops::task::spawn_blocking(move || store.compressed(&layer, &name));
         let blob = compressing
             .await
             .map_err(Error::io("a task of the image store failed"))??;

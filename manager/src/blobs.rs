@@ -122,7 +122,7 @@ impl Blobs {
         work: impl FnOnce(Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let blobs = self.clone();
-        tokio::task::spawn_blocking(move || work(blobs)).await?
+        host_ops::task::spawn_blocking(move || work(blobs)).await?
     }
 
     fn write(&self, content: &[u8], spread: Spread) -> io::Result<String> {

@@ -149,7 +149,7 @@ impl Control for ControlService {
             }
         }
         let (blobs, size) = (self.blobs.clone(), content.len() as u64);
-        let stored = tokio::task::spawn_blocking(move || blobs.put(&content)).await;
+        let stored = host_ops::task::spawn_blocking(move || blobs.put(&content)).await;
         let stored = stored.map_err(|e| Status::internal(e.to_string()))?;
         let digest = stored
             .map_err(|e| Status::internal(format!("cannot store the secret or config: {e}")))?;
@@ -241,7 +241,7 @@ impl Control for ControlService {
         // Cannot fail: the channel is new and has capacity.
         let _ = sender.try_send(Ok(Accepted::default()));
         let events = self.events.clone();
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             sender.closed().await;
             let kind = Box::new(ChangeKind::ReleaseOneOff { service });
             let (answer, _) = oneshot::channel();

@@ -109,7 +109,7 @@ impl Dispatch for DispatchService {
         let (agent, assignments) = mpsc::channel(MAX_ASSIGNMENT_BACKLOG + 1);
         // The agent may wait for this response before it sends its first report.
         let forwarding = forward_reports(session, caller, reports, agent, self.events.clone());
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             forwarding.await;
             drop(place);
         });

@@ -58,7 +58,7 @@ async fn store(blobs: &Blobs, content: Vec<u8>) -> Result<String, Status> {
         return Err(Status::invalid_argument("a secret or config is too large"));
     }
     let blobs = blobs.clone();
-    let stored = tokio::task::spawn_blocking(move || blobs.put(&content)).await;
+    let stored = host_ops::task::spawn_blocking(move || blobs.put(&content)).await;
     let stored = stored.map_err(|error| Status::internal(error.to_string()))?;
     stored.map_err(|error| Status::internal(format!("cannot store a secret or config: {error}")))
 }

@@ -134,7 +134,7 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
     );
     let (_running, dropped) = oneshot::channel();
     let members = main_loop.members.subscribe();
-    tokio::spawn(main_loop.run(received, written, dropped));
+    host_ops::task::spawn(main_loop.run(received, written, dropped));
 
     let ready = status
         .wait_for(|status| status.is_ready || status.ended.is_some())
@@ -329,7 +329,7 @@ impl Manager {
         // The thread may wait for space on the disk.
         disk.thread().unpark();
         // The thread exits once the main loop has dropped its sender, which happens at the latest now.
-        let _ = tokio::task::spawn_blocking(move || disk.join()).await;
+        let _ = host_ops::task::spawn_blocking(move || disk.join()).await;
     }
 }
 

@@ -22,7 +22,7 @@ impl Sources {
     /// Its blob is missing or damaged.
     pub async fn blob(&self, digest: &str) -> Result<Vec<u8>, Status> {
         let (blobs, digest) = (self.1.clone(), digest.to_owned());
-        let read = tokio::task::spawn_blocking(move || blobs.get(&digest)).await;
+        let read = host_ops::task::spawn_blocking(move || blobs.get(&digest)).await;
         let content = read.map_err(std::io::Error::other)??;
         content.ok_or_else(|| Status::not_found("the manager does not have them"))
     }

@@ -1,4 +1,4 @@
-//! Tools that use up resources or try forbidden operations. The image `orc/demo` has them only in tests, which enable
+//! Tools that use up resources or try forbidden operations. The image `orc/demo` has them only in debug builds, and with
 //! the feature `testing` of the crate `demo`.
 
 mod spy;

@@ -202,7 +202,7 @@ impl Archive {
         )?;
         logs.insert(task, log);
         // Without this file, a power cut would cost lines that have long been on the disk. The removal need not wait for it.
-        tokio::task::spawn_blocking(move || fs::File::open(copy.0.join(ABOUT))?.sync_all());
+        host_ops::task::spawn_blocking(move || fs::File::open(copy.0.join(ABOUT))?.sync_all());
         Ok(())
     }
 
@@ -224,7 +224,7 @@ impl Archive {
         work: impl FnOnce(&Self, &mut Logs) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         let archive = self.clone();
-        tokio::task::spawn_blocking(move || work(&archive, &mut archive.logs.blocking_lock()))
+        host_ops::task::spawn_blocking(move || work(&archive, &mut archive.logs.blocking_lock()))
             .await?
     }
 

@@ -190,7 +190,7 @@ impl Builder {
 
 /// Waits until the disk has stored all built images.
 pub(crate) async fn flush(images: ImageStore) {
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || images.flush_builds()).await {
+    if let Ok(Err(error)) = host_ops::task::spawn_blocking(move || images.flush_builds()).await {
         tracing::warn!("cannot store the built images: {}", chain(&error));
     }
 }

@@ -51,7 +51,7 @@ impl Builder {
             directory: directory.display().to_string(),
             has_base: false,
         };
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             // If the client has gone, the files are removed immediately.
             let _ = answers.send(Ok(opened)).await;
             answers.closed().await;

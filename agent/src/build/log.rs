@@ -69,7 +69,7 @@ impl Builder {
         let mut file =
             File::open(record_path(&self.directory, "logs", name)).map_err(|_| missing())?;
         let (parts, stream) = mpsc::channel(STREAM_PARTS);
-        tokio::task::spawn_blocking(move || {
+        host_ops::task::spawn_blocking(move || {
             loop {
                 let mut data = Vec::with_capacity(READ_BYTES);
                 let read = Read::by_ref(&mut file)

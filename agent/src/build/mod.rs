@@ -212,7 +212,7 @@ impl Builder {
             failed_state: Mutex::default(),
             failed: watch::Sender::new(None),
         };
-        tokio::spawn(build.run_to_end());
+        host_ops::task::spawn(build.run_to_end());
         ReceiverStream::new(stream)
     }
 

@@ -76,7 +76,7 @@ impl Builder {
         parts: Streaming<ContextPart>,
     ) -> ReceiverStream<Result<OpenedContext, Status>> {
         let ((answers, stream), builder) = (mpsc::channel(2), self.clone());
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             // If the client has gone, the files are released immediately.
             match builder.receive(parts, &answers).await {
                 Ok((directory, _held)) => {
@@ -208,7 +208,7 @@ async fn fill(
         }))
         .await;
     let (data, reader) = mpsc::channel(STREAM_PARTS);
-    let consumed = tokio::task::spawn_blocking(move || consume(ChunkReader::new(reader)));
+    let consumed = host_ops::task::spawn_blocking(move || consume(ChunkReader::new(reader)));
     let received = async move {
         let mut size = 0;
         loop {

@@ -39,10 +39,10 @@ impl AgentSocket {
         chown(&path, Some(owner.0), Some(owner.1))?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         let agent = agent.to_owned();
-        let forwarding = tokio::spawn(async move {
+        let forwarding = host_ops::task::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let agent = agent.clone();
-                tokio::spawn(async move {
+                host_ops::task::spawn(async move {
                     // A broken connection is the step's problem, which reports it.
                     if let Ok(mut far) = UnixStream::connect(agent).await {
                         let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;

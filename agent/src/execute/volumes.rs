@@ -35,7 +35,7 @@ impl Tools {
         work: impl FnOnce(Volumes) -> images::Result<T> + Send + 'static,
     ) -> Result<T, Failure> {
         let volumes = self.volumes.clone();
-        match tokio::task::spawn_blocking(move || work(volumes)).await {
+        match host_ops::task::spawn_blocking(move || work(volumes)).await {
             Ok(result) => result.map_err(|error| image_failure(&error)),
             Err(error) => Err(Failure {
                 message: chain(&error),

@@ -90,7 +90,7 @@ impl NodeService {
             progress,
         };
         match name_of(&step) {
-            None => drop(tokio::spawn(work.perform(step, timeout_ms))),
+            None => drop(host_ops::task::spawn(work.perform(step, timeout_ms))),
             Some(name) => {
                 let mut runs = self.runs();
                 let own = runs.entry(job).or_default();
@@ -102,7 +102,7 @@ impl NodeService {
                             ..Run::default()
                         },
                     );
-                    tokio::task::spawn_blocking(|| drop(old));
+                    host_ops::task::spawn_blocking(|| drop(old));
                 }
                 let begin = || {
                     own.work.spawn(work.perform(step, timeout_ms));
@@ -171,7 +171,7 @@ impl Work {
                 .is_some_and(is_meant)
                 .then(|| runs.remove(&self.job))
         };
-        Ok(tokio::task::spawn_blocking(|| drop(ended)).await?)
+        Ok(host_ops::task::spawn_blocking(|| drop(ended)).await?)
     }
 
     fn show(&self, text: String) {

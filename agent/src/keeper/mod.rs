@@ -166,7 +166,7 @@ impl Shared {
             {
                 let json = api::convert::to_json(&kept);
                 let written =
-                    tokio::task::spawn_blocking(move || host_ops::file::replace(&file, &json));
+                    host_ops::task::spawn_blocking(move || host_ops::file::replace(&file, &json));
                 match written.await {
                     Ok(Err(error)) => {
                         tracing::warn!("cannot save the list of needed images: {error}")

@@ -37,7 +37,7 @@ pub(super) async fn exec(
         // The channel is new and has room, here and below.
         Ok(_) if detached => drop(answers.try_send(answer(Output::Started(true)))),
         Ok(session) => {
-            tokio::spawn(serve(session, input, answers));
+            host_ops::task::spawn(serve(session, input, answers));
         }
         // As in a shell, a missing command is reported as an exit code, with the reason.
         Err(runtime::Error::Command { code, reason }) => {
@@ -93,7 +93,7 @@ pub(super) async fn attach(
     let attached = attached.map_err(|error| status(&error))?;
     let end = runtime.wait_exit(&task).map_err(|error| status(&error))?;
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         if follow(runtime, task, attached, input, &answers)
             .await
             .is_some()

@@ -64,7 +64,7 @@ pub(super) async fn export(
 
 fn send(files: Box<dyn Files>, path: PathBuf, packing: PackOptions) -> Answers<ImageBytes> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    tokio::task::spawn_blocking(move || {
+    host_ops::task::spawn_blocking(move || {
         let mut sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
         let packed = files.tree().pack(&path, packing, &mut sink);
         let sent = packed.map_err(|error| file_status(&error)).and_then(|()| {
@@ -126,7 +126,7 @@ pub(super) async fn copy_in(
         },
     };
     let (bytes, receiver) = mpsc::channel(STREAM_PARTS);
-    let unpacking = tokio::task::spawn_blocking(move || {
+    let unpacking = host_ops::task::spawn_blocking(move || {
         let tree = files.tree();
         for path in &target.removed {
             tree.remove(OsStr::from_bytes(path).as_ref())?;

@@ -28,7 +28,7 @@ impl NodeService {
             let socket = socket.map_err(|_| {
                 Status::failed_precondition("the connection was not accepted in time")
             })??;
-            tokio::spawn(async move {
+            host_ops::task::spawn(async move {
                 // Both ends see a failure as a reset.
                 let _ = api::tunnel::join(socket, &mut incoming, &outgoing).await;
                 drop(permit);

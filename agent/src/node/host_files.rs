@@ -28,7 +28,7 @@ pub(super) async fn list(path: String) -> Result<HostFilesReply, Status> {
 async fn unless_missing<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<Option<T>, Status> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = host_ops::task::spawn_blocking(work).await;
     match result.map_err(io::Error::from)? {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -35,7 +35,7 @@ pub(super) fn stream_pull(
 ) -> Answers<ImageProgress> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     let credentials = with_config(credentials, request.docker_config, request.environment);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let (policy, peers) = match request.always {
             // A copy from another node would look like the newest image while the registry is down.
             true => (PullPolicy::Always, Peers::default()),
@@ -77,7 +77,7 @@ pub(super) fn copy_from_docker(
     request: ImageFromDockerRequest,
 ) -> Answers<ImageProgress> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let ImageFromDockerRequest { reference, socket } = request;
         if let Ok(None) = images.get(&reference)
             && let Some(export) =
@@ -201,7 +201,7 @@ pub(super) async fn load(
     mut parts: Streaming<ImageBytes>,
 ) -> Result<ImageListReply, Status> {
     let (bytes, archive) = mpsc::channel(STREAM_PARTS);
-    let loading = tokio::spawn(blocking(move || {
+    let loading = host_ops::task::spawn(blocking(move || {
         let loaded = images.load(ChunkReader::new(archive))?;
         let all = images.list()?.into_iter().map(message);
         let mut found = Vec::new();
@@ -239,7 +239,7 @@ pub(super) async fn save(
         _ => None,
     };
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let sink = ChunkWriter::new(answers.clone(), |data| Ok(ImageBytes { data }));
         let saved = blocking(move || {
             let (mut sink, _turn) = (sink, turn);

@@ -28,7 +28,7 @@ impl NodeService {
         mut messages: Streaming<LoadMessage>,
     ) -> Answers<LoadMessage> {
         let (answers, stream) = mpsc::channel(1);
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             let silence = Duration::from_millis(STALE_MS);
             while let Ok(Ok(Some(message))) = timeout(silence, messages.message()).await {
                 let Ok(Steering { queries, weights }) = from_json(&message.json, "a steering")

@@ -71,7 +71,7 @@ impl NodeService {
             },
             request.follow,
         );
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             // A search may read for long without a line to send.
             tokio::select! {
                 () = reader.run(logs, starts, follow) => {}

@@ -44,7 +44,7 @@ pub(super) fn push(
             ..ImageProgress::default()
         })));
     };
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         let pushed = on_own_thread(async move || {
             let pushing = images.push(&request.reference, &credentials, progress);
             pushing.await

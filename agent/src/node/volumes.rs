@@ -22,7 +22,7 @@ fn from_thread<T: Send + 'static>(
 ) -> Answers<T> {
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     // The client may have disconnected.
-    tokio::task::spawn_blocking(move || {
+    host_ops::task::spawn_blocking(move || {
         work(&answers).map_err(|error| answers.blocking_send(Err(error)).ok())
     });
     Box::pin(ReceiverStream::new(stream))

@@ -98,7 +98,7 @@ impl Remote {
             let (address, host, greeted) = (address.clone(), name.clone(), greeted.clone());
             async move {
                 let opened =
-                    tokio::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
+                    host_ops::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
                 let (stream, greeting) =
                     opened.map_err(|failure| std::io::Error::other(failure.in_one_line()))?;
                 greeted.send_replace(greeting);

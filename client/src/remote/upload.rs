@@ -98,8 +98,9 @@ impl Client {
             format!("cannot read the context `{}`", top.display())
         });
         let listed = top.clone();
-        let found =
-            tokio::task::spawn_blocking(move || files::list(&listed, &IgnoreFile::parse(&ignore)));
+        let found = host_ops::task::spawn_blocking(move || {
+            files::list(&listed, &IgnoreFile::parse(&ignore))
+        });
         let found = found.await.doing(doing)?.doing(doing)?;
         let now = Vec::from_iter(
             found
@@ -148,7 +149,8 @@ impl Client {
             let send = move || {
                 send(has_base, &parts).map(|()| drop(parts.blocking_send(part(Kind::End(true)))))
             };
-            let (sent, last) = tokio::join!(tokio::task::spawn_blocking(send), answers.message());
+            let (sent, last) =
+                tokio::join!(host_ops::task::spawn_blocking(send), answers.message());
             // If the engine has failed, this side sees a broken pipe.
             match sent.doing(doing)? {
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

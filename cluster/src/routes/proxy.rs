@@ -72,7 +72,9 @@ impl State {
         });
         // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
         let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": {"enable_ipv6": true}}});
-        let project = serde_json::from_value(project).map_err(|error| error.to_string())?;
+        // `from_value` would compile a second deserializer for every Compose type.
+        let project =
+            serde_json::from_slice(&crate::json(&project)).map_err(|error| error.to_string())?;
         let spec = StackSpec::from_project(&project, &FileDigests::default());
         spec.map_err(|errors| errors.0.into_iter().map(|error| error.problem).collect())
     }

@@ -96,7 +96,7 @@ impl Services {
             clients.clone(),
             self.stopped(),
         );
-        let users = tokio::spawn(async { tokio::join!(users, readers) });
+        let users = host_ops::task::spawn(async { tokio::join!(users, readers) });
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
         let has_metrics = self.serve_metrics(dirs);
@@ -141,7 +141,7 @@ impl Services {
         let state = self.manager.as_ref()?.sources();
         let client = Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
         let group = self.membership.group.clone();
-        Some(tokio::spawn(manage(duties, state, client, group)))
+        Some(host_ops::task::spawn(manage(duties, state, client, group)))
     }
 
     /// Serves `/metrics` if the user has asked for that, and returns whether that is so.

@@ -16,7 +16,7 @@ mod raw;
 mod serve;
 mod server;
 mod store;
-#[cfg(feature = "testing")]
+#[cfg(any(debug_assertions, feature = "testing"))]
 #[path = "../../../tests/tools/mod.rs"]
 mod testing;
 mod work;
@@ -208,7 +208,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 fn tools() -> impl Iterator<Item = &'static Tool> {
     [
         TOOLS,
-        #[cfg(feature = "testing")]
+        #[cfg(any(debug_assertions, feature = "testing"))]
         testing::TOOLS,
     ]
     .into_iter()
@@ -250,6 +250,8 @@ fn block_on<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, Str
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
+    // With its own type, each tool would be compiled several times, together with the runtime's loop.
+    let future: std::pin::Pin<Box<dyn Future<Output = _>>> = Box::pin(future);
     runtime.block_on(future)
 }
 

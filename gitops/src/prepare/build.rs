@@ -227,7 +227,7 @@ impl Build {
         let (build, files, mut builder) = (self.clone(), files.clone(), client.clone());
         let (_running, cancelled) = oneshot::channel::<()>();
         // The build has its own thread, because it reads and writes files.
-        let building = tokio::task::spawn_blocking(move || {
+        let building = host_ops::task::spawn_blocking(move || {
             Handle::current().block_on(async {
                 tokio::select! {
                     result = build.run(&files, &mut builder) => result,

@@ -228,7 +228,7 @@ impl Mounts {
             let (sender, mut parts) = mpsc::channel(1);
             let (files, packed) = (files.clone(), content.clone());
             let mut send = move |part| sender.blocking_send(part).map_err(io::Error::other);
-            let packing = tokio::task::spawn_blocking(move || pack(&files, &packed, &mut send));
+            let packing = host_ops::task::spawn_blocking(move || pack(&files, &packed, &mut send));
             while let Some(part) = parts.recv().await {
                 client.put_blob(&part).await?;
             }

@@ -20,7 +20,7 @@ pub(super) async fn read(path: &Path, watch: &mut Watch) -> Result<Tree, CheckEr
     let began = Instant::now();
     loop {
         let (root, scanned_at) = (path.to_owned(), SystemTime::now());
-        let scan = tokio::task::spawn_blocking(move || Scan::of(&root)).await;
+        let scan = host_ops::task::spawn_blocking(move || Scan::of(&root)).await;
         let scan = scan.map_err(io::Error::other)?.map_err(|error| {
             // The directory may be replaced by another one.
             path.parent()

@@ -119,7 +119,7 @@ impl Remotes {
             .into_iter()
             .partition(|(name, old)| is_outdated(name, old));
         // Removing local copies and closing connections takes a moment.
-        tokio::task::spawn_blocking(|| drop(outdated));
+        host_ops::task::spawn_blocking(|| drop(outdated));
         for (name, settings) in all.iter() {
             followed.entry(name.clone()).or_insert_with(|| Followed {
                 settings: Arc::new(settings.clone()),

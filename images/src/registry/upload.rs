@@ -240,7 +240,7 @@ impl FileBody {
             }
         };
         // An error ends the body early, so the request fails.
-        tokio::task::spawn_blocking(read);
+        host_ops::task::spawn_blocking(read);
         FileBody {
             parts,
             left: size - start,

@@ -120,7 +120,7 @@ impl roster_server::Roster for Group {
         let node = self.caller(&request).await?;
         // The replies are boxed, because a channel keeps room for 32 of them.
         let (replies, stream) = mpsc::channel(1);
-        tokio::spawn(self.clone().send_rosters(node, replies));
+        host_ops::task::spawn(self.clone().send_rosters(node, replies));
         let stream = ReceiverStream::new(stream).map(|reply| Ok(*reply));
         Ok(Response::new(Box::pin(stream)))
     }

@@ -110,7 +110,7 @@ impl Group {
             buffer: Rows::default(),
         };
         while !part.is_last {
-            let Ok(next) = tokio::task::spawn_blocking(|| rows.next_part()).await else {
+            let Ok(next) = host_ops::task::spawn_blocking(|| rows.next_part()).await else {
                 return Ok(false);
             };
             part.offset += part.data.len() as u64;

@@ -74,7 +74,7 @@ impl Loop {
         group: Option<Group>,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
-        tokio::spawn(blobs.clone().keep_only(checks));
+        host_ops::task::spawn(blobs.clone().keep_only(checks));
         Self {
             core,
             disk,

@@ -145,7 +145,7 @@ async fn copy_out(client: &mut Client, task: &TaskView, path: &str, args: &Args)
         owner,
         replace: Replace::SameKind,
     };
-    let unpacking = tokio::task::spawn_blocking(move || {
+    let unpacking = host_ops::task::spawn_blocking(move || {
         Tree::open(Path::new("/"))?.unpack(&to, options, ChunkReader::new(receiver))
     });
     let mut sent = Ok(());
@@ -195,7 +195,7 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
         follow: args.follow_link,
         ..PackOptions::default()
     };
-    let packed = tokio::task::spawn_blocking(move || {
+    let packed = host_ops::task::spawn_blocking(move || {
         let mut sink = ChunkWriter::new(parts, |data| CopyPart {
             kind: Some(Kind::Data(data)),
         });

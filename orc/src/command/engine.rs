@@ -107,9 +107,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
                 install::notify_ready();
             })
         }
-        Command::Status { format } => {
-            super::runtime()?.block_on(status(global.site()?, *format, output))
-        }
+        Command::Status { format } => super::run_async(status(global.site()?, *format, output)),
         Command::Stop => {
             let ran = start::stop(&dirs()?)?;
             output.note(if ran {
@@ -120,7 +118,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             Ok(())
         }
         Command::Restart => {
-            super::runtime()?.block_on(refuse_newer_engine(&dirs()?))?;
+            super::run_async(refuse_newer_engine(&dirs()?))?;
             engine::shutdown::restart(&dirs()?)?;
             output.note(concat!(
                 "engine restarted with orc ",
@@ -136,7 +134,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
             Ok(())
         }
         Command::Backend { name } => {
-            super::runtime()?.block_on(super::docker::backend(name.as_deref(), &dirs()?, output))
+            super::run_async(super::docker::backend(name.as_deref(), &dirs()?, output))
         }
         Command::Metrics { address } => metrics(address.as_deref(), &dirs()?, output),
         Command::Record { choice } => super::run_async(record(choice.as_deref(), global, output)),
@@ -190,7 +188,7 @@ fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
                     .hint("use `127.0.0.1:9323` for this machine only, or `0.0.0.0:9323`"),
             );
         }
-        super::runtime()?.block_on(refuse_newer_engine(dirs))?;
+        super::run_async(refuse_newer_engine(dirs))?;
         if client::engine::metrics::set(dirs, parsed)? {
             engine::shutdown::restart(dirs)?;
         }
@@ -205,7 +203,7 @@ fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
 
 fn install(dirs: &Dirs, output: &Output) -> Outcome {
     privileges::check()?;
-    super::runtime()?.block_on(refuse_newer_engine(dirs))?;
+    super::run_async(refuse_newer_engine(dirs))?;
     let file = install::install(dirs)?;
     output.note(&format!(
         "installed the engine as a {} service: `{}`",

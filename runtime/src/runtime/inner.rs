@@ -155,9 +155,7 @@ impl Inner {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    // Otherwise tokio's tasks are compiled again for each caller.
-    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work)
+    host_ops::task::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| panicked(&error))
 }
@@ -166,7 +164,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 pub(super) async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    tokio::spawn(work)
+    host_ops::task::spawn(work)
         .await
         .unwrap_or_else(|error| panicked(&error))
 }

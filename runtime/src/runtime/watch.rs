@@ -69,7 +69,7 @@ pub(super) fn watch(
     child: Option<Child>,
 ) -> Result<()> {
     let shim = asyncfd::register(shim).map_err(Error::system("cannot watch a shim"))?;
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         // An error is ignored, because the state on disk is checked in any case.
         let _ = shim.readable().await;
         let id = entry.id.clone();

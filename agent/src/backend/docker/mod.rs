@@ -98,9 +98,12 @@ impl Docker {
     /// Creates a container in Docker, unless it exists. `body` lacks the image.
     async fn ensure(&self, id: &str, image: &str, mut body: Value) -> Result<()> {
         body["Image"] = self.provide_image(image).await?.into();
-        let body = serde_json::from_value(body).map_err(|error| Error::Invalid {
-            id: id.to_owned(),
-            reason: error.to_string(),
+        // bollard reads these types with `from_slice`, and `from_value` would compile a second deserializer for each.
+        let body = serde_json::from_slice(body.to_string().as_bytes()).map_err(|error| {
+            Error::Invalid {
+                id: id.to_owned(),
+                reason: error.to_string(),
+            }
         })?;
         let options = CreateContainerOptions {
             name: Some(self.name(id)),

@@ -24,7 +24,7 @@ type Output =
 /// Returns an input whose drop ends `input`. The connection stays open for the output.
 fn closing(mut input: Pin<Box<dyn tokio::io::AsyncWrite + Send>>) -> Input {
     let (ours, mut theirs) = tokio::io::duplex(READ_BYTES);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         // The process may have exited.
         let _ = tokio::io::copy(&mut theirs, &mut input).await;
         let _ = input.shutdown().await;
@@ -93,7 +93,7 @@ pub(super) async fn exec(docker: &Docker, id: &str, config: ExecConfig) -> Resul
         let limit = config
             .timeout_ms
             .map_or(Duration::MAX, Duration::from_millis);
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             let ended =
                 tokio::time::timeout(limit, forward(&api, &created.id, output, &sender)).await;
             if ended.is_err() {
@@ -167,7 +167,7 @@ impl Command for Exec {
 
     fn resize(&self, size: TtySize) -> Result<()> {
         let (api, id) = (self.api.clone(), self.id.clone());
-        tokio::spawn(async move {
+        host_ops::task::spawn(async move {
             api.resize_exec(
                 &id,
                 ResizeExecOptions {
@@ -250,7 +250,7 @@ pub(super) async fn attach(
 
 pub(super) fn logs(docker: Docker, id: String, query: LogQuery) -> Lines {
     let (sender, lines) = mpsc::channel(STREAM_PARTS);
-    tokio::spawn(async move {
+    host_ops::task::spawn(async move {
         if let Err(error) = send_logs(&docker, &id, query, &sender).await {
             drop(sender.send(Err(error)).await);
         }

@@ -131,7 +131,9 @@ impl Origin {
         let text = labels
             .get(ORIGIN_LABEL)
             .ok_or_else(|| format!("it has no label `{ORIGIN_LABEL}`"))?;
-        serde_json::from_str(text).map_err(|error| format!("its label `{ORIGIN_LABEL}`: {error}"))
+        // `from_str` would compile a second deserializer for every Compose type.
+        serde_json::from_slice(text.as_bytes())
+            .map_err(|error| format!("its label `{ORIGIN_LABEL}`: {error}"))
     }
 
     /// Finds the writable copies of a container of orc 0.1, which has listed them with the others.

@@ -94,7 +94,7 @@ async fn request(client: &mut Client, task: TaskId, steps: &[(Change, bool)]) ->
             .collect(),
     };
     let (parts, receiver) = mpsc::channel(2);
-    let packing = tokio::task::spawn_blocking(move || {
+    let packing = host_ops::task::spawn_blocking(move || {
         let mut archive = Builder::new(ChunkWriter::new(parts, |data| CopyPart {
             kind: Some(Kind::Data(data)),
         }));

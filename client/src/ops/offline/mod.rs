@@ -131,7 +131,7 @@ impl Shown {
             let mut hash = Sha256::new();
             io::copy(&mut self, &mut hash).map(|_| api::hex::encode(&hash.finalize()))
         };
-        tokio::task::spawn_blocking(hash).await?
+        host_ops::task::spawn_blocking(hash).await?
     }
 }
 
