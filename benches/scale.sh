@@ -18,5 +18,5 @@ isolated() { unshare --net -- sh -c 'ip link set lo up && exec "$@"' sh "$SCALE"
 isolated commits "$work/commits"
 "$SCALE" place "$nodes"
 isolated agents "$nodes" "$work/agents"
-speed=$(cargo test --quiet --release -p orc-tests --test sim the_same_seed -- --nocapture | sed -n 's/^simulated seconds per second: //p')
+speed=$(cargo test --quiet --release -p orc-tests --test sim the_same_seed -- --ignored --nocapture | sed -n 's/^simulated seconds per second: //p')
 printf '%-78s %18s\n' "simulated time per second of one core, 3 managers, 50 agents, with faults" "$speed s"

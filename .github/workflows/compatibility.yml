@@ -32,6 +32,7 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
       - run: rustup default 1.95
-      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace xz-utils
+      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends pebble strace xz-utils
       - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$(rustup show home)" ORC_TESTS_MUST_RUN=1 tests/upgrade/run.sh

@@ -229,6 +229,7 @@ fn release(machine: &Machine, name: &str, commands: &str, expect: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_does_not_repeat_a_down_that_kept_a_profile() {
     let (machine, both) = (
         Machine::new("order-rollback-down"),
@@ -247,6 +248,7 @@ fn a_rollback_does_not_repeat_a_down_that_kept_a_profile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_profile_that_was_ended_neither_delays_a_revision_nor_returns_with_a_rollback() {
     let machine = Machine::new("order-rollback-profile");
     release(

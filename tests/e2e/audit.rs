@@ -3,6 +3,7 @@
 use crate::support::Machine;
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn the_hardened_example_has_no_finding_and_runs() {
     let machine = Machine::with_example("hardened");
     machine

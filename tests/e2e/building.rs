@@ -201,6 +201,7 @@ CMD [\"demo\", \"sleep\"]
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_shell_opens_where_a_build_failed() {
     let machine = Machine::with_images("build-shell");
     machine.compose("services: {web: {build: .}}\n");

@@ -10,6 +10,7 @@ fn run_both_ways(machine: &Machine, tool: &[&str]) -> [String; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_default_confinement_applies_to_main_process_and_exec() {
     let machine = Machine::new("confined");
     machine.compose("services: {box: {image: orc/demo, command: [demo, sleep]}}\n");
@@ -156,6 +157,7 @@ fn programs_for_32_bits_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn security_options_widen_the_default_or_change_nothing() {
     let machine = Machine::new("security-options");
     let seccomp = |option: &str| {

@@ -11,6 +11,7 @@ volumes: {data: }
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
     let machine = Machine::new("daily-broken");
     machine.compose(FILE).file("db.env", "A=plain\n");
@@ -50,6 +51,7 @@ fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn following_logs_continues_after_a_restart_of_the_engine() {
     let machine = Machine::new("daily-logs");
     machine.compose(

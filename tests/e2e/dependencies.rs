@@ -3,6 +3,7 @@
 use crate::support::{Machine, eventually, eventually_some};
 
 #[test]
+#[ignore = "slow"]
 fn dependents_restart_once_their_dependency_is_back() {
     let machine = Machine::new("cascade");
     machine.compose(

@@ -90,6 +90,7 @@ containerEdits:
 }
 
 #[test]
+#[ignore = "slow"]
 fn gpus_are_found_by_their_vendor_names() {
     let machine = Machine::new("gpus");
     let device = |name: &str, path: &str| {
@@ -146,6 +147,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_get_different_gpus_of_any_vendor_also_after_an_update() {
     let machine = Machine::new("gpu-replicas");
     let describe = |vendor: &str| {

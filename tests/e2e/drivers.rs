@@ -92,6 +92,7 @@ networks:
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_outside_reaches_what_the_gateway_mode_opens() {
     let machine = Machine::new("gateway-mode");
     machine.compose(
@@ -184,6 +185,7 @@ fn unknown_driver_options_are_refused_with_their_location() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_volume_mounts_what_its_driver_options_name() {
     let machine = Machine::new("volume-options");
     let dir = machine.work().join("elsewhere");

@@ -15,6 +15,7 @@ fn with_idle(machine: &Machine, seconds: &str, args: &[&str]) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_user_cannot_keep_the_engine_from_starting() {
     skip::unless_installed(&["python3"]);
     let machine = Machine::new("engine-name-taken");
@@ -95,6 +96,7 @@ fn an_engine_in_another_pid_namespace_is_recognized() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_engine_exits_only_when_idle() {
     let machine = Machine::new("idle-engine");
     machine.compose(
@@ -149,6 +151,7 @@ pub(crate) fn pretend_systemd(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shutdown_stops_dependents_first_with_or_without_an_engine() {
     let mut machine = Machine::new("shutdown");
     machine.compose(
@@ -204,6 +207,7 @@ volumes: {data: {}}
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_installed_engine_is_a_service_that_leaves_containers_running() {
     let machine = Machine::new("service");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
@@ -308,6 +312,7 @@ fn the_engine_opens_many_files_and_containers_keep_the_usual_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn containers_do_not_depend_on_the_umask_of_the_caller() {
     let machine = Machine::new("umask");
     machine.compose(
@@ -355,6 +360,7 @@ fn start_with_fault(machine: &Machine, calls: &str, fault: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_explains_a_long_wait_for_the_disk() {
     let machine = Machine::new("engine-slow-sync");
     start_with_fault(&machine, "syncfs", "delay_enter=4s");

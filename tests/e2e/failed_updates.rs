@@ -74,6 +74,7 @@ fn running(machine: &Machine) -> (String, serde_json::Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_that_cannot_be_applied_fails_no_request() {
     let machine = Machine::new("failed-change");
     let registry = Registry::new(&machine, "127.0.0.1:5079");
@@ -138,6 +139,7 @@ fn a_change_that_cannot_be_applied_fails_no_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_container_works_as_before_after_a_failed_update() {
     let machine = Machine::new("after-failed-update");
     machine.compose(WEB);

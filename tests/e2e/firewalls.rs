@@ -30,6 +30,7 @@ fn follow_advice(machine: &Machine, firewall: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_prints_the_command_that_firewalld_needs() {
     let machine = Machine::new("firewalld");
     skip::unless_installed(&["firewalld", "dbus-daemon"]);
@@ -57,6 +58,7 @@ fn up_prints_the_command_for_a_chain_that_rejects_everything() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn containers_work_beside_ufw() {
     let machine = Machine::new("ufw");
     machine.own_etc("true");

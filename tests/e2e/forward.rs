@@ -82,6 +82,7 @@ fn any_port_is_reached_and_new_connections_follow_a_new_container() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images and an SSH server"]
 fn over_ssh_psql_and_pg_dump_reach_a_database_on_any_node() {
     let site = Site::new("forward-ssh", 2);
     let (laptop, cluster) = (&site.laptop, &site.cluster);

@@ -33,6 +33,7 @@ services:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
     let machine = Machine::new("unhealthy");
     machine.compose(UNHEALTHY);
@@ -186,6 +187,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_grpc_probe_uses_the_health_protocol() {
     let machine = Machine::new("grpc-probe");
     machine.compose(

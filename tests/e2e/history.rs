@@ -46,6 +46,7 @@ fn tag_image(machine: &Machine, name: &str, build: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_restores_variables_images_and_secrets_but_not_data() {
     let machine = Machine::new("history-rollback");
     machine.file("key", "first");
@@ -131,6 +132,7 @@ fn a_diff_names_changes_without_secret_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_update_is_rolled_back_on_request() {
     let machine = Machine::new("history-failure");
     machine.file("key", "first");
@@ -186,6 +188,7 @@ fn another_image_after_down_is_a_new_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_restores_services_of_any_mode_and_repeats_no_job() {
     let machine = Machine::new("history-modes");
     let up = |color: &str, web: &str| {

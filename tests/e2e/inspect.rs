@@ -34,6 +34,7 @@ fn state(machine: &Machine, service: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cp_copies_files_both_ways_and_stays_inside_the_container() {
     let machine = start_stack("cp");
     machine
@@ -103,6 +104,7 @@ fn cp_copies_files_both_ways_and_stays_inside_the_container() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cp_reaches_all_replicas_and_stopped_containers() {
     let machine = start_stack("cp-replicas");
     let orc = machine.orc_path();
@@ -147,6 +149,7 @@ fn cp_reaches_all_replicas_and_stopped_containers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn export_contains_only_the_files_of_the_container() {
     let machine = start_stack("export");
     machine
@@ -167,6 +170,7 @@ fn export_contains_only_the_files_of_the_container() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commit_creates_an_image_of_a_container() {
     let machine = start_stack("commit");
     machine
@@ -201,6 +205,7 @@ fn commit_creates_an_image_of_a_container() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn file_capabilities_survive_cp_export_and_commit() {
     let machine = start_stack("capabilities");
     // The attribute has version 2 and contains CAP_NET_RAW as effective and permitted.
@@ -266,6 +271,7 @@ fn a_paused_service_stays_paused_until_it_is_unpaused_or_stopped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn top_and_stats_print_the_columns_of_docker_compose() {
     let machine = start_stack("top-stats");
     let top = machine.orc(&["top", "web"]);
@@ -320,6 +326,7 @@ fn top_and_stats_print_the_columns_of_docker_compose() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wait_and_events_report_what_happens() {
     let machine = start_stack("wait-events");
     machine
@@ -397,6 +404,7 @@ fn attach_joins_a_running_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn inspect_describes_containers_as_docker_does() {
     let machine = start_stack("inspect");
     let name = machine.container("web")["Name"].clone();

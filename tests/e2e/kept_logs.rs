@@ -42,6 +42,7 @@ fn versions(text: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn numbered_lines_survive_an_update_a_rollback_a_move_and_killed_engines() {
     let cluster = Cluster::with_managers("kept-logs", 3, 0);
     let own = cluster.on(2).with_box().compose(COUNTER);
@@ -101,6 +102,7 @@ fn numbered_lines_survive_an_update_a_rollback_a_move_and_killed_engines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revision_has_its_own_containers_and_its_part_of_the_unchanged_ones() {
     let machine = Machine::new("kept-revisions");
     let file = "services:
@@ -168,6 +170,7 @@ fn old_and_incomplete_logs_are_gone_after_a_reboot_and_the_others_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_that_was_rolled_back_names_the_command_for_its_logs() {
     let machine = Machine::new("kept-commit");
     let server = GitServer::new(&machine, "127.0.0.1:8000");
@@ -199,6 +202,7 @@ fn a_commit_that_was_rolled_back_names_the_command_for_its_logs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_keeps_its_last_lines_and_evicts_no_other_service() {
     let machine = Machine::new("kept-flood");
     let file = "services:

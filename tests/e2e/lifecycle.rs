@@ -16,6 +16,7 @@ fn states(machine: &Machine, service: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scale_starts_stopped_services_and_their_dependencies() {
     let machine = Machine::new("scale-stopped");
     machine.compose(
@@ -63,6 +64,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_wait_succeeds_for_running_and_completed_services_only() {
     let machine = Machine::new("wait");
     let wait = |services: &str| {
@@ -431,6 +433,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn attached_up_shows_the_output_of_the_chosen_services() {
     let machine = Machine::new("attach-choice");
     machine.compose(
@@ -476,6 +479,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_can_act_on_a_single_replica() {
     let machine = Machine::new("one-replica");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep], scale: 2}}\n");

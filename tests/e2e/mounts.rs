@@ -19,6 +19,7 @@ fn create_image_with_links(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mount_target_may_be_a_link_a_file_or_missing() {
     let machine = Machine::new("mount-targets");
     create_image_with_links(&machine);

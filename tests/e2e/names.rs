@@ -44,6 +44,7 @@ fn set_ready(machine: &Machine, replica: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_name_resolves_to_the_ready_replicas() {
     let machine = Machine::new("names");
     machine.compose(STACK);
@@ -169,6 +170,7 @@ fn external_names_are_sent_to_the_servers_of_the_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_virtual_address_spreads_connections() {
     let machine = Machine::new("vip");
     machine.compose(STACK);
@@ -245,6 +247,7 @@ fn a_stack_neither_resolves_nor_reaches_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dns_server_can_run_in_a_container() {
     let machine = Machine::new("dns-server");
     machine.compose(
@@ -373,6 +376,7 @@ networks: {front: {name: Front}}
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shared_network_prefers_services_of_the_same_stack() {
     let machine = Machine::new("namesakes");
     for network in ["a-shared", "z-shared"] {

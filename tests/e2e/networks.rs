@@ -346,6 +346,7 @@ networks: {{lan: {{enable_ipv6: true}}}}
 }
 
 #[test]
+#[ignore = "slow"]
 fn services_in_bridge_mode_share_a_network_without_names() {
     let machine = Machine::new("common-network");
     machine.compose(

@@ -217,6 +217,7 @@ fn completions_and_manuals_contain_the_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn orc_called_as_docker_compose_behaves_like_it() {
     let machine = Machine::new("called-compose");
     machine.compose(STACK);

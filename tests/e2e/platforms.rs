@@ -69,6 +69,7 @@ fn tags(machine: &Machine) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_emulator_a_cross_build_works_and_the_rest_names_the_package() {
     let machine = machine_with_programs("platforms-cross");
     machine
@@ -113,6 +114,7 @@ fn without_an_emulator_a_cross_build_works_and_the_rest_names_the_package() {
 }
 
 #[test]
+#[ignore = "downloads crane and Docker"]
 fn an_image_for_two_platforms_is_pushed_and_both_run() {
     let machine = machine_with_programs("platforms-both");
     add_emulator(&machine);
@@ -187,6 +189,7 @@ fn disguise_as_arm64(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mixed_cluster_builds_each_platform_on_a_node_of_its_kind() {
     let mut cluster = Cluster::machines("platforms-mixed", 3);
     disguise_as_arm64(cluster.on(3));

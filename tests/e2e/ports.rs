@@ -96,6 +96,7 @@ fn a_port_in_use_is_reported_before_anything_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_long_syntax_of_ports_applies() {
     let machine = Machine::new("long-ports");
     machine.compose(

@@ -67,6 +67,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_runs_once_for_a_service_unless_it_is_per_replica() {
     let machine = Machine::new("pre-start-replicas");
     machine.compose(

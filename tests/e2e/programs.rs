@@ -26,6 +26,7 @@ fn check_graceful_exit(machine: &Machine, service: &str) {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn postgresql_runs_and_its_data_survive_it() {
     let machine = Machine::with_images("postgresql");
     machine.compose(
@@ -96,6 +97,7 @@ volumes: {data: {}}
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn redis_answers_by_name_and_keeps_its_data() {
     let machine = Machine::with_images("redis");
     machine.compose(
@@ -135,6 +137,7 @@ volumes: {data: {}}
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn nginx_serves_with_unprivileged_workers() {
     let machine = Machine::with_images("nginx");
     machine.file("pages/index.html", "a page");
@@ -179,6 +182,7 @@ services:
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn caddy_uses_its_file_capability_as_any_user() {
     let machine = Machine::with_images("caddy");
     machine.compose(
@@ -230,6 +234,7 @@ services:
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn pull_and_up_replace_containers_of_an_older_image() {
     let machine = Machine::with_images("newer");
     // The name `mine:1` is given to two images in turn.

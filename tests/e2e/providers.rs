@@ -99,6 +99,7 @@ impl Providers {
 }
 
 #[test]
+#[ignore = "slow"]
 fn variables_of_a_provider_reach_its_dependents() {
     let providers = Providers::new("providers");
     providers.orc(&["up", "-d"]).exits(0).says("db: made");

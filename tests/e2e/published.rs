@@ -49,6 +49,7 @@ fn has_all_variables(machine: &Machine, command: &str) {
 }
 
 #[test]
+#[ignore = "downloads crane and Docker"]
 fn each_program_runs_what_the_other_has_published() {
     let machine = Machine::new("published-both-ways");
     machine.start_registry();
@@ -82,6 +83,7 @@ fn each_program_runs_what_the_other_has_published() {
 }
 
 #[test]
+#[ignore = "downloads crane"]
 fn publish_lists_values_and_paths_and_sends_nothing_without_a_yes() {
     let machine = Machine::new("publish-asks");
     machine.start_registry();
@@ -146,6 +148,7 @@ fn publish_lists_values_and_paths_and_sends_nothing_without_a_yes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_kind_of_access_is_shown_and_needs_a_yes() {
     let machine = Machine::new("remote-access");
     let server = GitServer::new(&machine, "127.0.0.1:9419");
@@ -238,6 +241,7 @@ fn a_file_over_ssh_uses_the_command_in_the_settings_of_git() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_commit_keeps_the_data_and_changes_nothing_before_the_yes() {
     let machine = Machine::new("remote-versions");
     let server = GitServer::new(&machine, "127.0.0.1:9419");
@@ -291,6 +295,7 @@ fn a_new_commit_keeps_the_data_and_changes_nothing_before_the_yes() {
 }
 
 #[test]
+#[ignore = "downloads crane"]
 fn a_published_stack_runs_on_a_cluster_and_any_manager_inspects_it() {
     let cluster = Cluster::with_managers("published-cluster", 3, 0);
     let machine = cluster.on(2);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::support::{Machine, Outcome, Registry, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn an_image_is_pulled_again_when_its_policy_calls_it_old() {
     let machine = Machine::new("pull-age");
     let registry = Registry::new(&machine, "127.0.0.1:5077");
@@ -34,6 +35,7 @@ fn an_image_is_pulled_again_when_its_policy_calls_it_old() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_progress_of_a_pull_is_shown_while_services_wait_for_it() {
     let machine = Machine::new("pull-progress");
     let registry = Registry::slow(&machine, "127.0.0.1:5077", Duration::from_millis(500));

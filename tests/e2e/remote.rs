@@ -76,6 +76,7 @@ fn sent(machine: &Machine) -> u64 {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images and an SSH server"]
 fn the_voting_example_is_deployed_also_while_the_first_manager_is_off() {
     let mut site = Site::new("remote-voting", 3);
     site.cluster.serve_images();
@@ -163,6 +164,7 @@ fn shop(laptop: &Machine) {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_single_server_gets_the_files_of_the_laptop_and_only_those_that_changed() {
     let site = Site::new("remote-single", 1);
     let (laptop, server) = (&site.laptop, site.cluster.on(1));
@@ -246,6 +248,7 @@ fn a_single_server_gets_the_files_of_the_laptop_and_only_those_that_changed() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn mistakes_are_found_on_the_right_machine() {
     let site = Site::new("remote-mistakes", 1);
     let (laptop, server) = (&site.laptop, site.cluster.on(1));
@@ -300,6 +303,7 @@ fn mistakes_are_found_on_the_right_machine() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_key_can_be_limited_to_reading() {
     let site = Site::new("remote-reader", 1);
     let laptop = &site.laptop;
@@ -367,6 +371,7 @@ fn a_key_can_be_limited_to_reading() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn the_laptops_login_pushes_and_pulls_and_stays_there() {
     let site = Site::new("remote-login", 1);
     let (laptop, server) = (&site.laptop, site.cluster.on(1));
@@ -398,6 +403,7 @@ fn the_laptops_login_pushes_and_pulls_and_stays_there() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_connection_that_is_cut_during_up_leaves_one_whole_revision() {
     let site = Site::new("remote-cut", 1);
     let (laptop, server) = (&site.laptop, site.cluster.on(1));
@@ -452,6 +458,7 @@ while left > 0:
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn the_commands_for_images_work_over_ssh_and_on_other_nodes() {
     let site = Site::new("image-ssh", 2);
     site.cluster.create_with_managers(1, 1);

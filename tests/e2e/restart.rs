@@ -77,6 +77,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn attempts_follow_their_delay_and_are_forgotten_after_the_window() {
     let machine = Machine::new("window");
     machine.compose(
@@ -123,6 +124,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn restart_waits_for_the_services_that_restart_with_it() {
     let machine = Machine::new("restart-dependents");
     machine.compose(

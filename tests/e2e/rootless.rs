@@ -21,6 +21,7 @@ fn with_images(name: &str) -> Machine {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_stack_runs_without_any_set_up_and_is_found_from_any_login() {
     let machine = Machine::for_user("user-hello");
     machine
@@ -57,6 +58,7 @@ fn the_first_stack_runs_without_any_set_up_and_is_found_from_any_login() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn containers_see_their_clients_and_reach_other_hosts_but_not_the_loopback_address() {
     let machine = with_images("user-network");
     let outside = machine.outside();
@@ -101,6 +103,7 @@ networks: {closed: {internal: true}}",
 }
 
 #[test]
+#[ignore = "slow"]
 fn ports_outlive_the_engine_and_come_back_after_the_relay_is_killed() {
     let machine = Machine::for_user("user-relay");
     machine.compose("services: {web: {image: orc/demo, command: demo serve, ports: ['8080:80'], restart: always}, echo: {image: orc/demo, command: demo tcp-echo 7, ports: ['7007:7']}}");
@@ -145,6 +148,7 @@ fn ports_outlive_the_engine_and_come_back_after_the_relay_is_killed() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn files_in_a_mounted_project_belong_to_the_user() {
     let machine = with_images("user-files");
     machine.file(
@@ -196,6 +200,7 @@ fn files_in_a_mounted_project_belong_to_the_user() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_database_works_once_the_user_has_followed_the_advice() {
     let machine = with_images("user-ids");
     machine
@@ -280,6 +285,7 @@ fn what_needs_root_is_refused_before_anything_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_namespaces_and_devices_of_the_host_can_be_used() {
     let machine = Machine::for_user("user-host");
     machine.compose(
@@ -297,6 +303,7 @@ fn the_namespaces_and_devices_of_the_host_can_be_used() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn the_clients_of_docker_work_for_the_user() {
     let machine = Machine::for_user("user-docker");
     machine

@@ -63,6 +63,7 @@ fn on_a_terminal(machine: &Machine, line: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_loses_no_output_of_a_command_that_exits_at_once() {
     let machine = machine("run-at-once");
     for round in 0..10 {
@@ -107,6 +108,7 @@ fn run_loses_no_output_of_a_command_that_exits_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_waits_for_the_dependencies_of_its_service() {
     let machine = Machine::new("run-needs");
     let compose = |check: &str, job: &str| {

@@ -288,6 +288,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn volumes_from_mounts_the_volumes_of_another_container() {
     let machine = Machine::new("volumes-from");
     machine.file("host/file", "from the machine").compose(

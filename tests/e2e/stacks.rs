@@ -24,6 +24,7 @@ fn collect_answers(machine: &Machine, address: &str, count: usize) -> Vec<String
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn web_with_database_and_cache_remembers_its_data() {
     let machine = Machine::with_example("web-db-cache");
     machine.orc(&["up", "-d", "--wait"]).ok();
@@ -62,6 +63,7 @@ fn web_with_database_and_cache_remembers_its_data() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn votes_pass_through_queue_and_worker_into_the_result() {
     let machine = Machine::with_example("voting");
     machine.orc(&["up", "-d", "--wait"]).ok();
@@ -106,6 +108,7 @@ fn votes_pass_through_queue_and_worker_into_the_result() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn workers_start_after_the_migrations_and_do_every_job_once() {
     let machine = Machine::with_example("queue");
     machine.orc(&["up", "-d", "--wait"]).ok();
@@ -163,6 +166,7 @@ fn workers_start_after_the_migrations_and_do_every_job_once() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_proxy_follows_replicas_that_come_and_go() {
     let machine = Machine::with_example("proxy-replicas");
     let replicas = || {
@@ -189,6 +193,7 @@ fn a_proxy_follows_replicas_that_come_and_go() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn monitoring_finds_the_host_and_every_replica() {
     let machine = Machine::with_example("monitoring");
     machine.run("engine metrics 0.0.0.0:9323").ok();
@@ -218,6 +223,7 @@ fn monitoring_finds_the_host_and_every_replica() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_site_has_tls_from_its_own_root_certificate() {
     let machine = Machine::with_example("site-tls");
     machine.orc(&["up", "-d", "--wait"]).ok();
@@ -254,6 +260,7 @@ print(r.urlopen('https://localhost', context=context).read().decode())
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_backup_restores_deleted_data() {
     let machine = Machine::with_example("backup");
     crate::jobs::add_directory(&machine, "local");
@@ -288,6 +295,7 @@ fn a_backup_restores_deleted_data() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_broker_keeps_messages_for_disconnected_clients() {
     let machine = Machine::with_example("broker");
     machine.orc(&["up", "-d", "--wait"]).ok();

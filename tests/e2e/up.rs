@@ -247,6 +247,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_suggests_an_init_process_while_the_old_container_ignores_its_signal() {
     let machine = Machine::new("suggest-init");
     let file = "services: {a: {image: orc/demo, command: [demo, stubborn], stop_grace_period: 5s}}";

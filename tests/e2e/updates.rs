@@ -49,6 +49,7 @@ fn running_versions(machine: &Machine) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_update_follows_its_parallelism_and_delay() {
     let machine = Machine::new("update-pace");
     let deploy = |config: &str| format!("replicas: 3, update_config: {{monitor: 100ms, {config}}}");
@@ -109,6 +110,7 @@ fn roll_back_failed_update(machine: &Machine, rollback: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_follows_its_own_parallelism() {
     let machine = Machine::new("rollback-pace");
     roll_back_failed_update(&machine, "parallelism: 1, delay: 2s, monitor: 100ms");
@@ -200,6 +202,7 @@ fn remove_tool_stack(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_rollback_follows_its_own_failure_action() {
     let machine = with_tool_stack("rollback-fails");
     for (rollback, end) in [
@@ -223,6 +226,7 @@ fn a_failed_rollback_follows_its_own_failure_action() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_follows_its_own_order_and_monitor_time() {
     let machine = with_tool_stack("rollback-order");
     let rollback = "order: start-first, monitor: 8s";

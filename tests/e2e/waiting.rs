@@ -39,6 +39,7 @@ fn run_limited(machine: &Machine, line: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_for_a_paused_service_exits_at_once() {
     let machine = start_stack("paused");
     machine.orc(&["pause", "web"]).ok();
@@ -65,6 +66,7 @@ fn a_command_for_a_paused_service_exits_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wait_exits_if_no_container_runs_and_names_what_it_waits_for() {
     let machine = start_stack("wait-for-nothing");
     run_limited(&machine, "wait job")
@@ -186,6 +188,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn cp_reaches_the_mounts_of_a_stopped_container() {
     let machine = start_stack("cp-stopped");
     machine

@@ -104,6 +104,7 @@ fn arrives(machine: &Machine, script: &str, expect: &str, replicas: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_way_of_saving_arrives_in_all_replicas() {
     let machine = Machine::new("watch-saves");
     machine.compose(SYNCED).file("src/a", "first\n");
@@ -177,6 +178,7 @@ fn every_way_of_saving_arrives_in_all_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_missed_by_stopped_or_new_containers_or_when_the_kernel_drops_events() {
     let machine = Machine::new("watch-gaps");
     machine
@@ -210,6 +212,7 @@ fn nothing_is_missed_by_stopped_or_new_containers_or_when_the_kernel_drops_event
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_checkout_restarts_rebuilds_and_runs_a_command_once() {
     let machine = Machine::new("watch-actions");
     machine

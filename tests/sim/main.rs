@@ -31,6 +31,9 @@ use cluster::{ApplyStack, ChangeKind, FileDigests, NetworkName, StackSpec};
 use serde_json::json;
 use world::{Setup, World};
 
+/// The number of seeds without `ORC_SIM_SEEDS`.
+const DEFAULT_SEEDS: u64 = 4;
+/// The number of seeds that is sure to reach every fault and effect. `tests/run-slow` runs that many.
 const SEEDS: u64 = 40;
 
 /// The effects that some run must reach, besides all faults.
@@ -53,7 +56,7 @@ fn number(name: &str) -> Option<u64> {
 
 /// Runs one in `step` of the seeds that the environment selects, on all processors.
 fn run_seeds<T: Send>(step: usize, run: fn(u64) -> Result<T, String>) -> Vec<T> {
-    let all = 0..number("ORC_SIM_SEEDS").unwrap_or(SEEDS);
+    let all = 0..number("ORC_SIM_SEEDS").unwrap_or(DEFAULT_SEEDS);
     let seeds = number("ORC_SIM_SEED")
         .map_or(all, |seed| seed..seed + 1)
         .step_by(step);
@@ -132,12 +135,14 @@ fn each_proxy_knows_the_ready_replicas_after_all_faults() {
 
 /// In this run, a machine reboots between the removal of a volume and that of its last task.
 #[test]
+#[ignore = "slow"]
 fn a_removed_volume_does_not_return_after_a_reboot() {
     run(1451, Setup::choose(1451)).unwrap();
 }
 
 /// Also prints the speed for `benches/scale.sh`.
 #[test]
+#[ignore = "slow"]
 fn the_same_seed_gives_the_same_trace() {
     let (began, mut simulated_ms) = (Instant::now(), 0);
     let traces = [1, 2, 1, 2].map(|seed| {
@@ -161,6 +166,7 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_address_is_in_use_after_10000_starts_and_stops() {
     const REPLICAS: usize = 25;
     let mut world = World::new(

@@ -137,6 +137,7 @@ pub(crate) fn skipped_action(action: &Action, sabotage: Option<Sabotage>) -> Opt
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_sabotage_is_caught() {
     for (sabotage, expect) in [
         (Sabotage::TwoGroups, "has two leaders"),

@@ -98,12 +98,14 @@ fn huge_files_are_not_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn too_many_keys_are_refused() {
     let keys: String = (0..1_000_001).map(|index| format!("k{index}:\n")).collect();
     check("keys", &keys, "the file has more than 1000000 values");
 }
 
 #[test]
+#[ignore = "slow"]
 fn very_many_errors_are_found_quickly() {
     let unknown: String = (0..100_000)
         .map(|index| format!("    wat{index}: 1\n"))
@@ -180,6 +182,7 @@ fn variables_do_not_grow_without_bound() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_long_line_takes_linear_time() {
     let compose = "services: {web: {image: a, env_file: .env}}\n";
     let settings = format!("{}A=\n'", "A='1' ".repeat(300_000));
@@ -197,6 +200,7 @@ fn one_long_line_takes_linear_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cycles_and_long_chains_are_refused() {
     check(
         "self",
@@ -220,6 +224,7 @@ fn cycles_and_long_chains_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_of_long_text_count_in_bytes() {
     let long = "x".repeat(200_000);
     let aliases = vec!["*t"; 20_000].join(",");
@@ -257,6 +262,7 @@ fn copies_of_long_text_count_in_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn merges_take_no_quadratic_time() {
     let files = [
         (

@@ -34,7 +34,11 @@ impl Scenario {
     }
 
     fn exists(&self) -> bool {
-        read(&self.file).contains(&format!("#[test]\nfn {}(", self.name))
+        let source = read(&self.file);
+        let lines = Vec::from_iter(source.lines().filter(|line| !line.starts_with("#[ignore")));
+        lines
+            .join("\n")
+            .contains(&format!("#[test]\nfn {}(", self.name))
     }
 
     /// Returns whether the file contains the name of the attribute as a word.

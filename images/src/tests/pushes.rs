@@ -140,6 +140,7 @@ fn logins_are_checked_and_stored_as_docker_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upload_may_take_longer_than_a_download_may_be_silent() {
     let server = Server::start(Content::default(), |request, response| {
         if request.method == "PATCH" && request.previous == 0 && request.path.ends_with("/0") {

@@ -356,6 +356,7 @@ fn an_explicit_drop_that_is_added_later_applies_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_of_users_outlive_our_own_tables() {
     on_a_machine(async |machine| {
         for chain in ["incoming", "forward"] {

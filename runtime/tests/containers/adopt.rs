@@ -100,6 +100,7 @@ fn new_engines_adopt_running_containers_and_report_exited_ones() {
 }
 
 #[test]
+#[ignore = "limits a time, so it can fail on an overloaded machine"]
 async fn killing_a_shim_also_kills_its_container() {
     let machine = Machine::new();
     let runtime = machine.runtime().await;

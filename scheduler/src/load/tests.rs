@@ -149,6 +149,7 @@ fn spikes_and_waves_cause_no_flapping() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_noisy_load_finds_a_number_and_keeps_it() {
     for seed in 0..40 {
         let (mut simulation, mut noise) = (Simulation::new(2), noise(seed));

@@ -41,6 +41,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn stacks_converge_when_nothing_fails(events in prop::collection::vec(event(), 1..25)) {
         let mut simulation = Simulation::new();
         for event in &events {

@@ -35,6 +35,7 @@ fn stored(machine: &Machine) -> [usize; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn built_and_pulled_images_and_that_of_a_rollback_outlive_their_nodes() {
     let mut cluster = Cluster::with_managers("spare-copies", 3, 1);
     let n1 = cluster.on(1);
@@ -80,6 +81,7 @@ fn built_and_pulled_images_and_that_of_a_rollback_outlive_their_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_build_finds_its_base_on_another_manager() {
     let cluster = Cluster::with_managers("base-elsewhere", 2, 0);
     release(cluster.on(1), "base", "image: base").ok();
@@ -98,6 +100,7 @@ fn a_build_finds_its_base_on_another_manager() {
 
 /// `ORC_RELEASE_COUNT=200` takes more releases.
 #[test]
+#[ignore = "slow"]
 fn releases_stay_spread_and_leave_no_more_on_the_disks_than_the_first_five() {
     let releases = crate::support::number_from("ORC_RELEASE_COUNT").unwrap_or(8);
     let cluster = Cluster::new("many-releases", 1);

@@ -8,6 +8,7 @@ services:
   web: {image: orc/demo, command: demo serve, ports: ['8080:80'], deploy: {placement: {constraints: [node.hostname == n2]}}}";
 
 #[test]
+#[ignore = "slow"]
 fn a_node_waits_for_its_private_network() {
     skip::unless_installed(&["ip"]);
     let cluster = Cluster::machines("private-network", 2);
@@ -91,6 +92,7 @@ fn servers_behind_a_translating_router_form_an_encrypted_cluster() {
 
 /// After the clock of a node was set back, the others ignore its handshakes. A filter does the same here.
 #[test]
+#[ignore = "slow"]
 fn encrypted_traffic_returns_although_one_side_cannot_begin_a_handshake() {
     skip::unless_installed(&["nft"]);
     let mut cluster = Cluster::machines("replayed-handshakes", 2);

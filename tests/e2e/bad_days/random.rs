@@ -169,7 +169,7 @@ impl Scenario {
         match self.broken.take() {
             Some((node, PowerCut)) => {
                 self.cluster.plug_in(node);
-                self.cluster.on(node).install_packages(&["restic"]);
+                self.cluster.on(node).install_restic();
                 self.cluster
                     .on(node)
                     .shell("mount -o loop disk.img \"$ORC_DATA_DIR\"")
@@ -338,7 +338,7 @@ fn start() -> Scenario {
     let outside = cluster.take_last();
     for machine in (1..=NODES).map(|node| cluster.on(node)) {
         crate::survive::disk::mount_disk(machine, 4_000, "");
-        machine.install_packages(&["restic"]);
+        machine.install_restic();
         machine.file("shop/compose.yaml", SHOP).file(
             "shop/app/Dockerfile",
             "FROM nginx:1\nCOPY index.html /usr/share/nginx/html/\n",
@@ -376,6 +376,7 @@ fn start() -> Scenario {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn services_and_rows_survive_random_bad_days() {
     const STEPS: [Step; 10] = [
         Release, Rollback, Scale, Drain, Move, Prune, Backup, PowerCut, Partition, FullDisk,

@@ -13,6 +13,7 @@ fn receiver(cluster: &Cluster) -> Receiver {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
     skip::unless_installed(&["nft"]);
     let cluster = Cluster::new("closed-firewall", 1);
@@ -46,6 +47,7 @@ fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_nearly_full_node_gets_no_new_tasks_until_it_has_room() {
     let cluster = Cluster::machines("full-worker", 2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -86,6 +88,7 @@ fn a_nearly_full_node_gets_no_new_tasks_until_it_has_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_gives_up_while_a_dependency_is_on_a_lost_node() {
     let mut cluster = Cluster::new("lost-dependency", 1);
     let db = "volumes: ['data:/data'], deploy: {placement: {constraints: [node.hostname == n2]}}";
@@ -107,6 +110,7 @@ fn a_rollback_gives_up_while_a_dependency_is_on_a_lost_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_followed_stack_names_its_lost_node_also_during_an_election() {
     let cluster = Cluster::with_managers("lost-followed", 3, 0);
     let file = |version: u32| {
@@ -152,6 +156,7 @@ fn a_followed_stack_names_its_lost_node_also_during_an_election() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_starts_although_another_program_has_taken_its_ports() {
     let mut cluster = Cluster::new("taken-ports", 1);
     // A slow reboot counts as a loss, and other replicas would then move away.

@@ -62,6 +62,7 @@ services: {job: {image: orc/demo, command: demo cat /proc/self/environ /missing,
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
     skip::unless_installed(&["curl"]);
     let site = Site::new("reader-marker", 1);

@@ -79,6 +79,7 @@ volumes: {data: }";
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restricted_build_has_its_own_cache_and_does_not_reach_the_host() {
     let machine = Machine::new("restricted-builds");
     let server = GitServer::local(&machine);
@@ -136,6 +137,7 @@ fn a_restricted_build_has_its_own_cache_and_does_not_reach_the_host() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_restricted_source_gets_no_image_with_the_login_of_the_engine() {
     let machine = Machine::with_images("restricted-images");
     let server = GitServer::local(&machine);

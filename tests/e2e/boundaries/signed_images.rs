@@ -58,6 +58,7 @@ fn version(machine: &Machine) -> String {
 }
 
 #[test]
+#[ignore = "downloads cosign and Docker"]
 fn only_signed_images_run_under_a_trusted_name() {
     let machine = Machine::new("signed-images");
     set_up(&machine);
@@ -135,6 +136,7 @@ fn only_signed_images_run_under_a_trusted_name() {
 }
 
 #[test]
+#[ignore = "downloads cosign"]
 fn a_checked_image_survives_the_loss_of_the_leader_and_the_registry() {
     let mut cluster = Cluster::with_managers("signed-cluster", 3, 0);
     let first = cluster.on(1);

@@ -13,6 +13,7 @@ tag() { git tag -sm release "$1"; }
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn an_older_or_foreign_signed_commit_or_tag_is_refused() {
     skip::unless_installed(&["ssh-keygen"]);
     let machine = Machine::new("signed-order");

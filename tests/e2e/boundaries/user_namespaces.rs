@@ -44,6 +44,7 @@ secrets: {key: {file: key}}
 ";
 
 #[test]
+#[ignore = "slow"]
 fn root_is_nobody_on_the_host_and_files_keep_their_owners() {
     let mut machine = machine(Machine::new, "userns");
     machine
@@ -123,6 +124,7 @@ fn root_is_nobody_on_the_host_and_files_keep_their_owners() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn postgresql_redis_and_nginx_are_switched_to_it_and_back_with_their_data() {
     let machine = machine(Machine::with_images, "userns-programs");
     let stack = "
@@ -187,6 +189,7 @@ volumes: {db: , cache: , pages: }
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_setting_and_a_restricted_source_use_it_for_each_service_that_can() {
     let machine = machine(Machine::new, "userns-default");
     let server = GitServer::local(&machine);

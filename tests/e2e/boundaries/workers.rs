@@ -14,6 +14,7 @@ fn nodes(machine: &Machine, stack: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stacks_of_a_worker_stay_on_it_until_a_manager_applies_them() {
     skip::unless_installed(&["curl"]);
     let cluster = Cluster::machines("worker-stacks", 2);
@@ -63,6 +64,7 @@ volumes: {data: }";
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_labels_of_a_token_or_a_manager_attract_services() {
     let cluster = Cluster::machines("worker-labels", 2);
     cluster.create(&[]);

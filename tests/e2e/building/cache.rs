@@ -88,6 +88,7 @@ fn a_cache_mount_belongs_to_the_user_and_lasts_until_it_is_pruned() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_data_directory_stays_below_the_limit() {
     let machine = Machine::new("build-limit");
     machine

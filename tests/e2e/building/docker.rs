@@ -12,6 +12,7 @@ ENTRYPOINT ["/demo", "sleep"]
 "#;
 
 #[test]
+#[ignore = "downloads Docker"]
 fn images_move_between_docker_and_orc() {
     let machine = Machine::new("build-docker");
     let _docker = Dockerd::start(&machine);

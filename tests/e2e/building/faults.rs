@@ -79,6 +79,7 @@ hint: `orc build --shell web` opens a shell in the state before this step; `orc 
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_full_disk_fails_the_step_and_keeps_earlier_ones() {
     let machine = Machine::with_images("build-full");
     disk::mount_disk(&machine, 300, "");

@@ -32,6 +32,7 @@ fn has_the_files_of_the_context(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_copies_only_the_layers_of_its_files() {
     let machine = Machine::new("build-large");
     machine.compose("services: {web: {build: ., command: demo sleep}}");
@@ -62,6 +63,7 @@ fn a_change_copies_only_the_layers_of_its_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saved_image_has_all_files_and_no_removed_one() {
     let machine = Machine::new("build-large-saved");
     machine.file("Dockerfile", "FROM scratch\nCOPY --link src /app\n");

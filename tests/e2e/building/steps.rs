@@ -36,6 +36,7 @@ networks: {{back: {{}}}}"
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn privileges_need_an_entitlement() {
     let machine = Machine::with_images("build-privileges");
     for (options, step, code) in [
@@ -60,6 +61,7 @@ fn privileges_need_an_entitlement() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn secrets_and_proxies_reach_neither_the_disk_nor_the_image() {
     let machine = Machine::with_images("build-secrets");
     machine
@@ -99,6 +101,7 @@ RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/context
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn all_output_of_a_failed_step_is_kept() {
     let machine = Machine::with_images("build-output");
     machine.compose("services: {web: {build: .}}");
@@ -118,6 +121,7 @@ fn all_output_of_a_failed_step_is_kept() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn stages_run_at_the_same_time_unless_the_target_does_not_need_them() {
     let machine = Machine::with_images("build-stages");
     machine.compose("services: {web: {build: .}}");

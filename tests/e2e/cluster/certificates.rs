@@ -101,6 +101,7 @@ async fn allowed(
 /// An attacker has the key of a worker: it gives access only to the secrets and images of its tasks, and to nothing after the
 /// node has left.
 #[test]
+#[ignore = "slow"]
 fn f47_a_worker_reaches_only_what_its_tasks_need() {
     let cluster = Cluster::new("stolen-key", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));

@@ -115,11 +115,13 @@ fn on_a_plain_network() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_an_encrypted_network() {
     every_task_sees_every_client("clients-network", &[], "encrypted: ''");
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_an_encrypted_cluster() {
     every_task_sees_every_client("clients-cluster", &["--encrypted"], "");
 }

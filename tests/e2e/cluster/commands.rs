@@ -65,6 +65,7 @@ fn commands_reach_containers_on_other_nodes() {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn logs_name_a_node_that_does_not_answer() {
     let cluster = Cluster::new("missing-logs", 2);
     let n1 = cluster.on(1);

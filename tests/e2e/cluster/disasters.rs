@@ -5,6 +5,7 @@ use crate::support::{Cluster, Machine, eventually};
 /// Two of three managers are lost: after `orc cluster recover`, ports, names, volumes and PIDs are as before. The former
 /// managers are refused until they join again.
 #[test]
+#[ignore = "slow"]
 fn f19_the_last_manager_recovers_the_cluster() {
     let cluster = Cluster::with_managers("recover", 3, 1);
     cluster.start_shop(4);
@@ -51,6 +52,7 @@ fn f19_the_last_manager_recovers_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovered_manager_gives_way_to_a_later_restore_of_an_older_backup() {
     let mut cluster = Cluster::machines("epochs", 5);
     cluster.create_with_managers(3, 1);

@@ -149,6 +149,7 @@ fn start(cluster: &Cluster) -> (Capture, Pair, Pair) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_encrypted_network_stays_unreadable_while_engines_are_killed() {
     let cluster = Cluster::with_managers("encrypted-kills", 3, 0);
     let (capture, safe, plain) = start(&cluster);
@@ -178,6 +179,7 @@ fn an_encrypted_network_stays_unreadable_while_engines_are_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn traffic_stops_while_encryption_fails() {
     skip::unless_installed(&["ip"]);
     let cluster = Cluster::new("encrypted-fails", 2);
@@ -260,6 +262,7 @@ fn a_cluster_encrypts_everything_on_request_and_forgets_a_removed_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_finds_lost_packets_between_any_two_nodes() {
     skip::unless_installed(&["nft"]);
     let cluster = Cluster::new("paths", 2);

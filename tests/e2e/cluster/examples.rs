@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::support::Cluster;
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn all_examples_run_on_three_nodes() {
     let cluster = Cluster::machines("examples", 3);
     cluster.serve_images();

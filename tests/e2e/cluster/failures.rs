@@ -39,6 +39,7 @@ fn wait_until_ready(manager: &Machine, nodes: usize) {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn requests_and_replicas_avoid_a_worker_without_power() {
     let mut cluster = cluster_with_web("worker-power");
     let load = Load::start(cluster.on(1), "10.0.0.12:8080");
@@ -68,6 +69,7 @@ fn requests_and_replicas_avoid_a_worker_without_power() {
 
 /// A worker is cut off for 10 s: its tasks run elsewhere. When it returns, it stops its own, and all ports reach all replicas.
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
     let cluster = cluster_with_web("cut-node");
     cluster.cut(3);
@@ -99,6 +101,7 @@ fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn frozen_engines_restart_no_container() {
     // Two clusters share the waiting time.
     let cases = [
@@ -188,6 +191,7 @@ fn check_journal(n1: &Machine, node: usize) {
 /// Workers with exclusive tasks are cut off, also with a killed or frozen engine: each container exits before its successor
 /// starts, and its file is intact. A lost manager stops such tasks, and a planned stop does not.
 #[test]
+#[ignore = "slow"]
 fn f18_exclusive_tasks_never_run_twice() {
     let pids = |machine: &Machine, node| machine.pids_of(&format!("of-db{node}"));
     // Three clusters share the waiting time.
@@ -258,4 +262,24 @@ fn f18_exclusive_tasks_never_run_twice() {
     [cluster, lost, planned]
         .into_iter()
         .for_each(Cluster::leaves_nothing);
+}
+
+#[test]
+fn replicas_and_leadership_move_when_the_leader_loses_power() {
+    let mut cluster = Cluster::with_managers("leader-power-cut", 3, 0);
+    cluster.on(1).compose(WEB).run("up -d --wait").ok();
+    let leader = cluster.leader(1);
+    let survivors = Vec::from_iter((1..=3).filter(|node| *node != leader));
+    assert!(!servers(&cluster, &[leader]).is_empty());
+    cluster.power_off(leader);
+    eventually("the other nodes run all replicas", || {
+        servers(&cluster, &survivors).len() == 3
+    });
+    let survivor = cluster.on(survivors[0]);
+    assert_ne!(cluster.leader(survivors[0]), leader);
+    survivor.answers(&format!("10.0.0.1{}:8080", survivors[1]));
+    survivor.compose(WEB).run("scale web=4").ok();
+    eventually("the new leader applies a change", || {
+        servers(&cluster, &survivors).len() == 4
+    });
 }

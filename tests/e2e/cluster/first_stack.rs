@@ -9,6 +9,7 @@ use crate::support::{Cluster, Machine, eventually};
 const HELLO: &str = include_str!("../../../examples/stacks/hello/compose.yaml");
 
 #[test]
+#[ignore = "slow"]
 fn the_first_stack_runs_on_three_nodes() {
     let cluster = Cluster::new("first-stack", 2);
     let n1 = cluster.on(1);
@@ -81,6 +82,7 @@ fn without_the_manager_containers_names_and_ports_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_power_cut_workers_do_not_wait_for_the_manager() {
     let mut cluster = Cluster::new("power-cut", 1);
     cluster.on(1).compose(HELLO);

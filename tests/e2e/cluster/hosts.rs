@@ -3,6 +3,7 @@
 use crate::support::{Cluster, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn tasks_run_where_their_devices_and_paths_are() {
     let cluster = Cluster::new("host-needs", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));

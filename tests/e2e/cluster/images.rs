@@ -25,6 +25,7 @@ fn stack(image: &str, command: &str, deploy: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_image_that_was_loaded_on_one_node_runs_on_all() {
     let cluster = Cluster::new("loaded-image", 2);
     let n1 = cluster.on(1);
@@ -43,6 +44,7 @@ fn an_image_that_was_loaded_on_one_node_runs_on_all() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_image_that_was_committed_on_one_node_runs_on_another() {
     let cluster = Cluster::new("committed-image", 2);
     let n1 = cluster.on(1);
@@ -65,6 +67,7 @@ fn an_image_that_was_committed_on_one_node_runs_on_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tag_is_resolved_once_for_all_nodes() {
     let cluster = Cluster::new("resolved-tag", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -83,6 +86,7 @@ fn a_tag_is_resolved_once_for_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_image_is_built_once_and_runs_on_all_nodes() {
     let cluster = Cluster::new("built-image", 2);
     let n1 = cluster.on(1);
@@ -100,6 +104,7 @@ fn an_image_is_built_once_and_runs_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_image_that_builds_on_the_built_in_one_reaches_other_nodes() {
     let cluster = Cluster::new("built-on-demo", 1);
     let n1 = cluster.on(1);

@@ -28,6 +28,7 @@ fn processes(machine: &Machine) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stacks_keep_running_while_their_machine_joins() {
     let cluster = Cluster::machines("join-stacks", 2);
     cluster.create(&[]);
@@ -70,6 +71,7 @@ fn stacks_keep_running_while_their_machine_joins() {
 /// The engine is killed at 20 moments while its machine joins. Then the machine is either unchanged or a node, and its
 /// containers still run.
 #[test]
+#[ignore = "slow"]
 fn a_machine_is_intact_after_its_engine_was_killed_while_joining() {
     let cluster = Cluster::machines("killed-join", 2);
     cluster.create(&[]);

@@ -139,6 +139,7 @@ fn ip_packet() -> [u8; 20] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_udp_port_is_reported() {
     let cluster = Cluster::machines("blocked-port", 2);
     // Only the packets of containers use the second link.

@@ -50,6 +50,7 @@ fn f20_up_continues_when_the_leader_is_killed() {
 /// The engines of all managers are killed, first the leader's: no name lookup on a worker fails, no acknowledged change
 /// is lost, and no container restarts.
 #[test]
+#[ignore = "slow"]
 fn f02_names_and_changes_survive_when_all_managers_are_killed() {
     let cluster = Cluster::with_managers("all-killed", 3, 1);
     cluster.start_shop(4);
@@ -102,6 +103,7 @@ fn resolves_store(machine: &Machine, pid: u64) -> bool {
 
 /// The leader is cut off: it refuses changes at once and says how old its answers are, while the others continue.
 #[test]
+#[ignore = "slow"]
 fn f15_a_minority_refuses_changes_and_answers_queries() {
     let cluster = Cluster::with_managers("minority", 3, 0);
     cluster.start_shop(1);
@@ -142,6 +144,7 @@ fn f15_a_minority_refuses_changes_and_answers_queries() {
 /// Nodes are promoted and demoted, among them the leader: the number of voters stays odd, steps that cost the quorum
 /// are refused, and no container restarts.
 #[test]
+#[ignore = "slow"]
 fn f21_managers_come_and_go_one_step_at_a_time() {
     let cluster = Cluster::with_managers("roles", 1, 2);
     cluster.start_shop(3);
@@ -189,6 +192,7 @@ fn f21_managers_come_and_go_one_step_at_a_time() {
 
 /// A node hangs while it is promoted: the command does not call it a manager before it answers as one.
 #[test]
+#[ignore = "slow"]
 fn a_promotion_ends_with_the_answer_of_the_new_manager() {
     let cluster = Cluster::new("promotion", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -206,6 +210,7 @@ fn a_promotion_ends_with_the_answer_of_the_new_manager() {
 /// The log of one manager is deleted, and that of another is damaged: each joins the group as a new member, and fetches
 /// the state and the secrets. A damaged secret is fetched again, too.
 #[test]
+#[ignore = "slow"]
 fn f14_a_manager_that_lost_its_log_joins_as_a_new_member() {
     let cluster = Cluster::with_managers("lost-log", 3, 0);
     cluster.start_shop(3);
@@ -240,6 +245,7 @@ fn f14_a_manager_that_lost_its_log_joins_as_a_new_member() {
 
 /// The disk of the leader fills up: it hands over, says why, and returns with its log when there is space.
 #[test]
+#[ignore = "slow"]
 fn f10_a_leader_with_a_full_disk_hands_over_and_returns() {
     let cluster = Cluster::machines("manager-disk-full", 3);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -277,6 +283,7 @@ fn f10_a_leader_with_a_full_disk_hands_over_and_returns() {
 /// The engines of the leader and of a worker are frozen for 20 s: another manager takes over, and all PIDs stay the
 /// same.
 #[test]
+#[ignore = "slow"]
 fn f11_frozen_engines_restart_no_container() {
     let cluster = Cluster::with_managers("frozen-leader", 3, 1);
     cluster.start_shop(4);
@@ -303,6 +310,7 @@ fn f11_frozen_engines_restart_no_container() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_get_new_addresses_one_at_a_time_and_then_all_at_once() {
     let cluster = Cluster::with_managers("addresses", 3, 1);
     cluster.start_shop(4);

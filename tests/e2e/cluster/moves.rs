@@ -6,6 +6,7 @@ use super::failures::{WEB, servers};
 use crate::support::{Cluster, Load, eventually, eventually_some};
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn no_request_fails_while_a_node_is_drained() {
     let cluster = Cluster::new("drain", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -42,6 +43,7 @@ volumes: {{data: }}\n"
 
 /// A replica stops, and a node has not heard of it yet: the replica accepts that node's connections while it runs.
 #[test]
+#[ignore = "slow"]
 fn a_stopping_replica_serves_nodes_that_lag_behind() {
     let cluster = Cluster::new("lagging", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -70,6 +72,7 @@ fn a_stopping_replica_serves_nodes_that_lag_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_gets_new_tasks_and_others_only_on_request() {
     let cluster = Cluster::machines("rebalance", 2);
     cluster.create(&[]);
@@ -90,6 +93,7 @@ fn a_new_node_gets_new_tasks_and_others_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_hundred_replicas_run_in_a_network_that_began_small() {
     let cluster = Cluster::new("full-network", 1);
     let n1 = cluster.on(1);

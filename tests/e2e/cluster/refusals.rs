@@ -16,6 +16,7 @@ fn refuses(machine: &Machine, args: &[&str], message: &str, hint: &str) {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn a_machine_is_refused_with_a_reason() {
     let cluster = Cluster::machines("refusals", 4);
     cluster.create(&[]);

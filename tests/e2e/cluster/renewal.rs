@@ -36,6 +36,7 @@ fn works(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificates_are_renewed_also_after_they_have_expired() {
     let cluster = Cluster::with_managers("renewal", 3, 2);
     let (n1, n4, n5) = (cluster.on(1), cluster.on(4), cluster.on(5));
@@ -79,6 +80,7 @@ fn certificates_are_renewed_also_after_they_have_expired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_authority_is_replaced_although_the_leader_dies_and_a_node_is_absent() {
     let cluster = Cluster::machines("rotation", 5);
     cluster.create_with_managers(3, 1);

@@ -15,6 +15,7 @@ fn nodes_of(machine: &Machine, service: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn templates_give_each_replica_its_name_and_its_volume() {
     let cluster = Cluster::new("templates", 1);
     let n1 = cluster.on(1);
@@ -80,6 +81,7 @@ fn a_task_without_data_leaves_a_node_that_no_longer_matches() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn start_first_without_room_fails_and_keeps_the_old_version() {
     let machine = Machine::new("no-room");
     let deploy =
@@ -100,6 +102,7 @@ fn start_first_without_room_fails_and_keeps_the_old_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_end_while_a_node_is_down_and_its_services_return_with_it() {
     let mut cluster = Cluster::new("node-off", 1);
     let on_n2 = "placement: {constraints: [node.hostname==n2]}";
@@ -151,6 +154,7 @@ volumes: {{data: }}"
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_removed_while_cut_off_stops_its_tasks() {
     let cluster = Cluster::new("removed-node", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -191,6 +195,7 @@ fn a_followed_stack_returns_after_a_reboot_without_a_restart_policy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stack_whose_tasks_repeat_a_large_spec_can_be_listed_and_removed() {
     let machine = Machine::new("large-stack");
     let labels = (0..10)
@@ -240,6 +245,7 @@ volumes: {{data: {{name: '{{{{.Service.Name}}}}-{{{{.Task.Slot}}}}'}}}}"
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_volume_does_not_move_while_its_service_has_a_failed_update() {
     let cluster = Cluster::new("move-failed-update", 1);
     let file = |more: &str| {

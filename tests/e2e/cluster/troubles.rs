@@ -18,6 +18,7 @@ fn changes_label(manager: &Machine, value: usize) -> bool {
 /// The leader cannot send to one follower, while both reach the third manager: changes are accepted, the leader changes
 /// at most once, and no container restarts.
 #[test]
+#[ignore = "slow"]
 fn f16_a_link_that_works_in_one_direction_stops_nothing() {
     let cluster = Cluster::with_managers("one-way", 3, 0);
     cluster.start_shop(3);
@@ -41,6 +42,7 @@ fn f16_a_link_that_works_in_one_direction_stops_nothing() {
 /// A new manager loses every tenth packet, and needs a snapshot of several parts: it gets the whole state, while the
 /// cluster accepts changes. The loss needs the program `nft`.
 #[test]
+#[ignore = "slow"]
 fn f17_a_snapshot_reaches_a_manager_despite_lost_packets() {
     let cluster = Cluster::new("lossy", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -131,6 +133,7 @@ impl Drop for Stream {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_and_events_continue_after_a_change_of_leader() {
     let cluster = Cluster::with_managers("streams", 3, 1);
     let leader = cluster.leader(1);

@@ -14,6 +14,7 @@ volumes: {data: }
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_task_waits_for_the_node_with_its_data() {
     let mut cluster = Cluster::new("lost-volume", 1);
     cluster.on(1).compose(STORE);

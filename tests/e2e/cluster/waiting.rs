@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::Cluster;
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn a_task_without_a_node_counts_the_reasons() {
     let cluster = Cluster::new("no-node", 2);
     let n1 = cluster.on(1);

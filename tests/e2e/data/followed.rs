@@ -5,6 +5,7 @@ use crate::git::{row, write_stack};
 use crate::support::{Cluster, GitServer, Machine, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn stacks_of_a_source_share_nested_paths_on_one_node() {
     let cluster = Cluster::new("followed-nested", 1);
     let (n1, server) = (cluster.on(1), GitServer::local(cluster.on(1)));
@@ -39,6 +40,7 @@ fn stacks_of_a_source_share_nested_paths_on_one_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_of_place_is_refused_only_if_it_would_hide_data() {
     let machine = Machine::new("followed-places");
     let (server, up) = (GitServer::local(&machine), "-f source/compose.yaml up -d");

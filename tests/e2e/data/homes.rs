@@ -4,6 +4,7 @@ use super::{demo, files, mount_srv, node_of, power_on, stack};
 use crate::support::{Cluster, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn a_bind_mount_keeps_its_node_until_a_user_gives_it_up() {
     let cluster = Cluster::with_managers("home-bind", 2, 0);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -41,6 +42,7 @@ fn a_bind_mount_keeps_its_node_until_a_user_gives_it_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_moves_only_the_services_without_data() {
     let cluster = Cluster::machines("home-drain", 2);
     cluster.create(&[]);
@@ -76,6 +78,7 @@ fn a_drain_moves_only_the_services_without_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
     let mut cluster = Cluster::new("home-lost", 1);
     let n1 = cluster.on(1);
@@ -126,6 +129,7 @@ fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_cluster_finds_data_that_is_newer_than_its_backup() {
     let mut cluster = Cluster::machines("home-restore", 4);
     cluster.create_with_managers(1, 2);

@@ -52,6 +52,7 @@ fn power_on(cluster: &Cluster, node: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_commands_that_say_so_delete_an_anonymous_volume() {
     let machine = Machine::new("anonymous-kept");
     machine

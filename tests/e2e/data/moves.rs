@@ -6,6 +6,7 @@ use super::{demo, files, node_of, power_on, stack};
 use crate::support::{Cluster, eventually};
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn postgresql_moves_with_every_committed_row() {
     let cluster = Cluster::with_managers("move-postgres", 2, 0);
     cluster.serve_images();
@@ -55,6 +56,7 @@ fn postgresql_moves_with_every_committed_row() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn services_that_need_the_same_node_move_together() {
     let cluster = Cluster::new("move-group", 1);
     let n1 = cluster.on(1);
@@ -99,6 +101,7 @@ fn services_that_need_the_same_node_move_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_volume_that_is_named_after_its_node_stays_there() {
     let cluster = Cluster::new("move-named", 1);
     let n1 = cluster.on(1);
@@ -123,6 +126,7 @@ volumes: {data: , own: {name: 'own-{{.Node.Hostname}}'}}";
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_old_copy_stays_in_use_if_a_node_or_the_command_dies() {
     let mut cluster = Cluster::new("move-failures", 2);
     let n1 = cluster.on(1);

@@ -203,6 +203,7 @@ impl Scenario<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn markers_survive_random_steps() {
     let mut cluster = Cluster::machines("data-steps", 4);
     let outside = cluster.take_last();

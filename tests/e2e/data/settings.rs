@@ -5,6 +5,7 @@ use crate::git::row;
 use crate::support::{Cluster, GitServer, Machine, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn a_stack_keeps_its_variables_between_up_and_a_source() {
     let machine = Machine::new("followed-variables");
     let (server, up) = (GitServer::local(&machine), "-f source/compose.yaml up -d");
@@ -48,6 +49,7 @@ fn a_stack_keeps_its_variables_between_up_and_a_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_of_a_manager_outlast_its_lead() {
     let mut cluster = Cluster::machines("followed-host", 4);
     let outside = cluster.take_last();
@@ -94,6 +96,7 @@ fn files_of_a_manager_outlast_its_lead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_renamed_directory_keeps_its_stack_or_holds_up_the_commit() {
     let machine = Machine::new("followed-names");
     let server = GitServer::local(&machine);
@@ -141,6 +144,7 @@ fn a_renamed_directory_keeps_its_stack_or_holds_up_the_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stacks_share_the_networks_and_volumes_of_their_manifest() {
     let machine = Machine::new("followed-shared");
     let server = GitServer::local(&machine);

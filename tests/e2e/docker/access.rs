@@ -113,6 +113,7 @@ fn populate(machine: &Machine) -> Vec<(&'static str, String)> {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn no_route_lets_a_reader_change_anything_or_see_files_and_variables() {
     const QUERY: &str = "all=1&size=1&stdout=1&stderr=1&details=1&stream=0&force=1&v=1&path=/data/file&name=new&repo=new&container=own&names=private&fromImage=private";
     const BODY: &str = r#"{"Image":"private","Name":"new","Cmd":["demo","env"],"Container":"own"}"#;
@@ -193,6 +194,7 @@ fn no_route_lets_a_reader_change_anything_or_see_files_and_variables() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_refusal_names_the_grant_and_the_socket_outlives_the_engine() {
     let machine = Machine::new("docker-grant");
     machine.compose(

@@ -4,13 +4,14 @@ use crate::support::{Dockerd, Load, Machine, eventually};
 
 const HELLO: &str = include_str!("../../../examples/stacks/hello/compose.yaml");
 
-/// Makes two tests of each scenario.
+/// Makes two tests of each scenario. Its attributes apply to the test of the native back end.
 macro_rules! on_both {
-    ($($scenario:ident),*) => {$(
+    ($($(#[$native:meta])* $scenario:ident),*) => {$(
         mod $scenario {
             use crate::support::Machine;
 
             #[test]
+            $(#[$native])*
             fn native() {
                 let machine = Machine::new(concat!(stringify!($scenario), "-native"));
                 super::$scenario(&machine);
@@ -18,6 +19,7 @@ macro_rules! on_both {
             }
 
             #[test]
+            #[ignore = "downloads Docker"]
             fn docker() {
                 super::on_docker(concat!(stringify!($scenario), "-docker"), super::$scenario);
             }
@@ -27,7 +29,9 @@ macro_rules! on_both {
 
 on_both!(
     names_ports_and_data,
+    #[ignore = "slow: runs alone, because it limits a time"]
     updates_fail_no_request,
+    #[ignore = "downloads Docker"]
     commands_reach_a_container,
     exits_and_restarts,
     settings_apply
@@ -200,6 +204,7 @@ secrets: {key: {file: ./key}}
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line() {
     on_docker("backend-docker", |machine| {
         machine.compose("services:\n  app: {image: orc/demo, command: [demo, count], runtime: other, logging: {driver: gelf, options: {gelf-address: 'udp://127.0.0.1:12201', gelf-compression-type: none}}}");
@@ -234,6 +239,7 @@ fn docker_offers_its_runtimes_and_log_drivers_and_refuses_the_rest_with_the_line
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_mount_means_the_real_docker_unless_it_names_orc() {
     let machine = Machine::new("beside-docker");
     let _docker = Dockerd::start(&machine);
@@ -252,6 +258,7 @@ fn a_mount_means_the_real_docker_unless_it_names_orc() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_stack_returns_after_docker_restarts() {
     let machine = Machine::new("backend-restart");
     let docker = Dockerd::start(&machine);

@@ -23,6 +23,7 @@ fn transferred(build: &Outcome) -> &str {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_build_honours_its_options_and_uses_the_cache() {
     let machine = Machine::new("buildkit-options");
     machine
@@ -85,6 +86,7 @@ RUN ["demo", "exit", "3"]
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn only_changed_and_needed_files_of_a_context_are_sent() {
     let machine = Machine::new("buildkit-context");
     machine
@@ -113,6 +115,7 @@ fn only_changed_and_needed_files_of_a_context_are_sent() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn contexts_come_from_pipes_urls_and_layouts() {
     let machine = Machine::new("buildkit-remote");
     let server = Uploads::new(&machine, "127.0.0.1:5081");
@@ -145,6 +148,7 @@ fn contexts_come_from_pipes_urls_and_layouts() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn compose_and_bake_build_on_the_images_of_other_services() {
     let machine = Machine::new("buildkit-compose");
     machine
@@ -198,6 +202,7 @@ services:
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn builds_push_and_pull_with_the_login_of_the_client() {
     let machine = Machine::new("buildkit-registry");
     let (source, _target) = (
@@ -235,6 +240,7 @@ fn builds_push_and_pull_with_the_login_of_the_client() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_step_reaches_the_ssh_agent_of_the_client() {
     skip::unless_installed(&["ssh-add", "ssh-keygen"]);
     let machine = Machine::new("buildkit-ssh");
@@ -257,6 +263,7 @@ fn a_step_reaches_the_ssh_agent_of_the_client() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_build_stops_when_its_client_is_interrupted_or_killed() {
     let machine = Machine::new("buildkit-cancel");
     machine.file(
@@ -280,6 +287,7 @@ fn a_build_stops_when_its_client_is_interrupted_or_killed() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn refusals_reach_the_screen_and_a_reader_cannot_build() {
     let machine = Machine::new("buildkit-refused");
     machine.file("Dockerfile", "FROM scratch\nCOPY Dockerfile /\n");

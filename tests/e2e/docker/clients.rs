@@ -3,6 +3,7 @@
 use crate::support::{Cluster, Machine, Registry, Uploads, eventually};
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_container_goes_through_its_whole_life() {
     let machine = Machine::new("docker-life");
     machine
@@ -58,6 +59,7 @@ fn a_container_goes_through_its_whole_life() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn copies_respect_directories_owners_and_the_end_of_their_upload() {
     let machine = Machine::new("docker-cp");
     machine.file("kept", "file");
@@ -81,6 +83,7 @@ print(api.recv(100))'"#;
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn images_are_pulled_and_pushed_with_the_login_of_the_client() {
     let machine = Machine::new("docker-registry");
     let (source, target) = (
@@ -118,6 +121,7 @@ fn images_are_pulled_and_pushed_with_the_login_of_the_client() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn pruning_never_takes_what_belongs_to_a_stack() {
     let machine = Machine::new("docker-prune");
     machine.compose("{name: s, services: {job: {image: orc/demo, command: [demo, write, /data/file, kept], volumes: ['data:/data']}}, volumes: {data: {}}}");
@@ -138,6 +142,7 @@ fn pruning_never_takes_what_belongs_to_a_stack() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn compose_builds_and_runs_a_project_on_orc() {
     let machine = Machine::new("docker-compose");
     machine.file("Dockerfile", "FROM orc/demo\nENV STORE=http://store\n").compose(
@@ -164,6 +169,7 @@ volumes: {data: {}}
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn containers_keep_their_files_through_a_reboot_and_in_a_new_cluster() {
     let mut cluster = Cluster::machines("docker-reboot", 2);
     let start = "docker run -d --name store --restart always -v /data orc/demo demo store; docker run -d --name once orc/demo demo sleep";
@@ -205,6 +211,7 @@ fn containers_keep_their_files_through_a_reboot_and_in_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_client_that_does_not_read_holds_up_no_other() {
     let machine = Machine::new("docker-slow");
     // Each run writes far more than the buffers on the way can hold.

@@ -5,6 +5,7 @@ use crate::support::{Machine, eventually};
 const CURL: &str = r#"curl -s --unix-socket "${DOCKER_HOST#unix://}""#;
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_container_joins_the_network_of_a_stack_and_keeps_it_after_down() {
     let machine = Machine::new("docker-join");
     machine.compose("{name: s, services: {db: {image: orc/demo, command: [demo, store]}}}");
@@ -24,6 +25,7 @@ fn a_container_joins_the_network_of_a_stack_and_keeps_it_after_down() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_network_with_a_long_name_works_and_survives_the_engine() {
     let (machine, name) = (Machine::new("docker-long"), "n".repeat(150));
     machine.docker(&format!("docker network create {name}; docker run -d --name db --network {name} orc/demo demo store")).ok();
@@ -48,6 +50,7 @@ fn a_network_with_a_long_name_works_and_survives_the_engine() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn programs_find_the_mark_and_the_id_of_their_container() {
     let machine = Machine::new("docker-self");
     machine.compose("{name: s, services: {db: {image: orc/demo, command: [demo, sleep]}}}");
@@ -73,6 +76,7 @@ fn programs_find_the_mark_and_the_id_of_their_container() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn updated_limits_apply_at_once_and_after_a_restart() {
     let machine = Machine::new("docker-update");
     machine
@@ -106,6 +110,7 @@ fn updated_limits_apply_at_once_and_after_a_restart() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn the_log_ends_with_the_whole_last_line() {
     let machine = Machine::new("docker-line");
     machine.file("big", &format!("first\n{0}\n{0}\n", "x".repeat(99_999)));
@@ -119,6 +124,7 @@ fn the_log_ends_with_the_whole_last_line() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn a_context_may_end_without_padding_and_its_image_stays_with_a_container() {
     let machine = Machine::new("docker-context");
     machine
@@ -130,6 +136,7 @@ fn a_context_may_end_without_padding_and_its_image_stays_with_a_container() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn commands_and_commits_behave_as_in_docker() {
     let machine = Machine::new("docker-commands");
     machine
@@ -160,6 +167,7 @@ api.recv(1000); api.sendall(b"\x10\x11"); assert api.recv(1000) == b""' $id"#
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn answers_have_the_shapes_and_codes_of_docker() {
     let machine = Machine::new("docker-shapes");
     machine

@@ -25,6 +25,7 @@ fn sql(machine: &Machine, program: &str, statement: &str) -> String {
 }
 
 #[test]
+#[ignore = "downloads Docker and Debian packages for images"]
 fn a_project_moves_with_all_rows_and_can_return() {
     const ROWS: &str = "select count(*), md5(string_agg(v, '' order by n)) from t";
     let machine = Machine::with_images("docker-import");
@@ -102,6 +103,7 @@ fn a_project_moves_with_all_rows_and_can_return() {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn up_does_not_write_to_the_files_of_a_project_that_docker_runs() {
     let machine = Machine::new("docker-same-files");
     let _docker = Dockerd::start(&machine);

@@ -6,4 +6,5 @@ mod buildkit;
 mod clients;
 mod containers;
 mod import;
+mod plain_http;
 mod traefik;

@@ -47,6 +47,7 @@ fn build_image(machine: &Machine, traefik: &Path) {
 }
 
 #[test]
+#[ignore = "downloads Docker and Debian packages for images"]
 fn no_request_fails_during_an_update_and_restarts_of_all_engines() {
     let traefik = tools().join("traefik");
     let cluster = Cluster::new("traefik", 2);

@@ -4,6 +4,7 @@ use super::{color, end, file};
 use crate::support::{GitServer, Machine, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn a_source_is_checked_at_its_interval_also_after_a_restart() {
     let machine = Machine::new("git-poll");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -78,6 +79,7 @@ fn a_webhook_with_the_right_secret_triggers_a_sync() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sources_of_one_url_share_a_request() {
     let machine = Machine::new("git-requests");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -113,6 +115,7 @@ fn sources_of_one_url_share_a_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_local_copy_drops_old_commits_and_can_be_deleted() {
     let machine = Machine::new("git-copy");
     let server = GitServer::new(&machine, "127.0.0.1:3000");

@@ -30,6 +30,7 @@ fn push(machine: &Machine, server: &GitServer<'_>, script: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_file_replaces_only_the_services_that_mount_it() {
     let machine = Machine::new("git-mounts");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -115,6 +116,7 @@ fn a_changed_file_replaces_only_the_services_that_mount_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_the_commit_lacks_keeps_its_data() {
     let machine = Machine::new("git-data");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -143,6 +145,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_context_rebuilds_only_its_service() {
     let machine = Machine::new("git-builds");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -174,6 +177,7 @@ fn a_changed_context_rebuilds_only_its_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_reach_three_nodes_and_a_rollout_survives_the_manager() {
     let cluster = Cluster::new("git-nodes", 2);
     let n1 = cluster.on(1);

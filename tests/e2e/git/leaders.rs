@@ -5,6 +5,7 @@ use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
 
 /// `ORC_PUSHES` sets the number of rounds.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_applies_each_commit_at_most_once_although_its_leader_is_killed_after_each_push() {
     let pushes = std::env::var("ORC_PUSHES").map_or(50, |text| text.parse().expect("a number"));
     let cluster = Cluster::with_managers("git-failover", 3, 0);

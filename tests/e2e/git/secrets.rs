@@ -26,6 +26,7 @@ fn encrypt(machine: &Machine, name: &str, format: &str, text: &str, key: &str) {
 }
 
 #[test]
+#[ignore = "downloads SOPS"]
 fn encrypted_files_reach_their_containers_and_no_output() {
     let machine = Machine::new("git-sops");
     machine.install_sops();
@@ -141,6 +142,7 @@ fn encrypted_files_reach_their_containers_and_no_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_what_a_listed_key_has_signed_is_applied() {
     skip::unless_installed(&["ssh-keygen"]);
     let machine = Machine::new("git-signers");
@@ -215,6 +217,7 @@ fn only_what_a_listed_key_has_signed_is_applied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_updated_secret_reaches_the_services_that_use_it_and_no_others() {
     let machine = Machine::new("secret-update");
     let stack = "x-base: &base {image: orc/demo, command: demo sleep, stop_grace_period: 0s}

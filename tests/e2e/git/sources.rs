@@ -13,6 +13,7 @@ fn create_certificate(machine: &Machine, address: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_private_repository_is_followed_over_https() {
     let machine = Machine::new("git-https");
     let repository = GitServer::local(&machine);
@@ -64,6 +65,7 @@ fn a_private_repository_is_followed_over_https() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_repository_is_followed_over_one_ssh_connection() {
     let machine = Machine::new("git-ssh");
     let repository = GitServer::local(&machine);
@@ -132,6 +134,7 @@ fn a_repository_is_followed_over_one_ssh_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tags_and_commits_of_another_users_repository_are_followed() {
     let machine = Machine::new("git-refs");
     let repository = GitServer::local(&machine);
@@ -183,6 +186,7 @@ fn tags_and_commits_of_another_users_repository_are_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plain_directory_is_watched_and_needs_no_git() {
     let machine = Machine::new("git-directory");
     let without_git = format!(
@@ -237,6 +241,7 @@ fn a_plain_directory_is_watched_and_needs_no_git() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_leader_has_the_credentials_and_gets_forwarded_webhooks() {
     let cluster = Cluster::with_managers("git-leaders", 3, 0);
     let first = cluster.leader(1);

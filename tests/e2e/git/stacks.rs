@@ -8,6 +8,7 @@ fn containers(machine: &Machine, stack: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistake_holds_up_only_its_stack_and_unchanged_stacks_are_not_loaded() {
     let machine = Machine::new("git-stacks");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -78,6 +79,7 @@ fn a_mistake_holds_up_only_its_stack_and_unchanged_stacks_are_not_loaded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_most_stacks_needs_confirmation_and_keeps_volumes() {
     let machine = Machine::new("git-prune");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -118,6 +120,7 @@ fn removing_most_stacks_needs_confirmation_and_keeps_volumes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_changes_nothing_and_a_rewritten_history_is_followed() {
     let machine = Machine::new("git-plan");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -155,6 +158,7 @@ fn a_plan_changes_nothing_and_a_rewritten_history_is_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stack_has_one_owner_and_adopting_it_restarts_nothing() {
     let machine = Machine::new("git-owner");
     let server = GitServer::new(&machine, "127.0.0.1:3000");

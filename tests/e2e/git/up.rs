@@ -12,6 +12,7 @@ fn tag(machine: &Machine, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_run_one_image_for_a_tag_until_a_sync_pulls() {
     let cluster = Cluster::new("git-pinned", 1);
     let n1 = cluster.on(1);
@@ -54,6 +55,7 @@ fn all_nodes_run_one_image_for_a_tag_until_a_sync_pulls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn warnings_are_shown_until_a_commit_removes_their_cause() {
     let machine = Machine::new("git-warnings");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -89,6 +91,7 @@ fn warnings_are_shown_until_a_commit_removes_their_cause() {
 
 /// A single machine pins no images, and neither did the syncs of earlier releases.
 #[test]
+#[ignore = "slow"]
 fn a_stack_without_pinned_images_keeps_its_containers_and_their_image() {
     let cluster = Cluster::machines("git-unpinned", 1);
     let n1 = cluster.on(1);

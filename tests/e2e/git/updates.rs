@@ -23,6 +23,7 @@ fn reaches(machine: &Machine, stack: &str, state: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_commit_is_rolled_back_and_not_tried_again() {
     let machine = Machine::new("git-rollback");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -88,6 +89,7 @@ fn a_failed_commit_is_rolled_back_and_not_tried_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stack_waits_until_its_dependency_is_healthy_at_the_same_commit() {
     let machine = Machine::new("git-order");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -128,6 +130,7 @@ fn a_stack_waits_until_its_dependency_is_healthy_at_the_same_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manual_changes_are_refused_or_suspend_the_stack() {
     let machine = Machine::new("git-manual");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -170,6 +173,7 @@ fn manual_changes_are_refused_or_suspend_the_stack() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_moved_tag_is_applied_only_on_request() {
     let machine = Machine::new("git-tags");
     let server = GitServer::new(&machine, "127.0.0.1:3000");

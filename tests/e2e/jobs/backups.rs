@@ -7,7 +7,7 @@ use crate::support::{Machine, eventually};
 fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
     let machine = Machine::new("backup-rollback");
     // The engine of a user sees no later mounts.
-    machine.install_packages(&["restic"]);
+    machine.install_restic();
     let first = store("before_update: true");
     machine
         .compose(&first)
@@ -127,10 +127,11 @@ fn a_target_that_cannot_work_is_found_before_the_night() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_dump_goes_to_sftp_and_a_rollback_from_a_laptop_loads_it() {
     let site = crate::remote::Site::new("backup-sftp", 1);
     let (laptop, server) = (&site.laptop, site.cluster.on(1));
-    server.install_packages(&["restic"]);
+    server.install_restic();
     let key = laptop.work().with_file_name("key");
     server
         .shell(&format!(
@@ -179,6 +180,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
     crate::support::skip_own_setup();
     let (old, new) = (Machine::new("backup-old"), Machine::new("backup-new"));
@@ -197,7 +199,7 @@ fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
     put(&old, "mine");
     old.run("backup run").exits(0).says("without a registry: 1");
 
-    new.install_packages(&["restic"]);
+    new.install_restic();
     let lock = format!(
         "export RESTIC_REPOSITORY=vault/stacks/shop/store RESTIC_PASSWORD=$(printf %s {key}/stacks/shop/store | sha256sum | cut -c-64)
          unshare --uts sh -c 'hostname lost; sleep 99 | restic --no-cache backup --stdin' >/dev/null 2>&1 &"

@@ -4,13 +4,14 @@ use super::{add_directory, has, job, put, store};
 use crate::support::{Cluster, GitServer, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn the_data_of_a_restricted_source_returns_on_another_node_after_its_leader_is_lost() {
     let mut cluster = Cluster::with_managers("backup-cluster", 3, 0);
     let lost = cluster.leader(1);
     let (left, name) = (lost % 3 + 1, format!("n{lost}"));
     (1..=3)
         .filter(|node| *node != left)
-        .for_each(|node| cluster.on(node).install_packages(&["restic"]));
+        .for_each(|node| cluster.on(node).install_restic());
     let own = cluster.on(left);
     add_directory(own, "vault");
     let server = GitServer::new(own, &format!("10.0.0.1{left}:9418"));

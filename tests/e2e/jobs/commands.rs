@@ -26,6 +26,7 @@ services:
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_run_has_the_secrets_and_the_data_of_its_service_and_its_failure_shows() {
     let machine = Machine::with_images("jobs");
     let receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 0);
@@ -99,6 +100,7 @@ fn a_run_has_the_secrets_and_the_data_of_its_service_and_its_failure_shows() {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_new_schedule_replaces_no_container_and_starts_a_run_at_its_time() {
     let machine = Machine::with_images("jobs-schedule");
     machine
@@ -123,5 +125,27 @@ fn a_new_schedule_replaces_no_container_and_starts_a_run_at_its_time() {
     });
     let causes = machine.run("job history report --format {{.Cause}}");
     assert!(causes.ok().lines().all(|cause| cause == "schedule"));
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_job_runs_on_request_and_its_result_is_recorded() {
+    let machine = Machine::new("job-results");
+    machine.compose(
+        "
+volumes: {data: }
+services:
+  web:
+    image: orc/demo
+    command: demo sleep
+    volumes: ['data:/data']
+    x-jobs: {show: {command: [demo, cat, /data/note]}}",
+    );
+    machine.run("up -d").ok();
+    machine.run("job run show").exits(1).says("No such file");
+    machine.run("exec -T web demo write /data/note stored").ok();
+    machine.run("job run show").exits(0).says("stored");
+    let results = machine.run("job history show --format {{.Run}}:{{.Result}}");
+    assert_eq!(results.ok(), "2:succeeded\n1:failed");
     machine.leaves_nothing();
 }

@@ -68,10 +68,11 @@ fn file() -> String {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images and SeaweedFS"]
 fn each_copy_opens_and_has_all_rows_from_before_its_backup() {
     crate::support::skip_own_setup();
     let machine = Machine::with_images("backup-databases");
-    machine.install_packages(&["restic"]);
+    machine.install_restic();
     machine
         .file("rows", ROWS)
         .file("keys.env", S3::KEYS)

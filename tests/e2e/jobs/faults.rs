@@ -16,7 +16,7 @@ const FAULTS: [&str; 4] = ["restic", "engine", "machine", "target"];
 
 /// Installs a `restic` that stops itself before the call with the number in `stop-at`, and the settings of ssh.
 fn prepare(machine: &Machine) {
-    machine.install_packages(&["restic"]);
+    machine.install_restic();
     let (real, work) = (conda(&["restic"]).join("restic"), machine.work());
     let (real, work) = (real.display(), work.display());
     let script = format!(
@@ -39,6 +39,7 @@ fn await_end(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
 fn a_fault_at_any_step_leaves_the_service_running_and_a_whole_backup() {
     let mut cluster = Cluster::machines("backup-faults", 2);
     let (far, machine) = (cluster.take_last(), cluster.on(1));

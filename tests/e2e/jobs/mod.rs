@@ -62,7 +62,7 @@ pub(crate) fn key_in(output: &str) -> String {
 
 /// Installs `restic`, and adds the directory with this name as a target. Returns its key.
 pub(crate) fn add_directory(machine: &Machine, name: &str) -> String {
-    machine.install_packages(&["restic"]);
+    machine.install_restic();
     machine.shell(&format!("mkdir -m 777 {name}")).ok();
     key_in(
         machine

@@ -36,6 +36,7 @@ for pattern, zone, day in json.loads(sys.argv[1]):
 ";
 
 #[test]
+#[ignore = "downloads cronsim"]
 fn due_times_agree_with_cronsim_across_changes_of_time() {
     let cases = Vec::from_iter(
         PATTERNS

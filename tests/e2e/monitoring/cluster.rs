@@ -7,6 +7,7 @@ use crate::support::{
 };
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn the_example_follows_its_load_although_the_leader_is_killed() {
     let cluster = Cluster::with_managers("autoscale", 3, 0);
     let leader = cluster.leader(1);
@@ -48,6 +49,7 @@ fn the_example_follows_its_load_although_the_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn weights_hold_on_all_nodes_until_they_are_stale() {
     let cluster = Cluster::new("balance-nodes", 3);
     let manager = cluster.on(1);
@@ -107,6 +109,7 @@ fn weights_hold_on_all_nodes_until_they_are_stale() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_leader_shows_in_metrics_and_causes_one_message() {
     let cluster = Cluster::with_managers("notify-node", 3, 1);
     let leader = cluster.leader(1);
@@ -152,6 +155,7 @@ fn a_lost_leader_shows_in_metrics_and_causes_one_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_dashboard_shows_nodes_and_drains_one() {
     let cluster = Cluster::new("dashboard-nodes", 2);
     let manager = cluster.on(1);

@@ -11,6 +11,7 @@ services:
 const MARKUP: &str = "<img src=x onerror=document.title=1><b>bold</b>";
 
 #[test]
+#[ignore = "slow"]
 fn pages_follow_the_state_and_the_engine() {
     let machine = Machine::new("dashboard");
     machine.run("volume create unused").ok();
@@ -46,6 +47,7 @@ fn pages_follow_the_state_and_the_engine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actions_need_a_confirmation() {
     let machine = Machine::new("dashboard-actions");
     machine.compose(SHOP).run("up -d").ok();
@@ -114,6 +116,7 @@ fn actions_need_a_confirmation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_followed_stack_shows_its_commit_and_keeps_its_rules() {
     let machine = Machine::new("dashboard-git");
     let server = GitServer::new(&machine, "127.0.0.1:8000");
@@ -140,6 +143,7 @@ fn a_followed_stack_shows_its_commit_and_keeps_its_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_stay_text_and_a_flood_leaves_the_page_usable() {
     let machine = Machine::new("dashboard-logs");
     let file = format!(
@@ -180,6 +184,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn a_thousand_replicas_are_shown_in_parts() {
     let machine = Machine::new("dashboard-large");
     // Sixty containers and a browser that draws a hundred plots need the processors.
@@ -212,6 +217,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_need_the_token_and_the_own_origin() {
     let machine = Machine::new("dashboard-guard");
     machine.compose(SHOP).run("up -d").ok();

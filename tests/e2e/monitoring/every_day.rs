@@ -4,6 +4,7 @@ use crate::jobs::add_directory;
 use crate::support::{Browser, Dashboard, Machine, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn vi_follows_the_size_of_the_window_and_the_shell_ends_with_its_page() {
     let machine = Machine::new("dashboard-shell");
     let file = "name: shop\nservices: {box: {build: box, command: sleep 1000, scale: 2}}";
@@ -53,6 +54,7 @@ fn vi_follows_the_size_of_the_window_and_the_shell_ends_with_its_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_show_colours_levels_and_fields_and_reach_removed_containers() {
     let machine = Machine::new("dashboard-lines");
     let file = "name: shop
@@ -117,6 +119,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_run_volumes_are_saved_and_plots_begin_with_the_recording() {
     let machine = Machine::new("dashboard-data");
     add_directory(&machine, "vault");

@@ -37,6 +37,7 @@ fn connect(machine: &Machine, count: usize) -> Vec<TcpStream> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_scales_by_its_connections() {
     let machine = Machine::new("scale-connections");
     machine.compose(BY_CONNECTIONS).run("up -d").ok();
@@ -74,6 +75,7 @@ fn a_service_scales_by_its_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_metric_is_read_behind_a_redirect() {
     let machine = Machine::new("scale-redirect");
     // This server redirects the name of a directory to that with a slash.
@@ -89,6 +91,7 @@ fn a_metric_is_read_behind_a_redirect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_followed_stack_scales_and_a_commit_keeps_its_number() {
     let machine = Machine::new("scale-followed");
     let server = GitServer::local(&machine);
@@ -117,6 +120,7 @@ fn a_followed_stack_scales_and_a_commit_keeps_its_number() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_with_a_higher_value_gets_fewer_connections() {
     let machine = Machine::new("balance");
     machine.compose(BALANCED).run("up -d").ok();

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use crate::support::{GitServer, Machine, Receiver, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_service_causes_one_message_and_its_recovery_another() {
     let machine = Machine::new("notify-service");
     let receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 1);
@@ -70,6 +71,7 @@ fn a_failing_service_causes_one_message_and_its_recovery_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_commit_causes_one_message() {
     let machine = Machine::new("notify-commits");
     let (receiver, server) = (

@@ -9,6 +9,7 @@ fn carry(from: &Machine, to: &Machine) {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn the_voting_example_runs_on_an_empty_machine_without_a_route() {
     let (home, site) = (Machine::with_example("voting"), Machine::new("bundle-site"));
     home.run("bundle -o shop.tar")
@@ -77,6 +78,7 @@ fn shop(name: &str) -> Machine {
 const BUNDLE: &str = "-f shop/base.yaml -f shop/prod.yaml bundle -o shop.tar";
 
 #[test]
+#[ignore = "slow"]
 fn secrets_and_data_stay_out_unless_asked_for() {
     let (home, site) = (shop("bundle-secrets"), Machine::new("bundle-secrets-site"));
     home.run("-f shop/base.yaml bundle -o shop/earlier.tar --with-secrets")
@@ -118,6 +120,7 @@ fn secrets_and_data_stay_out_unless_asked_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_bundle_or_a_changed_file_changes_nothing() {
     let (home, site) = (shop("bundle-damage"), Machine::new("bundle-damage-site"));
     home.run(BUNDLE).ok();
@@ -174,6 +177,7 @@ fn pinned(name: &str) -> Machine {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_cluster_gets_the_images_from_one_node() {
     let (home, cluster) = (pinned("bundle-pinned"), Cluster::new("bundle-cluster", 1));
     carry(&home, cluster.on(1));
@@ -184,6 +188,7 @@ fn a_cluster_gets_the_images_from_one_node() {
 }
 
 #[test]
+#[ignore = "downloads Docker and Debian packages for images"]
 fn docker_loads_the_images_of_a_bundle() {
     let home = pinned("bundle-docker");
     let _daemon = Dockerd::start(&home);

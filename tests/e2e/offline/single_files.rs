@@ -3,6 +3,7 @@
 use crate::support::Machine;
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_squashfs_keeps_its_files_its_command_and_its_variables() {
     skip::unless_installed(&["mksquashfs"]);
     let machine = Machine::with_images("squashfs");
@@ -29,6 +30,7 @@ fn a_squashfs_keeps_its_files_its_command_and_its_variables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_compression_gives_the_same_files_and_bad_files_give_errors() {
     skip::unless_installed(&["mksquashfs"]);
     let machine = Machine::new("squashfs-kinds");

@@ -14,6 +14,7 @@ services:
 ";
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn a_job_runs_a_bundle_and_leaves_nothing_when_it_ends_or_is_cancelled() {
     skip::unless_installed(&["slurmctld", "slurmd", "sbatch", "munged"]);
     let (home, node) = (Machine::with_images("slurm-home"), Machine::new("slurm"));

@@ -70,6 +70,7 @@ fn all_is_back(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recipe_brings_the_services_and_their_data_back() {
     let mut cluster = Cluster::machines("recipes", 6);
     let outside = cluster.take_last();

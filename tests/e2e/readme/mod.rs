@@ -14,10 +14,11 @@ const TITLE: &str = "orc";
 
 /// Defines a test for each heading. The function with its name gets the section, and must run all of its lines.
 macro_rules! scenarios {
-    ($($heading:literal => $module:ident::$name:ident,)*) => {
+    ($($(#[$attribute:meta])* $heading:literal => $module:ident::$name:ident,)*) => {
         const HEADINGS: &[&str] = &[$($heading),*];
         $(
             #[test]
+            $(#[$attribute])*
             fn $name() {
                 let mut section = Section::new($heading);
                 $module::$name(&mut section);
@@ -32,11 +33,14 @@ scenarios! {
     "Change it" => machine::a_change_is_planned_rolled_back_and_watched,
     "Keep data" => machine::a_deleted_volume_is_restored,
     "Serve it with HTTPS" => machine::the_printed_url_of_a_route_answers,
+    #[ignore = "downloads an SSH server"]
     "Run a cluster" => cluster::a_cluster_is_created_and_used_from_a_laptop,
     "Deploy with `git push`" => machine::a_commit_changes_a_followed_stack,
     "See it, and let it scale" => machine::metrics_notifications_and_the_dashboard_work,
     "Check it, and carry it to a closed site" => machine::an_audited_stack_runs_from_its_bundle,
+    #[ignore = "downloads Apptainer and Debian packages for images"]
     "Load an image of Apptainer" => others::a_sif_of_redis_answers_as_a_service,
+    #[ignore = "downloads Docker"]
     "Come from Docker" => others::a_project_of_docker_is_taken_over,
 }
 

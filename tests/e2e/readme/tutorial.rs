@@ -14,6 +14,7 @@ fn certificate(laptop: &Machine) -> String {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images and SeaweedFS"]
 fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost() {
     let mut cluster = Cluster::machines("tutorial", 5);
     let laptop = cluster.take_last();
@@ -26,9 +27,7 @@ fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost()
     let _git = GitDaemon::http(&laptop, &[&format!("{OUTSIDE}:9418")]);
     set_hosts(&laptop, "10.0.0.11 guestbook.example.org");
     for machine in (1..=4).map(|node| cluster.on(node)) {
-        machine
-            .file("keys.env", S3::KEYS)
-            .install_packages(&["restic"]);
+        machine.file("keys.env", S3::KEYS).install_restic();
         set_hosts(machine, "10.0.0.11 guestbook.example.org");
     }
     let mut section = Section::whole(PAGE);

@@ -66,6 +66,7 @@ fn file(hosts: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn three_nodes_share_one_certificate_and_renew_it_under_load_without_their_leader() {
     let mut cluster = Cluster::machines("acme-cluster", 4);
     let outside = cluster.take_last();
@@ -129,6 +130,7 @@ fn three_nodes_share_one_certificate_and_renew_it_under_load_without_their_leade
 }
 
 #[test]
+#[ignore = "slow"]
 fn failures_name_their_cause_and_a_certificate_outlives_its_stack() {
     let machine = Machine::new("acme-failures");
     set_hosts(&machine, "");

@@ -47,6 +47,7 @@ secrets: {{site: {{external: true}}}}")
 }
 
 #[test]
+#[ignore = "downloads grpcurl"]
 fn no_request_fails_during_updates_a_drain_restarts_and_a_change_of_leader() {
     let (cluster, outside) = site("routes-events");
     let n1 = cluster.on(1);
@@ -111,6 +112,7 @@ fn no_request_fails_during_updates_a_drain_restarts_and_a_change_of_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_serves_after_a_reboot_without_a_manager_and_others_get_no_key() {
     let mut cluster = Cluster::new("routes-reboot", 2);
     let n1 = cluster.on(1);

@@ -75,13 +75,18 @@ fn expect(machine: &Machine, arguments: &str, texts: &[&str]) {
 
 /// Writes a self-signed certificate to `NAME.crt`, and the same with its key to `NAME.pem`.
 fn certify(machine: &Machine, name: &str, subjects: &str) {
-    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 9 -addext basicConstraints=CA:FALSE";
+    certify_for_days(machine, name, subjects, 9);
+}
+
+pub(crate) fn certify_for_days(machine: &Machine, name: &str, subjects: &str, days: u32) {
+    let key =
+        "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=CA:FALSE";
     let files = format!(
         "-subj /CN={name} -addext 'subjectAltName={subjects}' -keyout {name}.key -out {name}.crt"
     );
     machine
         .shell(&format!(
-            "openssl req -x509 {key} {files} && cat {name}.crt {name}.key >{name}.pem"
+            "openssl req -x509 -days {days} {key} {files} && cat {name}.crt {name}.key >{name}.pem"
         ))
         .ok();
 }

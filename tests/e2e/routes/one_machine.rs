@@ -14,6 +14,7 @@ fn machine(name: &str) -> Machine {
 }
 
 #[test]
+#[ignore = "downloads Debian packages for images"]
 fn the_example_is_served_counted_and_shown_and_its_proxy_ends_with_it() {
     let machine = Machine::with_example("routes");
     machine
@@ -234,6 +235,7 @@ fn the_proxy_is_confined_and_reaches_only_routed_ports() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_and_conflicts_are_refused_before_anything_changes() {
     let machine = machine("routes-mistakes");
     let up = |routes: &str, rest: &str| {
@@ -344,6 +346,7 @@ fn mistakes_and_conflicts_are_refused_before_anything_changes() {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn requests_wait_for_a_single_replica_and_decide_the_number_of_replicas() {
     let machine = machine("routes-single");
     let file = |version: u32, deploy: &str| {

@@ -74,15 +74,36 @@ impl Machine {
 
     /// Installs the programs of packages from conda-forge on the machine.
     pub(crate) fn install_packages(&self, packages: &[&str]) {
-        let programs = super::conda(packages);
-        self.shell(&format!(
-            "mount -t tmpfs none /usr/local/sbin && cp '{}'/* /usr/local/sbin",
-            programs.display()
-        ))
-        .ok();
-        self.others()
-            .iter()
-            .for_each(|other| other.install_packages(packages));
+        self.install_programs(&format!("'{}'/*", super::conda(packages).display()));
+    }
+
+    /// Installs `restic` on the machine: the pinned version in the slow tests, and otherwise the one in the `PATH`.
+    pub(crate) fn install_restic(&self) {
+        if super::images::may_download() {
+            return self.install_packages(&["restic"]);
+        }
+        // Versions before 0.17 do not print JSON here.
+        let find = "restic version --json | grep -q '^{' && command -v restic";
+        match Command::new("sh").args(["-c", find]).output() {
+            Ok(found) if found.status.success() => {
+                self.install_programs(&format!(
+                    "'{}'",
+                    String::from_utf8_lossy(&found.stdout).trim_end()
+                ));
+            }
+            _ => skip::needs("`restic` 0.17 or later in the PATH"),
+        }
+    }
+
+    /// Copies the files that a shell pattern matches into the machine's `PATH`.
+    fn install_programs(&self, pattern: &str) {
+        for machine in std::iter::once(self).chain(self.others()) {
+            machine
+                .shell(&format!(
+                    "mount -t tmpfs none /usr/local/sbin && cp {pattern} /usr/local/sbin"
+                ))
+                .ok();
+        }
     }
 }
 
@@ -102,6 +123,7 @@ impl GitDaemon {
 
     /// Starts `tests/git/ssh-server`.
     pub(crate) fn ssh(machine: &Machine, address: &str) -> Self {
+        super::images::assert_may_download();
         if script(machine, "ssh-server")
             .status()
             .expect("bash runs")

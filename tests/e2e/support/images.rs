@@ -14,6 +14,19 @@ use serde_json::Value;
 /// The exit code of the script if its packages are unavailable.
 const UNAVAILABLE: i32 = 75;
 
+/// Returns whether this run includes the slow tests. Only those may use the network.
+pub(super) fn may_download() -> bool {
+    std::env::args().any(|word| word == "--ignored" || word == "--include-ignored")
+}
+
+/// Keeps downloads out of the default tests, even on a machine that has the files already.
+pub(super) fn assert_may_download() {
+    assert!(
+        may_download(),
+        "this scenario downloads tools or images; mark it with `#[ignore = \"downloads ...\"]`"
+    );
+}
+
 /// Returns the directory with the images, and creates them on the first call.
 pub(super) fn directory() -> &'static Path {
     static DIRECTORY: OnceLock<Option<PathBuf>> = OnceLock::new();
@@ -30,6 +43,7 @@ pub(super) fn directory() -> &'static Path {
 
 /// Runs a script that fills a directory among the build's files. Returns the path that it prints.
 pub(super) fn create(mut script: Command, directory: &str) -> Option<PathBuf> {
+    assert_may_download();
     script.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join(directory));
     let output = script.output().expect("the script runs");
     match output.status.code() {

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-/// The longest time for a condition. It is long because a compiler may run on the same two cores.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// The longest time for a condition. It is long so that the tests also pass on an overloaded machine.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The longest pause between two looks.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);

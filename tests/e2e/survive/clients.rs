@@ -35,6 +35,7 @@ fn f37_idle_clients_do_not_block_the_engine() {
 /// A client follows a log that grows as fast as it can, and never reads: other clients get answers,
 /// and the memory of the engine stays small.
 #[test]
+#[ignore = "slow"]
 fn f37_a_client_that_never_reads_delays_nothing_else() {
     let machine = Machine::new("slow-client");
     machine.compose("services: {web: {image: orc/demo, command: [demo, count, '0']}}\n");

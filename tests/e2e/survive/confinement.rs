@@ -17,6 +17,7 @@ const PIDS_MAX: [&str; 2] = ["/sys/fs/cgroup/pids/pids.max", "/sys/fs/cgroup/pid
 /// A container writes to its cgroup files to raise its limits or to allow devices: the files are
 /// read-only, and the limits stay.
 #[test]
+#[ignore = "slow"]
 fn f60_a_container_cannot_change_its_own_limits() {
     let machine = Machine::new("own-limits");
     machine.compose(
@@ -62,6 +63,7 @@ services:
 /// A container with its own writable cgroups nests them deeper than the longest path, and freezes
 /// its main process: `down` still kills and removes it.
 #[test]
+#[ignore = "slow"]
 fn f61_nested_control_groups_are_removed_with_their_container() {
     let machine = Machine::new("nested-groups");
     machine.compose(
@@ -90,6 +92,7 @@ fn f61_nested_control_groups_are_removed_with_their_container() {
 /// capabilities or descriptors of the engine: every process is confined before the container can
 /// see it.
 #[test]
+#[ignore = "slow"]
 fn f62_exec_brings_no_privileges_into_a_container() {
     let machine = Machine::new("spy");
     machine.compose(

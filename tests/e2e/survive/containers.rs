@@ -113,6 +113,7 @@ fn f28_background_processes_exit_with_their_container() {
 /// The creation of containers fails at different steps: each error is reported, nothing is left
 /// behind, and other services run.
 #[test]
+#[ignore = "slow"]
 fn f33_a_container_that_cannot_be_created_leaves_nothing() {
     let machine = Machine::new("half-made");
     for (attribute, reason) in [

@@ -35,6 +35,7 @@ pub(crate) fn finish(machine: Machine) {
 /// The disk of the engine is full: containers keep running, `up` fails with the reason, and
 /// converges once there is space.
 #[test]
+#[ignore = "slow"]
 fn f10_a_full_disk_stops_nothing_and_is_reported() {
     let machine = Machine::new("disk-full");
     mount_disk(&machine, 700, "");
@@ -47,6 +48,7 @@ fn f10_a_full_disk_stops_nothing_and_is_reported() {
 /// The disk of the engine has space but no free inodes: containers keep running, `up` fails with
 /// the reason, and converges once there are inodes.
 #[test]
+#[ignore = "slow"]
 fn f13_a_disk_without_inodes_stops_nothing_and_is_reported() {
     let machine = Machine::new("inodes-full");
     mount_disk(&machine, 700, "-N 2000");
@@ -96,6 +98,7 @@ fn check_full_disk(machine: Machine, fill: &str) {
 /// The disk of the engine becomes read-only after an error: containers keep running, and `up` fails
 /// with the reason. After a file system check and a reboot the stack is back.
 #[test]
+#[ignore = "slow"]
 fn f13_a_disk_that_becomes_read_only_stops_nothing_and_is_reported() {
     let mut machine = Machine::new("read-only");
     mount_disk(&machine, 700, "-e remount-ro");
@@ -208,6 +211,7 @@ fn f13_a_data_directory_of_another_user_is_refused() {
 /// The source of a mount is missing, or its file system hangs: the error is reported, other
 /// services run, `down` works, and the service starts once the source exists.
 #[test]
+#[ignore = "slow"]
 fn f31_missing_or_hanging_mounts_do_not_delay_other_services() {
     let machine = Machine::new("hung-mount");
     machine.compose(

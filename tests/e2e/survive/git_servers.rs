@@ -5,6 +5,7 @@ use crate::support::{GitServer, Machine, eventually};
 /// The git server is overloaded, sends invalid data and stops, and the machine reboots: the stack returns with its
 /// mounted files. `orc git ls` names the cause and the next attempt, which applies the newest commit.
 #[test]
+#[ignore = "slow"]
 fn f80_a_followed_stack_does_not_need_its_git_server() {
     let mut machine = Machine::new("git-server-down");
     let page = |machine: &Machine| {

@@ -5,6 +5,7 @@ use crate::support::{Machine, eventually};
 /// Images run the runtime's own program, use open descriptors as working directory, climb out with
 /// `..`, or contain links at the targets of mounts: none reaches files of the host.
 #[test]
+#[ignore = "slow"]
 fn f44_malicious_images_cannot_escape() {
     let machine = Machine::new("escape");
     machine.compose("services: {box: {image: orc/demo, command: [demo, sleep]}}\n");

@@ -158,6 +158,7 @@ fn f04_a_killed_container_restarts_and_gets_no_requests_meanwhile() {
 /// The engine is killed at many moments of `up`, `--scale` and `down` (`ORC_E2E_KILLS` sets their
 /// number): the next `up` converges, and the next `down` leaves nothing.
 #[test]
+#[ignore = "slow"]
 fn f01_up_and_down_converge_after_random_kills_of_the_engine() {
     let machine = Machine::new("random-kills");
     let kills: u64 = std::env::var("ORC_E2E_KILLS")

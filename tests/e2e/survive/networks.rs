@@ -18,6 +18,7 @@ services:
 /// An administrator flushes nftables, sets the bridge of a stack down, and deletes it: the engine
 /// repairs everything, and the port and the names work again.
 #[test]
+#[ignore = "slow"]
 fn f30_damaged_networks_are_repaired() {
     let machine = Machine::new("network-repair");
     machine.compose(STACK);

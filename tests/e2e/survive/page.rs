@@ -62,7 +62,7 @@ fn the_page_lists_all_scenarios() {
 const HEAD: &str = "\
 # Faults that stacks survive
 
-Each row is an end-to-end scenario with real containers. Run them with `cargo test -p orc --test e2e -- survive cluster`.
+Each row is an end-to-end scenario with real containers. Run them with `cargo test --workspace --test e2e -- --include-ignored survive:: cluster::`.
 The test `the_page_lists_all_scenarios` generates this page from their names and comments.
 ";
 
@@ -104,7 +104,7 @@ const SIMULATED: &str = "
 ## Simulated faults
 
 The simulator mixes these faults in a cluster of 50 nodes, and checks its rules after every step. Run it with
-`cargo test -p orc-tests --test sim`.
+`ORC_SIM_SEEDS=40 cargo test --workspace --test sim`.
 
 | what happens | function in [sim/faults.rs](../tests/sim/faults.rs) |
 |---|---|
@@ -141,7 +141,7 @@ fn scenarios(source: &str) -> impl Iterator<Item = Scenario> {
                 });
             }
             comment.clear();
-        } else if line != "#[test]" {
+        } else if !line.starts_with("#[") {
             comment.clear();
         }
     }

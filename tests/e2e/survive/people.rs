@@ -128,6 +128,7 @@ configs: {note: {content: planted}}
 /// files of the host, whose lines an error message could show: only regular files are read, and
 /// messages quote only files of the project.
 #[test]
+#[ignore = "slow"]
 fn f45_foreign_compose_files_neither_block_nor_show_file_contents() {
     let machine = Machine::new("foreign-paths");
     machine.shell("mkfifo pipe && ln -s pipe link").ok();

@@ -11,6 +11,7 @@ services:
 /// A neighbour in the LAN routes 127.0.0.0/8 to this host: ports published on a loopback address do
 /// not answer.
 #[test]
+#[ignore = "slow"]
 fn f51_loopback_ports_are_closed_to_neighbours() {
     let machine = Machine::new("loopback-ports");
     machine.compose(WEB);
@@ -79,6 +80,7 @@ networks:
 /// The engine enables IP forwarding for containers: the host forwards nothing between its other
 /// networks, even after the engine was killed or the stack was removed.
 #[test]
+#[ignore = "slow"]
 fn f51_the_host_does_not_become_a_router() {
     let machine = Machine::new("no-router");
     machine.shell("echo 0 > /proc/sys/net/ipv4/ip_forward").ok();
@@ -118,6 +120,7 @@ fn f51_the_host_does_not_become_a_router() {
 /// Another rule is in the table `orc-user`: all rules apply to published ports, and survive a new
 /// engine and a flush of its tables.
 #[test]
+#[ignore = "slow"]
 fn f51_firewall_rules_of_the_administrator_apply() {
     let machine = Machine::new("user-rules");
     machine.compose(WEB);

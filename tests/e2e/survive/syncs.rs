@@ -6,6 +6,7 @@ use crate::support::{GitServer, Machine, Registry, eventually};
 /// The engine is killed 50 times during 50 pushes, some with a mistake: every stack ends at the
 /// newest good commit, and its history has no gaps or duplicates.
 #[test]
+#[ignore = "slow"]
 fn f03_a_killed_engine_applies_each_commit_at_most_once() {
     let machine = Machine::new("sync-killed");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -84,6 +85,7 @@ fn f03_a_killed_engine_applies_each_commit_at_most_once() {
 /// The registry is down for longer than the `timeout` of a followed stack: its rollout waits. A
 /// rollout whose tag does not exist is rolled back. The old containers keep running.
 #[test]
+#[ignore = "slow"]
 fn f32_a_registry_that_is_down_rolls_back_no_commit() {
     let machine = Machine::new("sync-registry");
     let server = GitServer::new(&machine, "127.0.0.1:3000");

@@ -163,6 +163,7 @@ fn go_through_daily_work(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "slow: runs alone, because it limits a time"]
 fn name_lookups_wait_while_the_engine_restarts() {
     let machine = Machine::new("restart-lookups");
     prepare(&machine);

@@ -25,6 +25,7 @@ fn files(machine: &Machine, directory: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn format_1_opens_whole_although_its_migration_is_killed_at_each_step() {
     let machine = Machine::new("format-1");
     unpack(&machine, FORMAT_1, "machine.tar.xz");
@@ -64,6 +65,7 @@ fn damaged_and_newer_data_stays_as_it_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn format_2_opens_whole() {
     for release in [FORMAT_2, VERSION_0_2] {
         let machine = Machine::new(&format!("sample-{release}"));
@@ -76,6 +78,7 @@ fn format_2_opens_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
     let cluster = Cluster::machines("cluster-0-2", 2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
@@ -117,6 +120,7 @@ fn has_the_rest_of_its_sample(manager: &Machine) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_format_2_gets_new_commands_with_its_last_node() {
     let cluster = Cluster::machines("cluster-format-2", 2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));

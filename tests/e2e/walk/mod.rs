@@ -51,6 +51,7 @@ fn text(steps: &[Step]) -> String {
 }
 
 #[test]
+#[ignore = "downloads Docker"]
 fn random_commands_end_as_with_docker_compose() {
     let machines = [Machine::new("walk"), Machine::new("walk-docker")];
     let _docker = Dockerd::start(&machines[1]);

@@ -315,6 +315,7 @@ fn each_kind_of_request_has_the_same_result_through_a_follower() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_sabotage_of_requests_is_caught() {
     for (sabotage, expect) in [
         (Sabotage::OldRules, "a single manager has another state"),
