@@ -55,7 +55,7 @@ impl ClusterVersion {
     /// Lets `failure_action: rollback` return to the image that a name had before.
     pub const IMAGE_ROLLBACK: Self = Self(0, 3);
     /// The version of this program.
-    pub const CURRENT: Self = Self(0, 3);
+    pub const CURRENT: Self = Self(0, 4);
 
     /// Parses the version of a release: `0.2` or `0.2.1`.
     #[must_use]

@@ -54,6 +54,14 @@ const ATTRIBUTES: [&[&str]; 7] = [
         "depends_on: {a: {condition: service_started, restart: true}}",
     ],
 ];
+/// Further groups, which releases before 0.3 ignore.
+const EXTENSIONS: [&[&str]; 2] = [
+    &[
+        "x-routes: ['shop.test:80']",
+        "x-routes: [{host: app.localhost, port: 80, path: /api}]",
+    ],
+    &["x-jobs: {report: {schedule: '0 * * * *', command: [report]}}"],
+];
 const VOLUMES: [&str; 3] = [
     "name: common",
     "name: common, external: true",
@@ -201,7 +209,9 @@ impl Run {
         );
         for name in &SERVICES[..=self.below(3) as usize] {
             text += &format!("  {name}:\n    image: app\n");
-            for group in &ATTRIBUTES[..ATTRIBUTES.len() - usize::from(*name == "a")] {
+            let groups = &ATTRIBUTES[..ATTRIBUTES.len() - usize::from(*name == "a")];
+            let extensions = if self.chance(3) { &EXTENSIONS[..] } else { &[] };
+            for group in groups.iter().chain(extensions) {
                 text += &format!("    {}\n", self.perhaps(group));
             }
         }

@@ -3,6 +3,7 @@
 mod record;
 mod releases;
 mod samples;
+mod site;
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,8 @@ const FORMAT_1: &str = "256e6b9";
 const FORMAT_2: &str = "b5db2ec";
 /// The release with cluster version 0.2.
 const VERSION_0_2: &str = "e4f198d2";
+/// The release with cluster version 0.3, which added routes, jobs and backups.
+const VERSION_0_3: &str = "36a7d4e3";
 /// The cluster version of the program under test.
 const CURRENT: &str = concat!(
     env!("CARGO_PKG_VERSION_MAJOR"),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use super::{FORMAT_1, fill, prepare, program_of, sample};
+use super::{FORMAT_1, FORMAT_2, VERSION_0_2, fill, prepare, program_of, sample, site};
 use crate::support::{Cluster, GitServer, Machine};
 
 /// Installs the release with the data directory `/run/data`.
@@ -51,6 +51,27 @@ fn a_release_writes_its_samples() {
     if release != FORMAT_1 {
         record_cluster(&release);
     }
+    if ![FORMAT_1, FORMAT_2, VERSION_0_2].contains(&release.as_str()) {
+        record_site(&release);
+    }
+}
+
+fn record_site(release: &str) {
+    let machine = Machine::new("record-site");
+    install(&machine, release);
+    site::fill(&machine);
+    machine.run("engine stop").ok();
+    // The proxy's image is a copy of the release's binary, and too large for a sample. An upgrade replaces that image.
+    machine
+        .shell("find /run/data/images -type f -size +5M -delete")
+        .ok();
+    save(&machine, &sample(release, "site.tar.xz"));
+    machine
+        .shell(&format!(
+            "tar -cJf {} -C /run site",
+            sample(release, "vault.tar.xz")
+        ))
+        .ok();
 }
 
 fn record_cluster(release: &str) {

@@ -3,15 +3,15 @@
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, check, fill, go_through_daily_work, prepare,
-    program_of,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, check, fill, go_through_daily_work,
+    prepare, program_of, site,
 };
 use crate::support::{Cluster, GitServer, Load, Machine, eventually};
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn containers_of_each_release_keep_running() {
-    for release in [FORMAT_1, FORMAT_2, VERSION_0_2] {
+    for release in [FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3] {
         let machine = Machine::new(release);
         prepare(&machine);
         machine.install(Some(&program_of(release)));
@@ -52,6 +52,29 @@ fn a_cluster_is_upgraded_with_its_leader_last() {
 fn a_cluster_of_0_2_is_upgraded_with_its_leader_first_and_last() {
     upgrade_cluster(VERSION_0_2, [1, 2, 3, 4]);
     upgrade_cluster(VERSION_0_2, [4, 3, 2, 1]);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_cluster_of_0_3_is_upgraded_with_its_leader_first_and_last() {
+    upgrade_cluster(VERSION_0_3, [1, 2, 3, 4]);
+    upgrade_cluster(VERSION_0_3, [4, 3, 2, 1]);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn routes_jobs_and_backups_of_a_running_0_3_engine_continue() {
+    let machine = Machine::new("upgrade-site");
+    prepare(&machine);
+    machine.install(Some(&program_of(VERSION_0_3)));
+    site::fill(&machine);
+    let before = machine.pids_of("/tools/demo");
+    machine.install(None);
+    machine.run("doctor").exits(0).says("`orc engine restart`");
+    machine.run("engine restart").ok();
+    site::check_routes_and_jobs(&machine, "third");
+    assert_eq!(machine.pids_of("/tools/demo"), before);
+    site::check_backups(&machine);
 }
 
 const DATABASE: &str = "
@@ -154,9 +177,10 @@ fn search_hides_no_lines(node: &Machine) -> bool {
 
 /// Checks that the cluster behaves like the release that the node still runs.
 fn waits_for(cluster: &Cluster, release: &str, node: usize) {
-    if release == VERSION_0_2 {
-        assert_eq!(cluster.status(1)["Version"], "0.2");
-        return;
+    match release {
+        VERSION_0_2 => return assert_eq!(cluster.status(1)["Version"], "0.2"),
+        VERSION_0_3 => return assert_eq!(cluster.status(1)["Version"], "0.3"),
+        _ => {}
     }
     let rotate = ["cluster", "ca", "rotate"];
     let refused = cluster

@@ -4,7 +4,8 @@
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, check, go_through_daily_work, prepare, sample,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, check, go_through_daily_work, prepare,
+    sample, site,
 };
 use crate::support::{Cluster, Machine, eventually};
 
@@ -67,7 +68,7 @@ fn damaged_and_newer_data_stays_as_it_is() {
 #[test]
 #[ignore = "slow"]
 fn format_2_opens_whole() {
-    for release in [FORMAT_2, VERSION_0_2] {
+    for release in [FORMAT_2, VERSION_0_2, VERSION_0_3] {
         let machine = Machine::new(&format!("sample-{release}"));
         unpack(&machine, release, "machine.tar.xz");
         check(&machine);
@@ -80,12 +81,22 @@ fn format_2_opens_whole() {
 #[test]
 #[ignore = "slow"]
 fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
-    let cluster = Cluster::machines("cluster-0-2", 2);
+    open_cluster(VERSION_0_2, "0.2");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_0_3_opens_whole_and_its_version_waits_for_the_last_node() {
+    open_cluster(VERSION_0_3, "0.3");
+}
+
+fn open_cluster(release: &str, version: &str) {
+    let cluster = Cluster::machines(&format!("cluster-{release}"), 2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
-    unpack(n1, VERSION_0_2, "manager.tar.xz");
-    unpack(n2, VERSION_0_2, "worker.tar.xz");
+    unpack(n1, release, "manager.tar.xz");
+    unpack(n2, release, "worker.tar.xz");
     n1.run("cluster set --cert-expiry 30d").ok();
-    assert_eq!(cluster.status(1)["Version"], "0.2");
+    assert_eq!(cluster.status(1)["Version"], version);
     n2.run("ls").ok();
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
@@ -99,6 +110,46 @@ fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
 fn a_backup_of_0_2_is_restored() {
     let cluster = Cluster::machines("backup-0-2", 1);
     restore(cluster.on(1), VERSION_0_2);
+}
+
+#[test]
+fn a_backup_of_0_3_is_restored() {
+    let cluster = Cluster::machines("backup-0-3", 1);
+    restore(cluster.on(1), VERSION_0_3);
+}
+
+fn unpack_vault(machine: &Machine) {
+    machine.install_restic();
+    machine
+        .shell(&format!(
+            "tar -xf {} -C /run",
+            sample(VERSION_0_3, "vault.tar.xz")
+        ))
+        .ok();
+}
+
+#[test]
+fn routes_certificates_jobs_and_backups_of_0_3_open_whole() {
+    let machine = Machine::new("site-0-3");
+    unpack(&machine, VERSION_0_3, "site.tar.xz");
+    unpack_vault(&machine);
+    site::check_routes_and_jobs(&machine, "third");
+    site::check_backups(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_machine_returns_from_a_backup_target_of_0_3() {
+    let machine = Machine::new("vault-0-3");
+    prepare(&machine);
+    unpack_vault(&machine);
+    machine
+        .run(&format!(
+            "cluster restore --no-install --from /run/site/vault --key {}",
+            site::key(&machine)
+        ))
+        .ok();
+    site::check_routes_and_jobs(&machine, "second");
 }
 
 fn restore(machine: &Machine, release: &str) {
