@@ -223,6 +223,29 @@ fn root_is_told_about_a_data_directory_that_the_engine_would_refuse() {
 }
 
 #[test]
+fn root_is_told_about_a_read_only_run_directory_and_a_covered_data_directory() {
+    let machine = machine("doctor-engine");
+    let orc = format!("{} --data-dir /var/lib/orc", machine.orc_path());
+    machine
+        .shell("mount -t tmpfs none /var/lib && mount -o remount,bind,ro /run")
+        .ok();
+    refuses(&machine, &orc, "engine", "`/run` is not writable");
+
+    let cover = "mount -t tmpfs -o mode=700 none /var/lib/orc";
+    machine
+        .shell(&format!(
+            "mount -o remount,bind,rw /run && ORC_ENGINE_IDLE=0 {orc} ls && {cover}"
+        ))
+        .ok();
+    refuses(&machine, &orc, "engine", "`orc engine restart`");
+    machine
+        .shell(&format!(
+            "{orc} engine restart && {orc} doctor && {orc} engine stop"
+        ))
+        .ok();
+}
+
+#[test]
 fn a_user_without_subordinate_ids_gets_a_warning_with_the_command() {
     let machine = Machine::for_user("doctor-user");
     let ids = || {

@@ -168,6 +168,12 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
     // Otherwise the probe would only fail for a cause that is already listed.
     if !system::privileges().is_error() && !system::sysctls().is_error() {
         checks.extend(probe::run().await);
+    } else {
+        checks.push(Check::warning(
+            "skipped",
+            "the remaining requirements could not be checked",
+            "fix the errors above, and run `orc doctor` again",
+        ));
     }
     if scope == Scope::All {
         checks.extend(system::rootless_limits(&Abilities::detect()));
@@ -177,7 +183,17 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
 }
 
 fn quick_checks(dirs: &Dirs) -> Vec<Check> {
-    let mut checks = vec![system::privileges(), system::sysctls()];
+    let mut privileges = system::privileges();
+    if privileges.is_error() {
+        // The other fixes need these privileges. Naming the volume too saves the user a second attempt.
+        privileges.fix = format!(
+            "{USE_PRIVILEGED} and a volume (`{}`)",
+            storage::volume_flag(&dirs.data)
+        );
+        return vec![privileges];
+    }
+    let mut checks = vec![privileges, system::sysctls()];
+    checks.extend(storage::engine_files(dirs));
     // With the Docker back end, orc only provides the networks.
     if matches!(backend::docker_socket(dirs), Ok(Some(_))) {
         return checks;

@@ -75,6 +75,12 @@ fn run_in_namespaces() -> Outcome {
 fn try_features() -> Outcome<Vec<Check>> {
     kernel_probe::mount_scratch()
         .doing(|| "cannot mount file systems in a new namespace".to_owned())?;
+    // Docker's default seccomp profile blocks this call even with CAP_SYS_ADMIN. If it is allowed, the empty paths fail it.
+    if rustix::process::pivot_root("", "") == Err(rustix::io::Errno::PERM) {
+        return Err(Failure::new(
+            "a security policy forbids the `pivot_root` system call",
+        ));
+    }
     let overlay = kernel_probe::mount_overlay();
     let network = crate::serve::runtime()?.block_on(kernel_probe::create_network());
     let vxlan = match agent::has_vxlan() {

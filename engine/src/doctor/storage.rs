@@ -6,6 +6,8 @@ use std::path::Path;
 use agent::Space;
 use agent::limits::FULL_DISK_BYTES;
 use api::size_text;
+use client::engine::dirs::Dirs;
+use client::engine::start;
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use rustix::process::{getegid, geteuid};
 
@@ -13,7 +15,7 @@ use super::{Check, is_rootless};
 
 const DATA_DIRECTORY: &str = "data-directory";
 const CHOOSE_ANOTHER: &str =
-    "choose a directory on a local disk with `ORC_DATA_DIR` or `--data-dir`";
+    "choose a directory on a local disk or container volume with `ORC_DATA_DIR` or `--data-dir`";
 
 /// Whether a file system can hold image layers and the writable layers of containers.
 enum Fitness {
@@ -57,7 +59,7 @@ pub(super) fn data_directory(data: &Path) -> Check {
     let shown = data.display();
     if let Some(reason) = access_problem(data, existing) {
         let message = format!("cannot use `{shown}` as the data directory: {reason}");
-        let fix = "choose a directory of your own with `ORC_DATA_DIR` or `--data-dir`; each user needs their own engine";
+        let fix = "choose a directory of your own with `ORC_DATA_DIR` or `--data-dir`, because each user needs their own engine; if this is a new volume, `chown` it to your user";
         return Check::error(DATA_DIRECTORY, &message, fix);
     }
     let refuse = |place: &str, fix: &str| {
@@ -78,11 +80,44 @@ pub(super) fn data_directory(data: &Path) -> Check {
     match fitness {
         Fitness::Overlay => refuse(name, &leave_overlayfs(data)),
         Fitness::Unfit => refuse(name, CHOOSE_ANOTHER),
-        _ if is_noexec && is_rootless() => refuse("a mount with `noexec`", CHOOSE_ANOTHER),
+        _ if is_noexec && is_rootless() => refuse(
+            "a mount with `noexec`",
+            &format!("mount it with `exec`, or {CHOOSE_ANOTHER}"),
+        ),
         Fitness::InMemory => warn("so volumes and stacks will not survive a restart"),
         Fitness::Unknown => warn("which may not support the overlay mounts that containers need"),
         Fitness::Fit => Check::ok(DATA_DIRECTORY, &location),
     }
+}
+
+/// Returns an error if the engine has lost its data directory, or has no place for its sockets.
+pub(super) fn engine_files(dirs: &Dirs) -> Option<Check> {
+    const NAME: &str = "engine";
+    let has_no_lock = matches!(dirs.engine_lock().try_exists(), Ok(false));
+    if has_no_lock && matches!(start::pid(dirs), Ok(Some(_))) {
+        let message = format!(
+            "`{}` was replaced or mounted over while the engine was running",
+            dirs.data.display()
+        );
+        return Some(Check::error(
+            NAME,
+            &message,
+            "undo that, or run `orc engine restart` to use the new directory",
+        ));
+    }
+    if dirs.run.starts_with(&dirs.data) {
+        return None;
+    }
+    let reason = access_problem(&dirs.run, nearest_existing(&dirs.run))?;
+    let message = format!(
+        "cannot create the engine's sockets in `{}`: {reason}",
+        dirs.run.display()
+    );
+    Some(Check::error(
+        NAME,
+        &message,
+        "make it writable; in a read-only container, add `--tmpfs /run --tmpfs /tmp`",
+    ))
 }
 
 /// Returns an error if the engine would refuse what the data directory contains.
@@ -148,17 +183,22 @@ fn leave_overlayfs(data: &Path) -> String {
 and add `--data-dir {target}` to your orc commands"
         );
     }
-    let volume = shell_word(&format!("orc-data:{original}"));
+    let volume = volume_flag(data);
     let owner = if geteuid().is_root() {
         ""
     } else {
         " and `chown` it to your user"
     };
     format!(
-        "start this container with a volume (`-v {volume}`){owner}. \
+        "start this container with a volume (`{volume}`){owner}. \
          To try orc right now, with its data in memory until the container stops, run:
 $ {command}"
     )
+}
+
+/// Returns the flag of `docker run` that puts the data directory on a volume.
+pub(super) fn volume_flag(data: &Path) -> String {
+    format!("-v {}", shell_word(&format!("orc-data:{}", data.display())))
 }
 
 /// Quotes a path for a shell, unless it has no special characters.
@@ -200,7 +240,11 @@ fn judge_space(space: Space, writable_bytes: u64) -> Check {
     }
     let fix = "enlarge the disk, or see what uses it with `orc df`; `orc image prune --all` removes unused images";
     if writable_bytes < FULL_DISK_BYTES || (space.inodes > 0 && space.free_inodes == 0) {
-        Check::error(NAME, &format!("the disk is full: {free}"), fix)
+        Check::error(
+            NAME,
+            &format!("too little space is left to create a container: {free}"),
+            fix,
+        )
     } else {
         Check::warning(NAME, &format!("the disk is nearly full: {free}"), fix)
     }

@@ -10,6 +10,8 @@ use super::{Check, USE_PRIVILEGED, is_older, is_rootless};
 /// The first kernel with mount_setattr(2), which every container start calls.
 const OLDEST_KERNEL: [u32; 2] = [5, 12];
 const OLDEST_TESTED_KERNEL: [u32; 2] = [5, 15];
+/// The controllers behind the most common resource limits.
+const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
 /// The id of `nobody`, which is the highest id in most images.
 const HIGHEST_COMMON_ID: u32 = 65_534;
 
@@ -68,7 +70,7 @@ pub(super) fn root_cgroups() -> Check {
     };
     if is_read_only(path) {
         let fix = format!(
-            "run `findmnt -nlt cgroup,cgroup2 -o TARGET | xargs -n1 mount -o remount,bind,rw` as root; {USE_PRIVILEGED}"
+            "run `grep -E ' cgroup2? ' /proc/mounts | cut -d' ' -f2 | xargs -n1 mount -o remount,bind,rw` as root; {USE_PRIVILEGED}"
         );
         Check::error(
             NAME,
@@ -89,9 +91,25 @@ pub(super) fn root_cgroups() -> Check {
         // A runtime causes this if it enables controllers while the container's top cgroup has processes.
         let message = "cannot create cgroups: the top cgroup of this container is in threaded mode";
         Check::error(NAME, message, "restart the container that orc runs in")
+    } else if let Some(controller) = missing_controller() {
+        let message = format!(
+            "the `{controller}` controller is not available, so services with such limits will fail"
+        );
+        let fix = format!(
+            "add `cgroup_enable={controller}` to the kernel command line; in a container, enable the controller on its host"
+        );
+        Check::warning(NAME, &message, &fix)
     } else {
         Check::ok(NAME, version)
     }
+}
+
+/// Returns a common controller that cgroup v2 lacks.
+fn missing_controller() -> Option<&'static str> {
+    let available = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok()?;
+    CONTROLLERS
+        .into_iter()
+        .find(|wanted| available.split_whitespace().all(|name| name != *wanted))
 }
 
 /// Checks what only some stacks need from a rootless engine.
@@ -111,7 +129,7 @@ fn delegated_cgroups(abilities: &Abilities) -> Check {
             &fix,
         );
     }
-    for controller in ["memory", "pids", "cpu"] {
+    for controller in CONTROLLERS {
         if let Err(fix) = abilities.check_cgroups(Some(controller)) {
             let message = format!(
                 "the `{controller}` controller is not delegated to this user, so its limits are unavailable"
