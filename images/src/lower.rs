@@ -128,6 +128,7 @@ mod tests {
 
     #[test]
     fn cleared_directories_hide_nothing() {
+        skip::unless_temp_holds_layers();
         skip::unless_root();
         let (top, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let layers = [top.path().to_owned(), below.path().to_owned()];

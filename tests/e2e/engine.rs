@@ -86,7 +86,7 @@ fn an_engine_in_another_pid_namespace_is_recognized() {
             .says("runs in another PID namespace");
     }
     machine
-        .shell("mkdir -m 700 ../copy && cp $ORC_DATA_DIR/engine.id ../copy")
+        .shell("mkdir -m 700 ../copy && cp $ORC_DATA_DIR/engine.id ../copy && chown -R --reference $ORC_DATA_DIR ../copy")
         .ok();
     elsewhere("--data-dir ../copy ls")
         .exits(1)

@@ -292,7 +292,7 @@ fn mistakes_are_explained_before_anything_starts() {
     }
     machine.compose(&SYNCED.replace("7:8", "0:0"));
     let limited = format!(
-        "ln -s {} orc; unshare -Ur sh -c 'echo 9 >/proc/sys/user/max_inotify_watches; ./orc watch'",
+        "ln -s {} orc; unshare -Ur sh -c 'echo 9 >/proc/sys/user/max_inotify_watches; ./orc --data-dir data watch'",
         crate::support::program()
     );
     machine

@@ -93,6 +93,15 @@ pub fn unless_privileged() {
     if !*IS_PRIVILEGED {
         needs("root with all privileges, which an unprivileged container lacks");
     }
+    unless_temp_holds_layers();
+}
+
+/// Skips the test if the temporary directory is on overlayfs, as in most containers. Image layers cannot be stored there.
+pub fn unless_temp_holds_layers() {
+    let file_system = rustix::fs::statfs(std::env::temp_dir());
+    if file_system.is_ok_and(|found| found.f_type == libc::OVERLAYFS_SUPER_MAGIC) {
+        needs("a `TMPDIR` that is not on overlayfs, such as a volume");
+    }
 }
 
 extern "C" fn list_skipped() {

@@ -34,7 +34,16 @@ impl Existing for Host {
     }
 }
 
+/// Translates for any host, because the user who runs the tests may be unable to set limits.
 fn translated(request: &Value) -> Result<Request> {
+    translated_at(client::Site::any(compose_spec::Target::Node), request)
+}
+
+fn translated_here(request: &Value) -> Result<Request> {
+    translated_at(client::Site::assumed(compose_spec::Target::Node), request)
+}
+
+fn translated_at(site: client::Site, request: &Value) -> Result<Request> {
     let image = crate::json::object(
         json!({"Cmd": ["serve"], "Volumes": {"/data": {}}, "ExposedPorts": {"80/tcp": {}}}),
     );
@@ -42,7 +51,7 @@ fn translated(request: &Value) -> Result<Request> {
         Fields::new(String::new(), request.clone())?,
         &image,
         NodeId(7),
-        &Host(client::Site::assumed(compose_spec::Target::Node)),
+        &Host(site),
     )
 }
 
@@ -205,7 +214,7 @@ fn a_refusal_names_the_field() {
         ),
         (json!({"HostConfig": []}), "HostConfig must be an object"),
     ] {
-        let error = translated(&request).unwrap_err();
+        let error = translated_here(&request).unwrap_err();
         assert!(
             error.status == 400 && error.message.contains(expect),
             "{request}: {error:?}"

@@ -63,6 +63,7 @@ fn stays_inside(samples: &[Vec<u8>], read: impl Fn(&Path, &[u8]) -> Result<()>) 
 
 #[test]
 fn fuzz_layers_stay_in_their_directory() {
+    skip::unless_temp_holds_layers();
     let plain = every_kind();
     stays_inside(&[gzip(&plain), zstd(&plain), plain], |into, input| {
         crate::unpack::unpack(&Digest::of(b""), input, &|| input.len() as u64, &[], into).map(drop)

@@ -58,6 +58,7 @@ pub(super) fn skip_without_namespaces() {
     if Ids::of_process().is_none() {
         skip::unless_privileged();
     }
+    skip::unless_temp_holds_layers();
 }
 
 /// Returns whether scenarios run as a user. Skips those that need root then.

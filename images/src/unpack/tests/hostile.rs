@@ -132,6 +132,7 @@ fn symbolic_links_cannot_redirect_mode_changes() {
 
 #[test]
 fn hard_links_cannot_leave_the_layer() {
+    skip::unless_temp_holds_layers();
     assert_rejected(
         Archive::default().hardlink("l", "/etc/passwd"),
         "l",

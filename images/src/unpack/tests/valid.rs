@@ -144,6 +144,7 @@ fn later_entries_replace_earlier_ones() {
 
 #[test]
 fn unlisted_directories_get_the_metadata_of_lower_layers() {
+    skip::unless_temp_holds_layers();
     let below = TestDir::new();
     below
         .unpack(Archive::default().dir("tmp/", 0o1777).dir("a/", 0o711))
