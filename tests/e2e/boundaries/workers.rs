@@ -38,25 +38,34 @@ volumes: {data: }";
         .exits(0)
         .says("run and answer only there");
     n1.answers("10.0.0.12:8080");
-    let list = format!(
-        "curl -s --unix-socket /proc/{}/root/api.sock http://d/containers/json",
-        n2.pids_of("demo sleep 777")[0]
-    );
-    let sees = |name: &str| n2.shell(&list).stdout.contains(name);
+    let listing = || {
+        let pid = n2.pids_of("demo sleep 777").pop()?;
+        let list =
+            format!("curl -s --unix-socket /proc/{pid}/root/api.sock http://d/containers/json");
+        Some(n2.shell(&list).stdout)
+    };
+    let sees = |name: &str| listing().is_some_and(|text| text.contains(name));
     eventually("its reader sees its own stack", || sees("own-spy-1"));
     assert!(!sees("shop-db-1"));
-    assert_eq!(nodes(n1, "own"), ["n2", "n2"]);
+    eventually("both replicas are listed", || {
+        nodes(n1, "own") == ["n2", "n2"]
+    });
     assert!(n1.get("10.0.0.11:8080", "/").is_err());
     n1.run("ls").says("only on its worker");
     n1.run("-p own why spy").says("it came with that worker");
 
+    eventually("the worker reports its volumes", || {
+        n1.run("volume ls").ok().contains("left_data")
+    });
     n1.compose(with_data)
         .run("plan")
         .says("node n2 already has data in volume `left_data`");
     n1.run("volume rm left_data").ok();
 
     n1.compose(own).run("up -d --wait").ok();
-    assert_eq!(nodes(n1, "own"), ["n1", "n2", "n2"]);
+    eventually("the global service spreads", || {
+        nodes(n1, "own") == ["n1", "n2", "n2"]
+    });
     n2.answers("10.0.0.11:8080");
     eventually("its reader sees the cluster", || sees("shop-db-1"));
     n1.run("-p shop down").ok();
