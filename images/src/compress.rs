@@ -92,10 +92,9 @@ mod tests {
 
     #[test]
     fn noise_is_not_deflated_unless_it_repeats_or_has_gaps() {
-        use sha2::{Digest, Sha256};
         let is_deflated = |part: &[u8]| level_for(part).unwrap() != Compression::none();
         let blocks = (0..GZIP_PART_BYTES / 32).map(usize::to_le_bytes);
-        let noise = Vec::from_iter(blocks.flat_map(Sha256::digest));
+        let noise = Vec::from_iter(blocks.flat_map(|block| *blake3::hash(&block).as_bytes()));
         assert!(!is_deflated(&noise));
         assert!(is_deflated(&noise[..8192].repeat(GZIP_PART_BYTES / 8192)));
         for at in [0, 100_000, noise.len() - 40_000] {

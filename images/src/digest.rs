@@ -5,7 +5,6 @@ use std::io::{self, Read, Write};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
 
 use super::Error;
 
@@ -73,9 +72,21 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Computes a digest incrementally.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Hasher(sha2::Sha256);
+/// Computes a digest incrementally. On CPUs without SHA instructions, ring is much faster than the sha2 crate.
+#[derive(Clone)]
+pub(crate) struct Hasher(ring::digest::Context);
+
+impl Default for Hasher {
+    fn default() -> Hasher {
+        Hasher(ring::digest::Context::new(&ring::digest::SHA256))
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hasher").finish_non_exhaustive()
+    }
+}
 
 impl Hasher {
     pub(crate) fn update(&mut self, bytes: &[u8]) {
@@ -83,7 +94,12 @@ impl Hasher {
     }
 
     pub(crate) fn finish(self) -> Digest {
-        let hex = format!("{:x}", self.0.finalize());
+        let hash = self.0.finish();
+        let hex = hash
+            .as_ref()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         Digest { hex }
     }
 }
