@@ -273,9 +273,8 @@ impl Host {
         if self.tables.is_absent() && nothing_to_say {
             return Ok(());
         }
-        let inherited = !self.tables.is_absent() && !self.tables.is_installed();
         self.tables.update(changes)?;
-        if inherited {
+        if self.tables.needs_install() {
             self.tables.install()
         } else {
             Ok(())

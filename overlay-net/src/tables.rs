@@ -47,6 +47,8 @@ pub(crate) struct Tables {
     names: Names,
     presence: Presence,
     entries: BTreeMap<String, Entry>,
+    /// Whether the kernel rejected the last attempt to install `entries`.
+    is_behind: bool,
     chains: BTreeSet<NeededChain>,
     pub(crate) lacks: Lacks,
     /// Without `fib`: the addresses of the host that the sets have.
@@ -65,6 +67,7 @@ impl Tables {
             names: names.clone(),
             presence: Presence::Absent,
             entries: BTreeMap::new(),
+            is_behind: false,
             chains: BTreeSet::new(),
             lacks: Lacks::default(),
             local: BTreeSet::new(),
@@ -98,6 +101,11 @@ impl Tables {
     /// Returns whether the content is known, because this process wrote it.
     pub(crate) fn is_installed(&self) -> bool {
         self.presence == Presence::Installed
+    }
+
+    /// Returns whether the kernel may lack entries, which only [`Tables::install`] would add.
+    pub(crate) fn needs_install(&self) -> bool {
+        self.presence == Presence::Inherited || self.is_behind
     }
 
     /// Returns whether the tables still exist.
@@ -156,6 +164,7 @@ impl Tables {
     }
 
     fn replace(&mut self) -> Result<()> {
+        self.is_behind = true;
         let mut transaction = Transaction::new();
         let name = self.names.table();
         let needed = self
@@ -177,6 +186,7 @@ impl Tables {
         transaction.commit(&mut self.socket)?;
         (self.chains, self.local) = (needed, local);
         self.presence = Presence::Installed;
+        self.is_behind = false;
         Ok(())
     }
 

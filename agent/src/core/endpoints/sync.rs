@@ -158,7 +158,12 @@ impl EndpointSync {
         self.applied = update;
         self.conflicts = match result {
             Ok(Outcome::Balanced(conflicts)) => conflicts,
-            Ok(_) | Err(_) => {
+            Err(failure) => {
+                self.conflicts = self.rejected_ports(&failure);
+                self.retry_later(now);
+                return;
+            }
+            Ok(_) => {
                 self.retry_later(now);
                 return;
             }
@@ -168,6 +173,20 @@ impl EndpointSync {
         } else {
             self.retry_later(now);
         }
+    }
+
+    /// Reports a failed update on each published port, because the kernel does not say which one it rejected.
+    fn rejected_ports(&self, failure: &Failure) -> Vec<Conflict> {
+        let ports = self.balancer.iter().flat_map(|spec| &spec.published);
+        ports
+            .map(|port| Conflict {
+                protocol: port.protocol,
+                host_ip: port.host_ip,
+                host_port: port.host_port,
+                owner: None,
+                reason: format!("{}; `orc doctor` checks the kernel", failure.message),
+            })
+            .collect()
     }
 
     fn retry_later(&mut self, now: Timestamp) {

@@ -88,14 +88,22 @@ fn an_exit_is_reported_while_the_load_balancer_changes() {
 }
 
 #[test]
-fn a_port_conflict_does_not_block_a_stop() {
+fn a_port_that_the_kernel_rejects_is_reported() {
     let mut bench = Bench::new();
     bench.task("web", 1, plain());
     bench.publish("web");
     bench.complete();
     bench.work_until("balance 8080/tcp -> 80 of [10.0.0.2]");
     bench.fail("balance", "no", FailureKind::Transient);
-    assert_eq!(bench.last_report(), "report 1 started running generation 1");
+    let report = bench.last_report();
+    assert!(
+        report.starts_with("report 1 started running generation 1"),
+        "{report}"
+    );
+    assert!(
+        report.contains("cannot publish port 8080/tcp: no"),
+        "{report}"
+    );
 }
 
 #[test]
