@@ -227,7 +227,7 @@ fn cores_are_pure() {
     let mut cores = 0;
     for source in sources()
         .iter()
-        .filter(|source| source.path.contains("/src/core/"))
+        .filter(|source| source.path.contains("/core/") || source.path.ends_with("/core.rs"))
     {
         cores += 1;
         for (number, code) in source.code() {
@@ -300,6 +300,22 @@ fn only_the_output_module_prints_and_exits() {
         }
     }
     assert_empty("printing", findings);
+}
+
+#[test]
+fn only_the_driver_of_the_controllers_subscribes_and_sleeps() {
+    let mut sources = sources();
+    sources.retain(|source| source.path.starts_with("controllers/"));
+    let users = |word: &str| {
+        let found = sources
+            .iter()
+            .filter(|source| source.code().any(|(_, code)| code.contains(word)));
+        Vec::from_iter(found.map(|source| source.path.trim_start_matches("controllers/src/")))
+    };
+    assert_eq!(users(".changes()"), ["drive.rs"]);
+    assert_eq!(users("sleep"), ["alarm.rs", "drive.rs"]);
+    // `gitops` streams the progress of a sync to commands, and notices changed options of its sources.
+    assert_eq!(users("drive::subscribe"), ["git.rs"]);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl Executor {
             Action::CreateContainer(_) | Action::Start(_) | Action::RemoveContainer(..) => {
                 Some(&self.heavy)
             }
-            Action::RunCheck(..) | Action::Probe(..) => Some(&self.probes),
+            Action::Check(..) | Action::RunCheck(..) | Action::Probe(..) => Some(&self.probes),
             _ => None,
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());

@@ -27,6 +27,7 @@ mod execute;
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod heartbeat;
+mod http;
 mod jobs;
 mod keeper;
 pub mod kernel_probe;

@@ -2,20 +2,24 @@
 
 use std::time::Duration;
 
-/// The delay before the first restart of a container. It doubles with each restart.
-pub const RESTART_FIRST_MS: u64 = 100;
-/// The longest delay before a restart.
-pub const RESTART_LONGEST_MS: u64 = 60_000;
+use units::Backoff;
+
+/// The delay before a container is restarted.
+pub const RESTART: Backoff = Backoff {
+    first_ms: 100,
+    longest_ms: 60_000,
+};
 /// Delays of at least this length get a random addition of up to a quarter.
 pub const RESTART_JITTER_FROM_MS: u64 = 1_000;
 /// A container that ran this long is not in a crash loop, so its next restart uses the first delay
 /// again.
 pub const RESTART_RESET_MS: u64 = 10_000;
 
-/// The delay before the first retry of a failed action, such as a pull. It doubles with each retry.
-pub const RETRY_FIRST_MS: u64 = 1_000;
-/// The longest delay before a retry.
-pub const RETRY_LONGEST_MS: u64 = 60_000;
+/// The delay before a failed action, such as a pull, is retried.
+pub const RETRY: Backoff = Backoff {
+    first_ms: 1_000,
+    longest_ms: 60_000,
+};
 
 /// The time between leaving the load balancer and the stop signal, if another replica takes over.
 /// Requests that are already on their way still reach the server.
@@ -78,11 +82,11 @@ pub const MANAGER_WAIT_MS: u64 = 1_000;
 pub const SLOW_ACTION_MS: u64 = 30_000;
 /// How long assignments may wait to be saved. They are needed only if no manager can be reached.
 pub const STORE_DELAY_MS: u64 = 500;
-/// The delay before the first attempt to reopen a lost session. It doubles with each attempt.
-pub const SESSION_FIRST_MS: u64 = 50;
-/// The longest delay before an attempt to reopen a session. The actual delay is random, at least
-/// half of this.
-pub const SESSION_LONGEST_MS: u64 = 2_000;
+/// The delay before a lost session is reopened. The actual delay is random, and at least half of this.
+pub const SESSION: Backoff = Backoff {
+    first_ms: 50,
+    longest_ms: 2_000,
+};
 /// The time between heartbeats until the leader names one.
 pub const HEARTBEAT_MS: u64 = 1_000;
 /// Heartbeats without an answer after which the agent checks the other nodes itself.
@@ -237,3 +241,7 @@ pub const RECORD_PERIOD_MS: u64 = 10_000;
 pub const RECORDED_MS: u64 = 3_600_000;
 /// The replicas that a node records.
 pub const RECORDED_REPLICAS: usize = 2_000;
+/// The time that a routed container has to open its first port.
+pub const LISTEN_START_MS: u64 = 30_000;
+/// The time for which a port that was open is not checked again.
+pub const LISTENER_CACHE_MS: u64 = 15_000;

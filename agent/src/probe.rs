@@ -8,12 +8,13 @@ use api::health::health_check_response::ServingStatus;
 use api::health::health_client::HealthClient;
 use cluster::Probe;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 use crate::chain;
 use crate::core::{CheckOutput, ProbeRequest};
+use crate::http::{self, Want};
 use crate::limits::PROBE_ANSWER_BYTES;
 
 /// HTTP status codes from here on are errors.
@@ -60,31 +61,18 @@ where
 }
 
 async fn probe_http(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     address: SocketAddr,
     path: &str,
 ) -> Result<String, String> {
-    let failed = |error: std::io::Error| format!("GET {path} from {address} failed: {error}");
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: orc\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.map_err(failed)?;
-    let mut answer = Vec::new();
-    let mut limited = stream.take(PROBE_ANSWER_BYTES as u64);
-    while !answer.contains(&b'\n') {
-        if limited.read_buf(&mut answer).await.map_err(failed)? == 0 {
-            break;
-        }
-    }
-    let text = String::from_utf8_lossy(&answer);
-    let line = text.lines().next().unwrap_or_default().trim().to_owned();
-    let status = line
-        .strip_prefix("HTTP/")
-        .and_then(|rest| rest.split(' ').nth(1)?.parse::<u16>().ok());
-    match status {
-        Some(status) if status < FIRST_BAD_STATUS => Ok(line),
-        Some(_) => Err(format!("GET {path} from {address}: {line}")),
-        None => Err(format!("{address} does not answer with HTTP")),
+    let failed = |reason| format!("GET {path} from {address}: {reason}");
+    let response = http::get(stream, address, path, Want::Head)
+        .await
+        .map_err(failed)?;
+    let line = format!("{:?} {}", response.version(), response.status());
+    match response.status().as_u16() < FIRST_BAD_STATUS {
+        true => Ok(line),
+        false => Err(failed(line)),
     }
 }
 
@@ -117,6 +105,7 @@ async fn grpc(stream: TcpStream, address: SocketAddr, service: &str) -> Result<S
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -158,6 +147,7 @@ mod tests {
                 1,
                 "503 Service Unavailable",
             ),
+            ("HTTP/1.1 200 OK\n", 0, "HTTP/1.1 200 OK"),
             ("SSH-2.0\r\n", 1, "does not answer with HTTP"),
             ("", 1, "does not answer with HTTP"),
         ] {

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 use crate::core::Update;
 use crate::heartbeat::Heartbeats;
-use crate::limits::{SESSION_FIRST_MS, SESSION_LONGEST_MS, STREAM_PARTS};
+use crate::limits::{SESSION, STREAM_PARTS};
 use crate::machine::Machine;
 use crate::outbox::{Outbox, OutgoingReport};
 use crate::run::Event;
@@ -214,7 +214,7 @@ async fn changed(
 /// Returns a random part of a doubling delay, so that many agents do not reconnect at once. The
 /// clock's nanoseconds are random enough.
 fn reconnect_delay(failures: u32) -> Duration {
-    let most = crate::core::backoff_ms(SESSION_FIRST_MS, SESSION_LONGEST_MS, failures);
+    let most = SESSION.delay_ms(failures);
     let nanos = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()

@@ -59,7 +59,7 @@ fn filter_of(path: &str) -> Option<Filter> {
         },
         // These answers contain no spec and no option.
         ("control.v1.Control", "Version" | "GetCluster" | "PlanMoves")
-        | ("control.v1.Monitor", "Findings" | "Outlook" | "Routes")
+        | ("control.v1.Monitor", "Findings" | "Outlook" | "Problems" | "Routes")
         | ("control.v1.Jobs", "ListJobs")
         | ("node.v1.Node", "RunOutput" | "SearchLogs" | "KeptLogs" | "Recorded")
         | ("membership.v1.Membership", "Describe" | "Diagnose")

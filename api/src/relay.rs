@@ -36,21 +36,38 @@ pub async fn send(
     request: Request,
     outdated: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response, Status> {
+    let response = async { send_plain(channel, request).await.ok() };
+    until(response, outdated).await
+}
+
+/// Passes on a response until `outdated` is done or the connection breaks, and then fails the call with [`LOST`].
+///
+/// # Errors
+/// That has happened before the response began.
+pub async fn until(
+    response: impl Future<Output = Option<Response>>,
+    outdated: impl Future<Output = ()> + Send + 'static,
+) -> Result<Response, Status> {
     let lost = || Status::unavailable(LOST);
     let mut outdated = Box::pin(outdated);
     let response = tokio::select! {
-        response = send_plain(channel, request) => response.map_err(|_| lost())?,
+        response = response => response.ok_or_else(lost)?,
         () = &mut outdated => return Err(lost()),
     };
     // An error has no body, and its headers must end the stream.
     if response.headers().contains_key(Status::GRPC_STATUS) {
         return Ok(response.map(|_| Body::empty()));
     }
+    // An error in the body would reset the stream, which callers cannot tell from losing their own engine.
+    let mut trailers = http::HeaderMap::new();
+    lost().add_header(&mut trailers)?;
     Ok(response.map(|body| {
         // A complete response ends with its trailers, so nothing reads the error after them.
         let frames = BodyStream::new(body).take_until(outdated);
-        let frames = frames.map(move |frame| frame.map_err(|_| lost()));
-        Body::new(StreamBody::new(frames.chain(stream::iter([Err(lost())]))))
+        let frames = frames.take_while(|frame| std::future::ready(frame.is_ok()));
+        Body::new(StreamBody::new(
+            frames.chain(stream::iter([Ok(http_body::Frame::trailers(trailers))])),
+        ))
     }))
 }
 

@@ -3,17 +3,13 @@
 use std::time::Duration;
 
 use api::pki::Authority;
-use cluster::limits::CERTIFICATE_LIFE_MS;
+use cluster::problems::Survey;
 use cluster::view::ClusterView;
-use cluster::{
-    CertificateStatus, CertificatesAction, ChangeKind, ClusterVersion, ManagersAction, Node,
-    NodeState, Timestamp,
-};
+use cluster::{CertificatesAction, ChangeKind, ManagersAction, NodeState, Timestamp};
 
 use crate::client::Client;
 use crate::failure::{Context, Outcome};
 use crate::refusal::refusal_in_one_line;
-use crate::task_text::span;
 
 impl Client {
     /// Sets the life of certificates. Returns the cluster once all connected nodes have a new one, or after ten seconds.
@@ -60,40 +56,11 @@ impl Client {
 
 /// Returns the problems of the nodes' certificates as of `now`, each with its remedy.
 pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
-    // Without a leader, nodes renew their certificates but cannot report that.
-    let has_reports = cluster.group.reachable_leader().is_some();
-    let nodes = cluster.nodes.iter().map(|view| &view.node);
-    let nodes = nodes.filter(|node| has_reports || node.state != NodeState::Ready);
-    nodes
-        .filter_map(|node| problem(cluster, node, now))
-        .collect()
-}
-
-fn problem(cluster: &ClusterView, node: &Node, now: Timestamp) -> Option<String> {
-    let renews = node.release() >= ClusterVersion::CERTIFICATES;
-    let issued_at = node.member.joined_at;
-    let first = CertificateStatus {
-        issued_at,
-        expires_at: issued_at.plus_ms(CERTIFICATE_LIFE_MS),
-        ..Default::default()
-    };
-    let status = node.member.certificate.or((!renews).then_some(first))?;
-    let fault = if now >= status.expires_at {
-        format!("expired {} ago", span(now, status.expires_at))
-    } else if status.generation < cluster.certificates.authority_since {
-        "is from a replaced authority".to_owned()
-    } else if now.ms_since(status.renew_at()) > status.expires_at.ms_since(now) {
-        format!("expires in {}", span(status.expires_at, now))
-    } else {
-        return None;
-    };
-    let name = node.name();
-    let remedy = match node.state {
-        _ if !renews => format!("upgrade orc on {name}, which renews it"),
-        NodeState::Ready => format!("see `orc engine logs` on {name}"),
-        _ => format!("{name} gets a new one when it returns"),
-    };
-    Some(format!("the certificate of {name} {fault}; {remedy}"))
+    let nodes = Vec::from_iter(cluster.nodes.iter().map(|view| &view.node));
+    let problems = Survey::run(now, |survey| {
+        survey.check_node_certificates(&nodes, cluster.certificates.authority_since, &cluster.group)
+    });
+    problems.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]
@@ -128,14 +95,15 @@ mod tests {
             ),
         ];
         for (program, life, today, expect) in cases {
-            let mut node = node(1, "n1").node;
+            let mut cluster = cluster(vec![node(1, "n1")]);
+            let node = &mut cluster.nodes[0].node;
+            cluster.group.leader = Some(node.id);
             node.description.program = program.into();
-            node.member.certificate = life.map(|days| CertificateStatus {
+            node.member.certificate = life.map(|days| cluster::CertificateStatus {
                 expires_at: Timestamp(days * DAY_MS),
                 ..Default::default()
             });
-            let found =
-                problem(&cluster(Vec::new()), &node, Timestamp(today * DAY_MS)).unwrap_or_default();
+            let found = problems(&cluster, Timestamp(today * DAY_MS)).concat();
             assert_eq!(found.trim_start_matches("the certificate of n1 "), expect);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::control::{AwaitCopiesRequest, OutlookRequest};
 use api::node::{CheckPathsReply, DiskUsageReply, Done};
+use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::{ClusterView, Outlook};
 use cluster::{Node, NodeId, NodeState, Timestamp};
 use futures_util::future::join_all;
@@ -26,6 +27,34 @@ pub struct NodeProblem {
     pub is_clock: bool,
     /// The problem and its remedy.
     pub text: String,
+    typed: Problem,
+}
+
+impl NodeProblem {
+    fn new(kind: Kind, node: &Node, message: String, hint: &str) -> Self {
+        let name = node.name().to_owned();
+        let typed = Problem::new(
+            kind,
+            Subject::Node { name: name.clone() },
+            Timestamp::default(),
+            message,
+        )
+        .hint(hint);
+        Self {
+            node: name,
+            is_clock: kind == Kind::ClockWrong,
+            text: typed.to_string(),
+            typed,
+        }
+    }
+}
+
+impl From<NodeProblem> for Problem {
+    fn from(found: NodeProblem) -> Self {
+        let mut problem = found.typed;
+        problem.since = api::now();
+        problem
+    }
 }
 
 /// The result of a node's checks.
@@ -94,6 +123,8 @@ impl Client {
                 Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Vec::new()),
                 // The next leader goes on.
                 Err(status) if status.code() != tonic::Code::PermissionDenied => {
+                    // This query finds out whether there is a leader.
+                    self.cluster().await?;
                     self.check_quorum(&doing).await?;
                     // The request fails at once until the election has ended.
                     tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
@@ -133,21 +164,20 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
     let mut problems = Vec::new();
     for node in nodes() {
         let name = node.name();
-        let mut add = |is_clock, text| {
-            let node = name.to_owned();
-            problems.push(NodeProblem {
-                node,
-                is_clock,
-                text,
-            });
-        };
+        let mut add =
+            |kind, message, hint: &str| problems.push(NodeProblem::new(kind, node, message, hint));
         let fix = "set it, and keep it right with NTP";
         match checked.get(&node.id) {
-            Some(Checked::WrongClock) => {
-                add(true, format!("{name} {}; {fix}", api::tls::WRONG_CLOCK))
-            }
+            Some(Checked::WrongClock) => add(
+                Kind::ClockWrong,
+                format!("{name} {}", api::tls::WRONG_CLOCK),
+                fix,
+            ),
             Some(Checked::Answered(reply, ahead_ms)) => {
-                (reply.problems.iter()).for_each(|problem| add(false, format!("{name} {problem}")));
+                // The node's own text includes the remedy.
+                for text in &reply.problems {
+                    add(Kind::NodeUnreachable, format!("{name} {text}"), "");
+                }
                 let error = ahead_ms
                     .zip(right)
                     .map(|(own, (_, right))| own.saturating_sub(right));
@@ -159,8 +189,9 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
                     );
                     let side = if error > 0 { "ahead of" } else { "behind" };
                     add(
-                        true,
-                        format!("the clock of {name} is {amount} {side} the others; {fix}"),
+                        Kind::ClockWrong,
+                        format!("the clock of {name} is {amount} {side} the others"),
+                        fix,
                     );
                 }
             }
@@ -174,9 +205,10 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
         {
             let (tcp, udp) = (control.port(), data.port());
             add(
-                false,
-                format!(
-                    "{name} sends heartbeats, but {others} cannot reach it; open TCP port {tcp} and UDP ports {udp} and {} in its firewall",
+                Kind::NodeUnreachable,
+                format!("{name} sends heartbeats, but {others} cannot reach it"),
+                &format!(
+                    "open TCP port {tcp} and UDP ports {udp} and {} in its firewall",
                     udp.saturating_add(1)
                 ),
             );

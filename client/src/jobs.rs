@@ -6,14 +6,16 @@ use std::time::Duration;
 use api::control::{FollowRunRequest, JobsCall, ListJobsRequest};
 use api::convert::{from_json, to_json};
 use api::node::RunOutputRequest;
-use cluster::jobs::{Action, Call, Cause, JobKey, Overview, Run, Verdict};
-use cluster::{ApplyStack, ResourceAction};
+use cluster::jobs::{
+    Action, Call, Cause, JobKey, Overview, RESTORE, RollbackPlan, RollbackStatus, Run, Verdict,
+};
+use cluster::{ApplyStack, ResourceAction, ServiceKey, StackName};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::engine::service::Service;
 use crate::failure::{Failure, Outcome};
-use crate::limits::ENGINE_START;
+use crate::limits::{ENGINE_START, LEADERLESS_WAIT};
 use crate::progress::{Board, Status};
 use crate::refusal::{Kind, refusal, refusal_in_one_line};
 use crate::report::Report;
@@ -108,6 +110,10 @@ impl Client {
                         if Kind::of(&status) == Kind::Unavailable
                             && heard_at.elapsed() < ENGINE_START =>
                     {
+                        let text = format!("waiting for a leader: {}", status.message());
+                        if self.site.is_node() {
+                            board.show(label, &key.name, text, Status::Working);
+                        }
                         tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
                             .await;
                     }
@@ -160,6 +166,104 @@ impl Client {
         // The stream may have been quiet for long.
         show(text);
         Err(ended)
+    }
+
+    /// Lets the leader roll a stack back with its data, and shows the progress. The rollback continues without the caller.
+    /// Returns the services that it stopped.
+    pub async fn roll_back_with_data(
+        &mut self,
+        mut plan: RollbackPlan,
+        output: &dyn Report,
+    ) -> Outcome<BTreeSet<String>> {
+        let stack = plan.request.spec.name.clone();
+        let revision = plan.revision;
+        let doing = format!("cannot roll back stack `{stack}`");
+        plan.request.origin = Some(self.node_id().await?);
+        let call_json = to_json(&Call::RollBack {
+            plan: Box::new(plan),
+        });
+        let begin = async {
+            self.jobs
+                .call(JobsCall { call_json })
+                .await?
+                .into_inner()
+                .message()
+                .await
+        };
+        begin.await.map_err(|status| match Kind::of(&status) {
+            Kind::Unavailable | Kind::Other => {
+                refusal(&doing, &status).hint("it may have begun anyway; see `orc status`")
+            }
+            _ => refusal(&doing, &status),
+        })?;
+        output.note("stopping the stack; the rollback continues even if this command ends");
+        let mut status = RollbackStatus::default();
+        let mut stopped = BTreeSet::new();
+        while status.ended_at.is_none() {
+            let next = self.await_rollback(&stack, &status, output).await?;
+            stopped.extend(next.stopped.iter().cloned());
+            for (service, run) in next
+                .restores
+                .iter()
+                .filter(|(service, _)| !status.restores.contains_key(*service))
+            {
+                let job = JobKey::new(&ServiceKey::new(&stack, service), RESTORE);
+                // This only shows progress. The status of the rollback has the result.
+                let _ = self.follow_run(&job, run.number, service, output).await;
+            }
+            status = next;
+        }
+        let Some(reason) = status.failure else {
+            return Ok(stopped);
+        };
+        let hint = match status.is_mixed {
+            true => format!(
+                "the stack stays stopped; fix the cause, and run `orc -p {stack} rollback --with-data r{revision}`"
+            ),
+            false => "no data was changed, and the services are starting again".to_owned(),
+        };
+        Err(Failure::new(format!("{doing}: {reason}")).hint(hint))
+    }
+
+    /// Returns the next status of a rollback, from whichever manager leads by then.
+    async fn await_rollback(
+        &mut self,
+        stack: &StackName,
+        known: &RollbackStatus,
+        output: &dyn Report,
+    ) -> Outcome<RollbackStatus> {
+        let call = Call::AwaitRollback {
+            stack: stack.clone(),
+            known: Box::new(known.clone()),
+        };
+        let mut failing_since = None::<Instant>;
+        loop {
+            let status = self
+                .call::<Option<RollbackStatus>>(&call, "cannot follow the rollback")
+                .await;
+            match (status, failing_since) {
+                (Ok(status), _) => {
+                    return status.ok_or_else(|| {
+                        Failure::new(format!(
+                            "stack `{stack}` was taken down during the rollback"
+                        ))
+                    });
+                }
+                (Err(failure), None) => {
+                    output.note(&format!("{}; trying again", failure.in_one_line()));
+                    failing_since = Some(Instant::now());
+                }
+                (Err(_), Some(since)) if since.elapsed() < LEADERLESS_WAIT => {
+                    tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
+                        .await
+                }
+                (Err(failure), Some(_)) => {
+                    return Err(
+                        failure.hint("the rollback continues in the background; see `orc status`")
+                    );
+                }
+            }
+        }
     }
 
     /// Returns the end of what a run has printed.

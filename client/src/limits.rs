@@ -148,3 +148,7 @@ pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(30);
 pub(crate) const CERTIFICATES_PAUSE: Duration = Duration::from_millis(200);
 /// The host ports of routes for an engine that may not publish 80 and 443.
 pub(crate) const UNPRIVILEGED_PORTS: (u16, u16) = (8080, 8443);
+/// How long a waiting command sees no change before it checks whether its manager still has a leader.
+pub(crate) const LEADER_CHECK: Duration = Duration::from_secs(2);
+/// How long it then waits for a new leader.
+pub(crate) const LEADERLESS_WAIT: Duration = Duration::from_secs(30);

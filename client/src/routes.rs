@@ -264,47 +264,7 @@ impl Routes {
     /// Returns the problems of a route that `orc ps` does not show.
     #[must_use]
     pub fn problems_of(&self, id: &str, route: &RouteView, now: Timestamp) -> Vec<String> {
-        let of_node =
-            |status: &ProxyStatus| [id, &route.host].map(|key| status.problems.get(key).cloned());
-        let mut found = Vec::from_iter(self.statuses.values().flat_map(of_node).flatten());
-        for own in &route.targets {
-            let key = format!("{}:{}", own.target.service, own.target.port);
-            let reasons = self
-                .statuses
-                .values()
-                .filter_map(|status| status.closed_ports.get(&key));
-            found.extend(reasons.cloned());
-        }
-        found.sort();
-        found.dedup();
-        found.extend(
-            route
-                .missing_login
-                .iter()
-                .map(|key| format!("its login service `{key}` has no ready replica")),
-        );
-        match self.overview.certificates.get(&route.host) {
-            Some(own) if !own.error.is_empty() => {
-                let doing = if own.issued.is_some() {
-                    "cannot renew the certificate"
-                } else {
-                    "no certificate"
-                };
-                let wait = Some(own.next_try().ms_since(now).div_ceil(1_000))
-                    .filter(|seconds| *seconds > 0);
-                let next = wait.map(|seconds| format!("; the next try is in {}", age(seconds)));
-                found.push(format!(
-                    "{doing}: {}{}",
-                    own.error,
-                    next.unwrap_or_default()
-                ));
-            }
-            None if self.expiry(&route.host).is_some_and(|end| end <= now) => {
-                found.push("its certificate has expired; replace the secret".to_owned());
-            }
-            _ => {}
-        }
-        found
+        cluster::problems::route_faults(id, route, &self.overview, &self.statuses, now)
     }
 
     /// Returns the problems of the routes of some services, each with its URL, and then those of the proxy.

@@ -102,8 +102,12 @@ fn detail_of(view: &TaskView) -> String {
     if let Some(wait) = &view.waits {
         return wait.reason.clone();
     }
-    if view.is_node_down {
-        return format!("its node `{}` is down", view.node);
+    // A finished container does not need its node, which may have been removed since.
+    if view.is_node_down && view.task.final_exit().is_none() {
+        return match view.node.as_str() {
+            "" => "its node was removed".to_owned(),
+            name => format!("its node `{name}` is down"),
+        };
     }
     if let Some(reason) = waiting_for_owner(&view.task) {
         return reason;

@@ -1,6 +1,7 @@
 //! Keeps a local copy of a stack up to date while a command waits for it.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use api::control::WatchEvent;
 use api::convert::WatchUpdate;
@@ -11,12 +12,16 @@ use tonic::Streaming;
 
 use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
+use crate::leader_loss::{LeaderLoss, missing_leader};
+use crate::limits::LEADER_CHECK;
 use crate::pick;
+use crate::progress::{Renderer, ticking};
 use crate::pulls::Pulls;
 
 /// A stack, and on request the image pulls that it may wait for.
 pub struct StackWatch {
     client: Client,
+    leader_loss: LeaderLoss,
     stack: StackStream,
     pulls: Pulls,
     pull_stream: Option<Streaming<RunningPulls>>,
@@ -39,6 +44,7 @@ impl StackWatch {
         while !stack.receive().await? {}
         Ok(Self {
             client: client.clone(),
+            leader_loss: LeaderLoss::default(),
             stack,
             pulls: Pulls::default(),
             pull_stream: None,
@@ -116,6 +122,31 @@ impl StackWatch {
                         return Ok(());
                     }
                 }
+            }
+        }
+    }
+
+    /// Like [`StackWatch::changed`], but keeps a renderer's spinners turning, and reports a lost leader there.
+    pub(crate) async fn changed_with_progress(&mut self, renderer: &mut dyn Renderer) -> Outcome {
+        loop {
+            let client = self.client.clone();
+            let is_node = client.site().is_node();
+            let check_leader = async {
+                tokio::time::sleep(LEADER_CHECK).await;
+                missing_leader(client).await
+            };
+            let next = async {
+                tokio::select! {
+                    changed = self.changed() => ControlFlow::Break(changed),
+                    reason = check_leader, if is_node => ControlFlow::Continue(reason),
+                }
+            };
+            match ticking(next, renderer.interval(), || renderer.tick()).await {
+                ControlFlow::Break(changed) => {
+                    changed?;
+                    return self.leader_loss.update(None, renderer);
+                }
+                ControlFlow::Continue(reason) => self.leader_loss.update(reason, renderer)?,
             }
         }
     }

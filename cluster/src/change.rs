@@ -78,6 +78,13 @@ pub enum ChangeKind {
     /// `orc network` and `orc volume`.
     SetResource(ResourceAction),
 
+    /// `orc rollback --with-data`.
+    RollBack {
+        /// The stack.
+        stack: StackName,
+        /// The step.
+        step: crate::jobs::RollbackStep,
+    },
     /// `orc cluster`, `orc join` and `orc node`.
     Membership(MembershipAction),
     /// Changes the managers of the cluster.

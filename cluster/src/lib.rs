@@ -45,6 +45,7 @@ mod options;
 pub mod pinned;
 mod pools;
 mod probe;
+pub mod problems;
 mod readers;
 mod refusal;
 mod rollout;

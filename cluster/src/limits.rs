@@ -100,3 +100,21 @@ pub const REPLACED_MS: u64 = 3 * 3_600_000;
 pub const TARGETS: usize = 32;
 /// The time limit for saving the state and the built images.
 pub const STATE_BACKUP_MS: u64 = 6 * 3_600_000;
+/// Milliseconds between two crashes that belong to the same crash loop, at most.
+pub(crate) const CRASH_LOOP_GAP_MS: u64 = 5 * 60_000;
+/// Milliseconds that a container must run before its crash loop is over, at least.
+pub(crate) const CRASH_LOOP_RECOVERY_MS: u64 = 30_000;
+/// The restart delay that a container reaches only after several short runs in a row.
+pub(crate) const CRASH_LOOP_BACKOFF_MS: u64 = 800;
+/// Milliseconds after which a replica that is still starting counts as unavailable.
+pub(crate) const SLOW_START_MS: u64 = 5 * 60_000;
+/// Milliseconds that a new node has to connect before it is reported as down.
+pub(crate) const FIRST_CONTACT_MS: u64 = 60_000;
+/// Milliseconds for which an unreachable repository is only a warning.
+pub(crate) const SOURCE_OUTAGE_MS: u64 = 5 * 60_000;
+/// Milliseconds before a certificate expires from which a failed renewal is an error.
+pub(crate) const CERTIFICATE_URGENT_MS: u64 = 7 * 86_400_000;
+/// Replicas that one problem lists.
+pub(crate) const PROBLEM_TASKS: usize = 100;
+/// The restart delay in milliseconds from which even a single crash is an outage.
+pub(crate) const SLOW_RESTART_MS: u64 = 15_000;

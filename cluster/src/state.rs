@@ -56,6 +56,8 @@ pub struct State {
     pub jobs: Table<crate::jobs::JobKey, crate::jobs::Job>,
     /// The targets of backups, by name.
     pub targets: Table<String, crate::jobs::Target>,
+    /// The current or last rollback with data of each stack.
+    pub rollbacks: Table<StackName, crate::jobs::Rollback>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -105,6 +107,7 @@ impl PartialEq for State {
             && self.certificates == other.certificates
             && self.jobs == other.jobs
             && self.targets == other.targets
+            && self.rollbacks == other.rollbacks
     }
 }
 

@@ -54,6 +54,10 @@ impl ClusterVersion {
     pub const JOBS: Self = Self(0, 3);
     /// Lets `failure_action: rollback` return to the image that a name had before.
     pub const IMAGE_ROLLBACK: Self = Self(0, 3);
+    /// Adds [`crate::jobs::Rollback`]. A database stays stopped if a restore may have emptied it.
+    pub const DATA_ROLLBACK: Self = Self(0, 4);
+    /// Managers of this release report a lost quorum.
+    pub const QUORUM_ALERTS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -198,6 +202,7 @@ impl ChangeKind {
             Self::SetSource { action, .. } if matches!(**action, SourceAction::Permit(..)) => {
                 ClusterVersion::BOUNDARIES
             }
+            Self::RollBack { .. } => ClusterVersion::DATA_ROLLBACK,
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
             Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,

@@ -45,7 +45,7 @@ pub(crate) const FIRST_REPLICAS: usize = 6;
 /// The problems with their explanation.
 pub(crate) const PROBLEMS: usize = 12;
 /// The problems that the overview shows before a click.
-pub(crate) const FIRST_PROBLEMS: usize = 4;
+pub(crate) const FIRST_PROBLEMS: usize = 8;
 /// The lines of its log that a problem shows.
 pub(crate) const LAST_LINES: u64 = 5;
 /// The services in a graph.

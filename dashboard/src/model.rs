@@ -31,7 +31,8 @@ pub(crate) struct Model {
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) sources: Vec<SourceView>,
     pub(crate) load: LoadView,
-    /// These three are `None` until the leader has answered.
+    /// These four are `None` until the first answer.
+    pub(crate) problems: Option<Vec<cluster::problems::Problem>>,
     pub(crate) routes: Option<client::routes::Routes>,
     pub(crate) jobs: Option<cluster::jobs::Overview>,
     pub(crate) outlook: Option<cluster::view::Outlook>,
@@ -52,6 +53,10 @@ impl Model {
                 Object::Network(..) | Object::Volume(..) => {}
             }
         }
+    }
+
+    pub(crate) fn problems(&self) -> &[cluster::problems::Problem] {
+        self.problems.as_deref().unwrap_or_default()
     }
 
     /// Returns the source of a stack.
@@ -131,6 +136,10 @@ impl Ui {
         let cluster = client.cluster().await.ok();
         self.model
             .send_modify(|model| model.cluster = cluster.or(model.cluster.take()));
+        if let Ok(problems) = client.poll_problems().await {
+            self.model
+                .send_modify(|model| model.problems = Some(problems));
+        }
         if let Ok(sources) = async { self.site.sources().await?.list().await }.await {
             self.model.send_modify(|model| model.sources = sources);
         }

@@ -152,10 +152,10 @@ impl Ui {
         node
     }
 
-    /// The reasons for scaling, the checks of sources and the silence of managers change without the state.
+    /// Problems, the reasons for scaling and the silence of managers change without the state.
     async fn follow_leader(&self) {
         loop {
-            let (client, follows_load, has_details) = {
+            let (client, follows_load) = {
                 let model = self.model.borrow();
                 (
                     model.client.clone(),
@@ -163,7 +163,6 @@ impl Ui {
                         .stacks
                         .values()
                         .any(cluster::view::StackView::follows_load),
-                    model.cluster.is_some() || !model.sources.is_empty(),
                 )
             };
             if let Some(mut client) = client {
@@ -178,13 +177,10 @@ impl Ui {
                 {
                     self.model.send_modify(|model| model.jobs = Some(jobs));
                 }
-                if self.site.is_node() {
-                    let outlook = client.outlook().await;
-                    self.model.send_modify(|model| model.outlook = outlook);
-                }
-                if has_details {
-                    self.read_details(client).await;
-                }
+
+                let outlook = client.outlook().await;
+                self.model.send_modify(|model| model.outlook = outlook);
+                self.read_details(client).await;
             }
             // The leader decides once in each period, and no watch carries its reasons.
             sleep(Duration::from_millis(PERIOD_MS)).await;

@@ -14,6 +14,7 @@ mod limits;
 mod log;
 pub mod logins;
 mod membership;
+mod metrics;
 mod migrate;
 pub mod namespaces;
 mod node_file;

@@ -21,7 +21,7 @@ pub(crate) const MANAGER_WAIT: Duration = Duration::from_secs(2);
 /// How long a call waits for a route to the leader.
 pub(crate) const ROUTE_WAIT: Duration = Duration::from_secs(5);
 /// The longest delay before the first attempt to find a new route. It doubles up to [`ROUTE_RETRY_LONGEST`].
-pub(crate) const ROUTE_RETRY: Duration = Duration::from_millis(50);
+pub(crate) const ROUTE_RETRY_MS: u64 = 50;
 pub(crate) const ROUTE_RETRY_LONGEST: Duration = Duration::from_secs(1);
 /// A node tries another manager if its own is silent for twice this time.
 pub(crate) const MANAGER_KEEP_ALIVE: Duration = Duration::from_millis(750);
@@ -45,3 +45,11 @@ pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(60);
 pub(crate) const HOST_CHECK: Duration = Duration::from_secs(30);
 /// The bytes of output that the host check reads from such a process.
 pub(crate) const HOST_CHECK_OUTPUT: u64 = 64 << 10;
+/// The connections for metrics at one time.
+pub(crate) const SCRAPES: usize = 16;
+/// How long each may last.
+pub(crate) const SCRAPE_TIME: Duration = Duration::from_secs(20);
+/// How long a scrape waits for the leader's view of sources.
+pub(crate) const SOURCES_WAIT: Duration = Duration::from_secs(1);
+/// How long it waits for the list of problems. Prometheus gives up after ten seconds by default.
+pub(crate) const PROBLEMS_WAIT: Duration = Duration::from_secs(7);

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::limits::{
-    MANAGER_KEEP_ALIVE, ONLY_MANAGER_KEEP_ALIVE, ROUTE_RETRY, ROUTE_RETRY_LONGEST, ROUTE_WAIT,
+    MANAGER_KEEP_ALIVE, ONLY_MANAGER_KEEP_ALIVE, ROUTE_RETRY_LONGEST, ROUTE_RETRY_MS, ROUTE_WAIT,
 };
 use crate::node_file::{NodeFile, Roster};
 
@@ -255,7 +255,10 @@ fn is_refusal(status: &Status) -> bool {
 
 /// Returns a random part of a doubling delay, so that many nodes do not connect at once.
 pub(crate) fn retry_delay(failures: u32, limit: Duration) -> Duration {
-    let longest = ROUTE_RETRY.saturating_mul(2_u32.saturating_pow(failures));
+    let backoff = units::Backoff {
+        first_ms: ROUTE_RETRY_MS,
+        longest_ms: limit.as_millis() as u64,
+    };
     let percent = (RandomState::new().hash_one(failures) % 100) as u32;
-    longest.min(limit) * percent / 100
+    backoff.delay(failures) * percent / 100
 }

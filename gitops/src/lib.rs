@@ -1,8 +1,8 @@
 //! Follows sources. `remotes` fetches their commits, `load` reads the stacks in them, and `State::decide_sync` decides what
-//! happens next. This file runs one job for each step that is due.
+//! happens next. This file lists the jobs that are due, and the `controllers` crate runs them.
 //!
 //! Invariant: the replicated state has everything that a sync needs. The memory of this crate only saves work, so
-//! [`Follower::run`] can be dropped at any moment, and started again on any manager.
+//! a job can be cancelled at any moment, and started again on any manager.
 
 mod files;
 #[cfg(test)]
@@ -37,12 +37,12 @@ use client::Site;
 use client::engine::dirs::Dirs;
 use client::now_ms;
 use cluster::{StackName, State, SyncStep, Timestamp, Version};
-use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 
 use manager::Sources;
 pub use manager::{Inspection, Manager};
+pub use remotes::Fetched;
 use remotes::Remotes;
 
 /// Follows all sources. Clones share their state.
@@ -62,7 +62,7 @@ struct Inner {
 
 /// A piece of work. Equal jobs never run at the same time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Job {
+pub enum Job {
     /// Reads a commit of a source with a version of its options.
     Read(String, String, Version),
     /// Performs a step for a source.
@@ -73,11 +73,11 @@ enum Job {
 
 /// The work that the state asks for.
 #[derive(Default)]
-struct Agenda {
-    jobs: BTreeSet<Job>,
+pub struct Agenda {
+    pub jobs: BTreeSet<Job>,
     /// The reads that were done and are still current.
-    done: BTreeSet<Job>,
-    wake_at: Option<Timestamp>,
+    pub done: BTreeSet<Job>,
+    pub wake_at: Option<Timestamp>,
 }
 
 impl Follower {
@@ -95,13 +95,25 @@ impl Follower {
         }))
     }
 
-    /// Keeps the stacks of all sources up to date. Returns only if the manager has stopped.
-    pub async fn run(self) {
-        let _caches = sync::CacheGuard(&self);
-        tokio::select! {
-            () = self.0.remotes.run() => {}
-            _ = self.run_jobs() => {}
-        }
+    /// Polls and watches all sources while this manager leads. Returns only if the manager has stopped.
+    pub async fn fetch_commits(&self) {
+        let _caches = sync::CacheGuard(self);
+        self.0.remotes.run().await;
+    }
+
+    /// Returns the newest commit of each source.
+    pub fn fetched(&self) -> Fetched {
+        self.0.remotes.fetched()
+    }
+
+    /// Returns the result of each source's last fetch.
+    pub fn checks(&self) -> BTreeMap<String, cluster::SourceCheck> {
+        self.0.remotes.checks()
+    }
+
+    /// Returns a channel that is marked when a fetch finds a new commit, begins to fail, or works again.
+    pub fn fetch_results(&self) -> watch::Receiver<()> {
+        self.0.remotes.results()
     }
 
     /// Receives webhooks, also while another manager leads. Returns only if the manager has stopped.
@@ -109,61 +121,20 @@ impl Follower {
         webhook::listen(&self.0.sources, &self.0.site).await;
     }
 
-    async fn run_jobs(&self) -> Result<(), Status> {
-        let mut changes = self.0.sources.changes().await?;
-        let (mut tasks, mut done) = (JoinSet::new(), BTreeSet::new());
-        let mut running: BTreeMap<Job, AbortHandle> = BTreeMap::new();
-        loop {
-            let remotes = self.0.remotes.clone();
-            let agenda = self
-                .0
-                .sources
-                .read(move |state| Agenda::of(state, &remotes, &done))
-                .await?;
-            done = agenda.done;
-            for job in agenda.jobs {
-                if !running.contains_key(&job) {
-                    let replaced = running.iter().filter(|(old, _)| job.replaces(old));
-                    replaced.for_each(|(_, task)| task.abort());
-                    running.insert(job.clone(), tasks.spawn(self.clone().run_job(job)));
-                }
-            }
-            tokio::select! {
-                Some(ended) = tasks.join_next_with_id() => match ended {
-                    Ok((id, job)) => {
-                        running.retain(|_, task| task.id() != id);
-                        done.extend(job);
-                    }
-                    Err(error) => running.retain(|_, task| task.id() != error.id()),
-                },
-                // After an error, the next request fails, too.
-                _ = changes.changed() => {}
-                () = self.0.remotes.changed() => {}
-                () = sleep_until(agenda.wake_at) => {}
-            }
-        }
-    }
-
-    /// Returns the job if it has succeeded.
-    async fn run_job(self, job: Job) -> Option<Job> {
-        let (object, result) = match &job {
+    /// Performs a job.
+    pub async fn run_job(&self, job: &Job) -> Result<(), Status> {
+        let (object, result) = match job {
             Job::Read(source, ..) => (source, self.read_newest(source, false).await),
             Job::Step(source, step) => (source, self.perform(source, step).await),
             Job::Explain(stack, revision) => (&stack.0, self.explain(stack, *revision).await),
         };
-        let Err(status) = result else {
-            return Some(job);
-        };
-        tracing::warn!("cannot sync `{object}`: {}", status.message());
-        // The job starts again as soon as it has ended, if it is still due.
-        tokio::time::sleep(limits::SYNC_RETRY).await;
-        None
+        result.inspect_err(|status| tracing::warn!("cannot sync `{object}`: {}", status.message()))
     }
 }
 
 impl Job {
     /// Returns whether this job applies a newer commit to the same stack. It must not wait for an outdated build.
-    fn replaces(&self, old: &Job) -> bool {
+    pub fn replaces(&self, old: &Job) -> bool {
         matches!(
             (self, old),
             (Self::Step(source, SyncStep::Apply { stack, .. }), Self::Step(old_source, SyncStep::Apply { stack: old_stack, .. }))
@@ -173,14 +144,14 @@ impl Job {
 }
 
 impl Agenda {
-    fn of(state: &State, remotes: &Remotes, done: &BTreeSet<Job>) -> Self {
-        let (mut agenda, now) = (Self::default(), Timestamp(now_ms()));
+    /// Decides which jobs are due. `done` has those that have succeeded.
+    pub fn of(state: &State, fetched: &Fetched, done: &BTreeSet<Job>, now: Timestamp) -> Self {
+        let mut agenda = Self::default();
         for (name, source) in &state.sources {
             let mut has_files = false;
-            if let Some(snapshot) = remotes.newest(name, &source.settings) {
-                let read = Job::Read(name.clone(), snapshot.commit.id.clone(), source.version);
-                has_files =
-                    done.contains(&read) && source.commit.as_ref() == Some(&snapshot.commit);
+            if let Some(commit) = fetched.newest(name, &source.settings) {
+                let read = Job::Read(name.clone(), commit.id.clone(), source.version);
+                has_files = done.contains(&read) && source.commit.as_ref() == Some(commit);
                 match has_files {
                     true => agenda.done.insert(read),
                     false => agenda.jobs.insert(read),

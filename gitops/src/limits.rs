@@ -6,8 +6,6 @@ use std::time::Duration;
 pub(crate) const PARALLEL_READS: usize = 4;
 /// Followed stacks that are built and applied at the same time.
 pub(crate) const PARALLEL_APPLIES: usize = 16;
-/// The delay before a job of a sync is repeated, after the manager or the local copy has failed.
-pub(crate) const SYNC_RETRY: Duration = Duration::from_secs(5);
 /// The shortest time between two messages about the progress of a sync.
 pub(crate) const SYNC_VIEW_PAUSE: Duration = Duration::from_millis(25);
 

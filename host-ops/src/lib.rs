@@ -2,6 +2,7 @@
 
 pub mod abilities;
 pub mod apparmor;
+pub mod elf;
 pub mod emulator;
 pub mod file;
 pub mod git;

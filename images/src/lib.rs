@@ -58,7 +58,7 @@ pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
-pub use libraries::{libraries, loader};
+pub use libraries::libraries;
 pub use login::{Login, log_in, log_out};
 pub use pull::{blocking, check_access};
 pub use reference::Reference;

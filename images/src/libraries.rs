@@ -9,9 +9,6 @@ use std::process::Command;
 
 use crate::{Error, Result, limits};
 
-/// `PT_INTERP` of elf(5).
-const SEGMENT_LOADER: usize = 3;
-
 /// Returns the loader of a trusted program, followed by its libraries. A static program has none.
 ///
 /// # Errors
@@ -25,7 +22,7 @@ fn list(program: &Path) -> io::Result<Vec<PathBuf>> {
     File::open(program)?
         .take(limits::ELF_HEADER_BYTES)
         .read_to_end(&mut header)?;
-    let Some(loader) = loader(&header) else {
+    let Some(loader) = host_ops::elf::loader(&header) else {
         return Ok(Vec::new());
     };
     // The loaders of glibc and musl both print `NAME => PATH (ADDRESS)`.
@@ -42,26 +39,4 @@ fn list(program: &Path) -> io::Result<Vec<PathBuf>> {
         .chain(paths)
         .map(PathBuf::from)
         .collect())
-}
-
-/// Reads the loader's path from the beginning of a 64-bit, little-endian ELF file.
-#[must_use]
-pub fn loader(header: &[u8]) -> Option<&str> {
-    let number = |offset: usize, length: usize| {
-        let bytes = header.get(offset..)?.get(..length)?;
-        Some(
-            bytes
-                .iter()
-                .rfold(0, |sum, byte| sum << 8 | usize::from(*byte)),
-        )
-    };
-    header.strip_prefix(b"\x7fELF\x02\x01")?;
-    let (table, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
-    let mut segments = (0..count).map(|index| table.saturating_add(index * size));
-    let segment = segments.find(|at| number(*at, 4) == Some(SEGMENT_LOADER))?;
-    let path = header.get(number(segment + 8, 8)?..)?;
-    std::ffi::CStr::from_bytes_until_nul(path)
-        .ok()?
-        .to_str()
-        .ok()
 }

@@ -96,9 +96,11 @@ pub const HELPER_TIMEOUT: Duration = Duration::from_secs(120);
 pub const PULL_ATTEMPTS: u32 = 5;
 /// Number of continued uploads without progress. If the next one fails too, the upload begins again.
 pub const UPLOAD_STALLS: u32 = 2;
-/// First delay between attempts. It doubles up to [`PULL_DELAY_MAX`].
-pub const PULL_DELAY: Duration = Duration::from_millis(200);
-pub const PULL_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The delay between attempts.
+pub const PULL_RETRY: units::Backoff = units::Backoff {
+    first_ms: 200,
+    longest_ms: 5_000,
+};
 /// Time between two reports of an upload's progress.
 pub const UPLOAD_REPORT: Duration = Duration::from_millis(200);
 /// A layer is compressed in parts of this size.

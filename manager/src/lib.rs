@@ -20,6 +20,7 @@ mod dispatch;
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod group;
+mod handle;
 mod hub;
 mod import;
 mod leave;
@@ -27,7 +28,6 @@ mod limits;
 mod manager;
 mod origins;
 mod run;
-mod sources;
 mod whole_state;
 
 pub use admission::AdmissionService;
@@ -36,10 +36,10 @@ pub use control::ControlService;
 pub use disk::DiskError;
 pub use dispatch::DispatchService;
 pub use group::{Group, GroupConfig};
+pub use handle::StateHandle;
 pub use limits::MAX_STATE_BYTES;
 pub use manager::{
     Idle, Manager, ManagerConfig, ManagerError, create_member, create_with_state, read_blob, start,
 };
 pub use scheduler::simulate;
-pub use sources::Sources;
 pub use whole_state::WholeState;

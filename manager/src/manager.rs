@@ -18,9 +18,9 @@ use crate::core::{Input, ManagerCore, StartError, Stored};
 use crate::disk::{Disk, DiskError};
 use crate::dispatch::DispatchService;
 use crate::group::{Group, GroupConfig};
+use crate::handle::StateHandle;
 use crate::limits::{HAND_OVER_WAIT, MAX_ADMISSION_BYTES, MAX_EVENTS};
 use crate::run::{Clock, Event, Loop, ManagerStatus, write_all};
-use crate::sources::Sources;
 use crate::whole_state::WholeState;
 
 /// The configuration of a manager.
@@ -297,10 +297,10 @@ impl Manager {
         self.whole_state.clone()
     }
 
-    /// Returns access to the sources that the engine follows.
+    /// Returns access to the state for the rest of the engine.
     #[must_use]
-    pub fn sources(&self) -> Sources {
-        Sources(self.events.clone(), self.blobs.clone())
+    pub fn state(&self) -> StateHandle {
+        StateHandle(self.events.clone(), self.blobs.clone())
     }
 
     /// Returns whether the manager is idle: no stack exists, not even one that is being removed. The value follows

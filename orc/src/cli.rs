@@ -9,8 +9,8 @@ use crate::command::{
     attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp, df,
     diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history, image,
     images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node,
-    notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats, top,
-    trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
+    notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats,
+    status, top, trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -104,6 +104,8 @@ pub(crate) enum Command {
     History(Lazy<history::Args>),
     /// Restore an earlier revision of the stack
     Rollback(Lazy<rollback::Args>),
+    /// Show the problems of all stacks and nodes; exit with 1 on errors
+    Status(Lazy<status::Args>),
     /// Explain why a service is not running
     Why(Lazy<why::Args>),
     /// Show container logs

@@ -113,7 +113,7 @@ describe! {
         [Attach, Bundle, Commit, Cp, Exec, Forward, Join, Leave, Pull, Push, Run, Ui] => Changes;
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
-        [Df, Doctor, Inspect, Stats, Top, Version, Volumes, Wait, Why] => Reads;
+        [Df, Doctor, Inspect, Stats, Status, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Backup(backup::Command), Job(job::Command),
             Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),

@@ -58,7 +58,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
         ],
     ),
     ("Jobs and backups", &["job", "backup"]),
-    ("Monitoring", &["ui", "notify"]),
+    ("Monitoring", &["status", "ui", "notify"]),
     ("Git", &["git"]),
     ("Docker", &["docker", "import"]),
     (
@@ -99,7 +99,7 @@ const OTHER_NAMES: [(&str, &str); 13] = [
     ("remove", "down"),
     ("delete", "down"),
     ("list", "ls"),
-    ("status", "ps"),
+    ("health", "status"),
     ("validate", "config"),
 ];
 

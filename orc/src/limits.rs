@@ -8,6 +8,8 @@ pub(crate) const ENGINE_IDLE_SECONDS: u64 = 600;
 pub(crate) const NETWORK_WAIT: Duration = Duration::from_secs(10);
 /// Lines of a log that `orc why` shows.
 pub(crate) const WHY_LINES: u64 = 10;
+/// Lines at the end of a log that `orc why` searches for the output before a crash.
+pub(crate) const WHY_SEARCHED_LINES: u64 = 10_000;
 
 /// How long the engine may take to answer a client on another host, which then tries the next one.
 pub(crate) const ENGINE_GREETING: std::time::Duration = std::time::Duration::from_secs(20);
@@ -27,3 +29,9 @@ pub(crate) const RESTORED_START: std::time::Duration = std::time::Duration::from
 pub(crate) const FORWARDS: usize = 128;
 /// How long such a connection waits for a service that is being replaced.
 pub(crate) const FORWARD_WAIT: Duration = Duration::from_secs(30);
+/// Stacks that `orc status` lists without `--all`.
+pub(crate) const STATUS_STACKS: usize = 15;
+/// Problems that it lists.
+pub(crate) const STATUS_PROBLEMS: usize = 10;
+/// Milliseconds after a container's exit in which its last output is still being logged. No restart is that quick.
+pub(crate) const LAST_LINE_DELAY_MS: u64 = 50;

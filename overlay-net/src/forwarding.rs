@@ -33,6 +33,12 @@ impl Host {
                 self.journal.remember(switch, "0")?;
             }
         }
+        if self.tables.is_installed() && sysctl::read("net/ipv4/ip_forward").as_deref() == Some("0")
+        {
+            tracing::warn!(
+                "another program turned IP forwarding off; turning it on again for containers only"
+            );
+        }
         self.guard_forwarding()?;
         self.journal.set("net/ipv4/ip_forward", "1")?;
         // The kernel would tell neighbours of a shared bridge to talk past it; `all` and the bridge's own are or-ed.

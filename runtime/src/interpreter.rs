@@ -12,7 +12,7 @@ pub(crate) fn of(path: &str) -> Vec<String> {
     let script = header.strip_prefix(b"#!").and_then(|rest| {
         str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b'\n')?]).ok()
     });
-    let line = script.or_else(|| images::loader(&header));
+    let line = script.or_else(|| host_ops::elf::loader(&header));
     let words = line.unwrap_or_default().split([' ', '\t']);
     words
         .filter(|word| !word.is_empty())

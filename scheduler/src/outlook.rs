@@ -2,32 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use cluster::problems::Survey;
 use cluster::view::Outlook;
 use cluster::{NodeId, Place, Service, ServiceKey, State, Task, Timestamp, age};
 
 use crate::decide::Round;
 use crate::images::Images;
-use crate::place::{Cause, Pin, data_pins, other_node, slot_pin};
+use crate::place::{Cause, Pin, data_pins, other_node, slot_pin, without_room_elsewhere};
 
 /// Judges a cluster.
 #[must_use]
 pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     let (round, images) = (Round::new(state, Timestamp::default()), Images::of(state));
     let mut outlook = Outlook::default();
-    for node in state.nodes.values() {
-        if state.is_full(node.id) && state.is_up(node.id) {
-            outlook.problems.push(format!(
-                "{0} has a nearly full disk, and gets no new tasks; see `orc df`, and run `orc image prune --all --cache --node {0}`",
-                node.name()
-            ));
-        }
-    }
-    outlook.problems.extend(images.problems());
-    let failures = state
-        .jobs
-        .iter()
-        .filter_map(|(key, job)| job.problem(key, now));
-    outlook.problems.extend(failures);
+    outlook.problems = problem_texts(state, &images, now);
+    outlook.without_backup = Some(state.data_without_backup());
+    let mut movable = Vec::new();
     let mut add_loss = |node, key: &ServiceKey, effect: &str| {
         let losses = outlook.losses.entry(round.name_of(node).to_owned());
         let (losses, text) = (losses.or_default(), format!("`{key}` {effect}"));
@@ -47,12 +37,16 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
         for task in tasks.iter().filter(|task| state.is_up(task.node)) {
             let own = slot_pin(&round, &key, service, task.slot);
             let pin = pins.iter().chain(&own).find(|pin| pin.node == task.node);
+            let has_other_node =
+                || other_node(&round, &key, service, |node| node == task.node).is_some();
+            let can_move = pin.is_none() && (nodes.len() > 1 || has_other_node());
+            if can_move {
+                movable.push(*task);
+            }
             let effect = match pin {
                 Some(pin) => pin.cause.effect(state, &key, now),
                 None if nodes.len() > 1 => continue,
-                None if other_node(&round, &key, service, |node| node == task.node).is_none() => {
-                    "fits on no other node".to_owned()
-                }
+                None if !can_move => "fits on no other node".to_owned(),
                 None if task.exclusive => "waits half a minute for its lease".to_owned(),
                 None => continue,
             };
@@ -66,6 +60,13 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
             outlook.ways.insert(key, ways);
         }
     }
+    for task in without_room_elsewhere(&round, movable) {
+        add_loss(
+            task.node,
+            &task.service,
+            "loses replicas, because the other nodes cannot hold all reservations",
+        );
+    }
     if let [node] = Vec::from_iter(state.ready_proxies().into_keys())[..] {
         add_loss(
             node,
@@ -77,6 +78,20 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
         add_loss(node, key, "has no other copy of its image");
     }
     outlook
+}
+
+fn problem_texts(state: &State, images: &Images<'_>, now: Timestamp) -> Vec<String> {
+    let mut problems = Survey::run(now, |survey| survey.check_disks(state));
+    problems.extend(images.problems(now));
+    let failed_jobs = state
+        .jobs
+        .iter()
+        .filter_map(|(key, job)| job.problem(key, now));
+    problems
+        .iter()
+        .map(ToString::to_string)
+        .chain(failed_jobs)
+        .collect()
 }
 
 impl Cause {

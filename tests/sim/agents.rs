@@ -17,7 +17,7 @@ use crate::world::{World, node_of};
 pub(crate) struct AgentHost {
     pub(crate) core: Option<AgentCore>,
     /// The number of stops. Events from before a stop are ignored.
-    stops: u64,
+    pub(crate) stops: u64,
     pub(crate) machine: Machine,
     pub(crate) store: cluster::Store,
     /// The error of the machine's clock when the engine started. Later jumps do not affect an engine.

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use cluster::jobs::{Action, Cause, JobKey, Target, Verdict};
+use cluster::jobs::{Action, Cause, JobKey, Target};
 use cluster::{
     ApplyStack, ChangeKind, FileDigests, ResourceAction, ServiceKey, StackName, StackSpec, State,
     TaskId, Timestamp,
 };
-use manager::core::{Input, RequestId};
-use scheduler::Timetable;
 use serde_json::json;
 
 use crate::check::Violation;
 use crate::phases::FAULTS_MS;
+use crate::runs::JobDriver;
 use crate::world::{Setup, World};
 
 const SPEED: u64 = 60;
@@ -71,7 +70,13 @@ impl Seen {
 
 impl World {
     /// Lets each manager that believes that it leads decide by its own time of day.
-    fn run_jobs(&mut self, ms: u64, seen: &mut Seen, offsets: &mut [i64]) -> Result<(), Violation> {
+    fn run_jobs(
+        &mut self,
+        ms: u64,
+        driver: &mut JobDriver,
+        seen: &mut Seen,
+        offsets: &mut [i64],
+    ) -> Result<(), Violation> {
         for _ in 0..ms / LOOK_MS {
             self.run_for(LOOK_MS)?;
             for (host, offset) in offsets.iter_mut().enumerate() {
@@ -79,32 +84,11 @@ impl World {
                     let jump = [90_000, 3_600_000, 86_400_000, 400 * 86_400_000][self.rng.index(4)];
                     *offset = [0, jump, -jump][self.rng.index(3)];
                 }
-                let Some(core) = self.managers[host].as_leader() else {
-                    continue;
-                };
-                seen.look(core.state())?;
-                let now = Self::START.0 + self.now.ms_since(Self::START) * SPEED;
-                let (mut actions, _) = Timetable::default()
-                    .decide(core.state(), Timestamp(now.saturating_add_signed(*offset)));
-                let running = core
-                    .state()
-                    .jobs
-                    .get(&key())
-                    .and_then(|job| job.running.as_ref());
-                let ended = running.filter(|_| self.rng.percent(30));
-                actions.extend(ended.map(|run| {
-                    Action::Finish(key(), run.number, Verdict::Succeeded, String::new())
-                }));
-                for action in actions {
-                    let kind = ChangeKind::SetResource(ResourceAction::Jobs(Box::new(action)));
-                    self.step_manager(
-                        host,
-                        Input::Request {
-                            id: RequestId(0),
-                            kind,
-                        },
-                    );
+                if let Some(core) = self.managers[host].as_leader() {
+                    seen.look(core.state())?;
                 }
+                let now = Self::START.0 + self.now.ms_since(Self::START) * SPEED;
+                driver.round(self, host, Timestamp(now.saturating_add_signed(*offset)));
             }
         }
         Ok(())
@@ -139,12 +123,13 @@ fn no_due_time_runs_twice() {
                 .ok_or("no job".to_owned())
         })?;
         let (mut seen, mut offsets) = (Seen::default(), [0; 3]);
+        let mut driver = JobDriver::default();
         world.start_faults();
-        world.run_jobs(FAULTS_MS, &mut seen, &mut offsets)?;
+        world.run_jobs(FAULTS_MS, &mut driver, &mut seen, &mut offsets)?;
         world.heal()?;
         let before = seen.runs.len();
         // The times that a wrong clock has used up stay so, at most for some hours.
-        world.run_jobs(10_000, &mut seen, &mut [3 * 86_400_000; 3])?;
+        world.run_jobs(10_000, &mut driver, &mut seen, &mut [3 * 86_400_000; 3])?;
         match seen.runs.len() - before {
             0..5 => Err("the job does not run after the faults".to_owned()),
             _ => Ok((before, seen.tasks.len())),

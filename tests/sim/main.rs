@@ -18,6 +18,7 @@ mod managers;
 mod mix;
 mod phases;
 mod rng;
+mod runs;
 mod sabotage;
 mod sessions;
 mod stores;

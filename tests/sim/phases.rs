@@ -49,6 +49,7 @@ impl World {
         })?;
 
         self.converge(CONVERGE_MS, Self::check_spare_images)?;
+        self.converge(REQUEST_MS, Self::check_no_problems)?;
 
         self.checks.must_stay = true;
         for _ in 0..3 {

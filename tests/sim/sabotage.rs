@@ -51,6 +51,16 @@ pub(crate) enum Sabotage {
     OldRules,
     /// A rollback keeps the number of replicas of global services, too.
     RollbacksScaleAll,
+    /// The list of problems is always empty.
+    HiddenProblems,
+    /// Problems never leave the list.
+    StickyProblems,
+    /// A new leader does not continue the runs of jobs.
+    AbandonedRuns,
+    /// Nodes do not remember that they have loaded a dump.
+    ForgottenLoads,
+    /// A restore that lost its node counts as if it had changed nothing.
+    CertainVerdicts,
 }
 
 pub(crate) fn corrupt_request(kind: &mut ChangeKind, state: &State, sabotage: Option<Sabotage>) {
@@ -154,6 +164,8 @@ fn every_sabotage_is_caught() {
         (Sabotage::EndlessLeases, "runs twice"),
         (Sabotage::ContainersNeedEngine, "only managers have failed"),
         (Sabotage::HiddenReasons, "waits without a reason"),
+        (Sabotage::HiddenProblems, "unavailable without a problem"),
+        (Sabotage::StickyProblems, "a healed cluster has a problem"),
         (Sabotage::NoSpareImages, "has no spare copy"),
         (Sabotage::KeptVolumes, "after `down -v`"),
     ] {

@@ -206,6 +206,10 @@ impl World {
         if matches!(result, Err(Failure::Refused(Refusal::Stale { .. }))) {
             self.occurred.insert("a request is refused as stale");
         }
+        if id.0 >= crate::runs::FIRST_REQUEST {
+            self.controller_answers.insert(id, result.clone());
+            return;
+        }
         if id.0 >= FIRST_FORWARDED {
             let checked = self.answer_follower(host, id.0, result);
             return self.require(checked);
@@ -229,6 +233,7 @@ impl World {
                 core.waits()
             };
             checked = self.checks.reasons.check(core.state(), waits);
+            checked = checked.and(self.check_outages_are_listed());
         }
         self.require(checked);
     }

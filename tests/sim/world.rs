@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use cluster::{NodeId, Timestamp, stable_hash};
+use manager::core::{Applied, Failure, RequestId};
 
 use crate::agents::AgentHost;
 use crate::check::{Checks, Violation};
@@ -74,6 +75,8 @@ pub(crate) struct World {
     pub(crate) cuts: BTreeSet<(usize, usize)>,
     pub(crate) user: User,
     pub(crate) followers: Followers,
+    /// The answers to the requests of controllers, until their driver collects them.
+    pub(crate) controller_answers: BTreeMap<RequestId, Result<Applied, Failure>>,
     pub(crate) checks: Checks,
     /// Whether anything may fail at random.
     pub(crate) faults: bool,
@@ -108,6 +111,7 @@ impl World {
             cuts: BTreeSet::new(),
             user: User::default(),
             followers: Followers::default(),
+            controller_answers: BTreeMap::new(),
             checks: Checks::default(),
             faults: false,
             violation: None,

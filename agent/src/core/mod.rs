@@ -42,7 +42,6 @@ pub use action::{
 };
 pub use endpoints::routes::RoutePlan;
 pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
-pub use task::restart::backoff_ms;
 
 use endpoints::LocalStatus;
 use endpoints::sync::{EndpointSync, PortProblem};

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use cluster::{Problem, TaskId, Timestamp};
 
 use super::action::{ActionId, Failure, FailureKind};
-use super::task::restart::backoff_ms;
-use crate::limits::{RETRY_FIRST_MS, RETRY_LONGEST_MS};
+use crate::limits::RETRY;
 
 /// The last failure, and when to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +27,7 @@ impl RetryState {
         now: Timestamp,
     ) -> RetryState {
         let failures = before.map_or(0, |retry| retry.failures);
-        let delay_ms = backoff_ms(RETRY_FIRST_MS, RETRY_LONGEST_MS, failures);
+        let delay_ms = RETRY.delay_ms(failures);
         let can_retry = failure.kind != FailureKind::Permanent;
         RetryState {
             message: failure.message,

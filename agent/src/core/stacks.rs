@@ -38,20 +38,27 @@ impl AgentCore {
             .collect()
     }
 
-    /// Returns the routed ports of each service that has a ready replica here, with the process of one.
-    pub(crate) fn routed_ports(&self, now: Timestamp) -> Vec<(ServiceKey, u16, u32)> {
-        let services = self.assigned.iter().flat_map(|own| &own.services);
-        let routed = services.filter(|(_, service)| !service.routed.is_empty());
+    /// Returns the routed ports of each service that has a ready replica here, with the process of one and the
+    /// milliseconds since its start.
+    pub(crate) fn routed_ports(&self, now: Timestamp) -> Vec<(ServiceKey, u16, u32, u64)> {
         let process = |(id, task): (&cluster::TaskId, &TaskEndpoint)| {
-            self.status(*id, now)?.container?.pid.filter(|_| task.ready)
+            let container = self.status(*id, now)?.container.filter(|_| task.ready)?;
+            Some((container.pid?, now.ms_since(container.started_at?)))
         };
-        let found =
-            routed.filter_map(|(key, own)| Some((key, own, own.tasks.iter().find_map(process)?)));
-        found
-            .flat_map(|(key, own, pid)| {
-                own.routed.iter().map(move |port| (key.clone(), *port, pid))
-            })
-            .collect()
+        let mut ports = Vec::new();
+        for (key, service) in self.assigned.iter().flat_map(|assigned| &assigned.services) {
+            if !service.routed.is_empty()
+                && let Some((pid, age_ms)) = service.tasks.iter().find_map(process)
+            {
+                ports.extend(
+                    service
+                        .routed
+                        .iter()
+                        .map(|port| (key.clone(), *port, pid, age_ms)),
+                );
+            }
+        }
+        ports
     }
 
     /// Returns the tasks of this node with their current status, and its networks and volumes. The views contain nothing

@@ -8,8 +8,7 @@ use images::{Digest, PullPolicy, Reference, Variant};
 
 use super::Shared;
 use crate::chain;
-use crate::core::backoff_ms;
-use crate::limits::{RETRY_FIRST_MS, RETRY_LONGEST_MS};
+use crate::limits::RETRY;
 
 impl Shared {
     pub(super) async fn fetch(&self) {
@@ -39,7 +38,7 @@ impl Shared {
                 }
             }
             let has_failed = !self.failures.borrow().is_empty();
-            let delay = backoff_ms(RETRY_FIRST_MS, RETRY_LONGEST_MS, attempts);
+            let delay = RETRY.delay_ms(attempts);
             attempts = tokio::select! {
                 _ = orders.changed() => 0,
                 // A node or a registry may return without new orders.

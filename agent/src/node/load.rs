@@ -10,7 +10,6 @@ use cluster::TaskId;
 use cluster::compose_spec::Metric;
 use cluster::load::{Reading, Readings, STALE_MS, Steering, Weights};
 use futures_util::future::join_all;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,6 +17,7 @@ use tonic::Streaming;
 
 use super::{Answers, NodeService};
 use crate::core::{AgentCore, Input};
+use crate::http::{self, Want};
 use crate::limits::{METRICS_PAGE_BYTES, METRICS_PAGE_TIME, METRICS_REDIRECTS};
 use crate::run::Event;
 
@@ -104,14 +104,9 @@ impl NodeService {
             (Metric::Own { port, path, name }, Some((_, address)), _) => {
                 let page =
                     timeout(METRICS_PAGE_TIME, self.fetch((address, *port).into(), path)).await;
-                let page = page.unwrap_or_else(|_| {
-                    Err(std::io::Error::other(format!(
-                        "it takes longer than {METRICS_PAGE_TIME:?}"
-                    )))
-                });
-                let found = page
-                    .map_err(|error| error.to_string())
-                    .and_then(|answer| series(&answer, name));
+                let page = page
+                    .unwrap_or_else(|_| Err(format!("it takes longer than {METRICS_PAGE_TIME:?}")));
+                let found = page.and_then(|page| series(&page, name));
                 let (value, is_counter) = found
                     .map_err(|problem| format!("cannot read `{path}` on port {port}: {problem}"))?;
                 (value, is_counter, api::now_ms())
@@ -125,38 +120,37 @@ impl NodeService {
         })
     }
 
-    /// Returns the answer of a server after its redirects.
-    async fn fetch(&self, address: SocketAddr, path: &str) -> std::io::Result<String> {
+    /// Returns a page, following redirects.
+    async fn fetch(&self, address: SocketAddr, path: &str) -> Result<String, String> {
         let mut path = path.to_owned();
         for _ in 0..=METRICS_REDIRECTS {
-            let answer = self.get(address, &path).await?;
-            match redirect(&answer, address, &path).map_err(std::io::Error::other)? {
-                Some(next) => path = next,
-                None => return Ok(answer),
+            let stream = self
+                .net
+                .connect(address)
+                .await
+                .map_err(|error| error.to_string())?;
+            let response = http::get(
+                stream,
+                address,
+                &path,
+                Want::Text {
+                    max_bytes: METRICS_PAGE_BYTES as usize,
+                },
+            )
+            .await?;
+            let location = response
+                .headers()
+                .get(hyper::header::LOCATION)
+                .and_then(|value| value.to_str().ok());
+            match response.status().as_u16() {
+                200 => return Ok(response.into_body()),
+                301 | 302 | 303 | 307 | 308 => {
+                    path = redirect(location.unwrap_or_default(), address, &path)?
+                }
+                status => return Err(format!("the answer has status {status}")),
             }
         }
-        Err(std::io::Error::other(format!(
-            "it redirects more than {METRICS_REDIRECTS} times"
-        )))
-    }
-
-    /// Returns the whole answer of a server. In HTTP/1.0, it has no chunks.
-    async fn get(&self, address: SocketAddr, path: &str) -> std::io::Result<String> {
-        let mut stream = self.net.connect(address).await?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: text/plain\r\nUser-Agent: orc\r\n\r\n").as_bytes()).await?;
-        let mut answer = Vec::new();
-        match stream
-            .take(METRICS_PAGE_BYTES + 1)
-            .read_to_end(&mut answer)
-            .await? as u64
-            > METRICS_PAGE_BYTES
-        {
-            true => Err(std::io::Error::other(format!(
-                "it has more than {}",
-                api::size_text(METRICS_PAGE_BYTES)
-            ))),
-            false => Ok(String::from_utf8_lossy(&answer).into_owned()),
-        }
+        Err(format!("it redirects more than {METRICS_REDIRECTS} times"))
     }
 }
 
@@ -173,35 +167,11 @@ fn accepted(tables: &str) -> usize {
     ports("01").filter(|port| listening.contains(port)).count()
 }
 
-/// Splits an answer into its status, its head and its page.
-fn split(answer: &str) -> Result<(u16, &str, &str), String> {
-    let (head, page) = answer
-        .split_once("\r\n\r\n")
-        .or_else(|| answer.split_once("\n\n"))
-        .unwrap_or_default();
-    let status = head
-        .strip_prefix("HTTP/")
-        .and_then(|rest| rest.split_whitespace().nth(1)?.parse().ok());
-    Ok((status.ok_or("the answer is not HTTP")?, head, page))
-}
-
-fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    Some(
-        headers
-            .find(|(key, _)| key.eq_ignore_ascii_case(name))?
-            .1
-            .trim(),
-    )
-}
-
 /// Returns the path that an answer redirects to. A container must not send the engine to another address or port.
-fn redirect(answer: &str, address: SocketAddr, path: &str) -> Result<Option<String>, String> {
-    let (301 | 302 | 303 | 307 | 308, head, _) = split(answer)? else {
-        return Ok(None);
-    };
-    let location = header(head, "location").and_then(|text| text.split('#').next());
+fn redirect(location: &str, address: SocketAddr, path: &str) -> Result<String, String> {
     let location = location
+        .split('#')
+        .next()
         .filter(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()))
         .ok_or("it redirects to an invalid URL")?;
     let page = path.split('?').next().unwrap_or_default();
@@ -227,9 +197,7 @@ fn redirect(answer: &str, address: SocketAddr, path: &str) -> Result<Option<Stri
             page.rsplit_once('/').unwrap_or_default().0
         )),
     };
-    Ok(Some(next.ok_or(
-        "it redirects to another address, port or protocol",
-    )?))
+    next.ok_or_else(|| "it redirects to another address, port or protocol".to_owned())
 }
 
 /// Returns the rest of a series after its labels. Their values can contain braces, and an exemplar can follow.
@@ -249,17 +217,7 @@ fn after_labels(text: &str) -> Option<&str> {
 }
 
 /// Returns the sum of the series with a name in an answer for Prometheus, and whether they are counters.
-fn series(answer: &str, name: &str) -> Result<(f64, bool), String> {
-    let (status, head, page) = split(answer)?;
-    if status != 200 {
-        return Err(format!("the answer has status {status}"));
-    }
-    if header(head, "content-length")
-        .and_then(|length| length.parse().ok())
-        .is_some_and(|length: usize| page.len() < length)
-    {
-        return Err("the answer is incomplete".to_owned());
-    }
+fn series(page: &str, name: &str) -> Result<(f64, bool), String> {
     let (mut sum, mut is_counter) = (
         None,
         ["_total", "_count", "_sum"]
@@ -325,23 +283,10 @@ mod tests {
             ("jobs", "jobs +Inf", Err("not a number")),
             ("jobs", "jobs{a=\"x\"} 5\njobs{a=\"y\"} -5", Err("negative")),
         ] {
-            match (
-                series(&format!("HTTP/1.0 200 OK\r\n\r\n{page}"), name),
-                expect,
-            ) {
+            match (series(page, name), expect) {
                 (Err(found), Err(expect)) => assert!(found.contains(expect), "{page}: {found}"),
                 (found, expect) => assert_eq!(found, expect.map_err(str::to_owned), "{page}"),
             }
-        }
-        for (answer, expect) in [
-            ("HTTP/1.1 404 No\r\n\r\njobs 1", "the answer has status 404"),
-            ("SSH-2.0\r\n", "the answer is not HTTP"),
-            (
-                "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\njobs 1",
-                "the answer is incomplete",
-            ),
-        ] {
-            assert_eq!(series(answer, "jobs"), Err(expect.to_owned()));
         }
     }
 
@@ -358,13 +303,8 @@ mod tests {
             ("https://10.0.0.2:80/", None),
             ("/a b", None),
         ] {
-            let answer = format!("HTTP/1.1 307 -\r\nLocation: {location}\r\n\r\n");
-            let next = redirect(&answer, ([10, 0, 0, 2], 80).into(), "/app/metrics?a=/");
-            assert_eq!(
-                next.ok(),
-                expect.map(|path| Some(path.to_owned())),
-                "{location}"
-            );
+            let next = redirect(location, ([10, 0, 0, 2], 80).into(), "/app/metrics?a=/");
+            assert_eq!(next.ok(), expect.map(str::to_owned), "{location}");
         }
     }
 
@@ -377,7 +317,7 @@ mod tests {
 
     #[test]
     fn fuzz_metrics_are_finite_and_not_negative() {
-        let page = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n# TYPE jobs counter\njobs{a=\"}\"} 1e308 7\njobs 4.5";
+        let page = "# TYPE jobs counter\njobs{a=\"}\"} 1e308 7\njobs 4.5";
         crate::fuzz::text(&[page], |answer| {
             assert!(
                 series(answer, "jobs")

@@ -34,6 +34,17 @@ pub struct OutlookReply {
     #[prost(bytes = "vec", tag = "1")]
     pub outlook_json: ::prost::alloc::vec::Vec<u8>,
 }
+/// Callers that poll accept a recent check of firewalls and clocks, because a new one connects to all nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProblemsRequest {
+    #[prost(bool, tag = "1")]
+    pub is_polling: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProblemsReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub problems_json: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitCopiesRequest {
     #[prost(string, tag = "1")]
@@ -2044,6 +2055,28 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("orc.control.v1.Monitor", "Outlook"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns everything that is wrong with the machine or cluster.
+        pub async fn problems(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProblemsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProblemsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.control.v1.Monitor/Problems",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.control.v1.Monitor", "Problems"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Answers when the images of a stack are on enough nodes, or cannot get there.
         pub async fn await_copies(
             &mut self,
@@ -2139,6 +2172,11 @@ pub mod monitor_server {
             &self,
             request: tonic::Request<super::OutlookRequest>,
         ) -> std::result::Result<tonic::Response<super::OutlookReply>, tonic::Status>;
+        /// Returns everything that is wrong with the machine or cluster.
+        async fn problems(
+            &self,
+            request: tonic::Request<super::ProblemsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProblemsReply>, tonic::Status>;
         /// Answers when the images of a stack are on enough nodes, or cannot get there.
         async fn await_copies(
             &self,
@@ -2309,6 +2347,49 @@ pub mod monitor_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = OutlookSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.control.v1.Monitor/Problems" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProblemsSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::ProblemsRequest>
+                    for ProblemsSvc<T> {
+                        type Response = super::ProblemsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProblemsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::problems(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProblemsSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

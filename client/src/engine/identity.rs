@@ -9,10 +9,6 @@ use crate::failure::{Context, Failure, Outcome};
 
 /// Number of bytes of the program to search for the build id.
 const HEADER_BYTES: usize = 4096;
-/// `PT_NOTE` of elf(5).
-const SEGMENT_NOTE: u32 = 4;
-/// `NT_GNU_BUILD_ID`.
-const NOTE_BUILD_ID: u32 = 3;
 
 /// Returns the id of the engine with this data directory: eight hexadecimal digits. The first call creates it.
 pub fn engine_id(data: &Path) -> Outcome<String> {
@@ -64,8 +60,8 @@ pub fn build_id() -> String {
         let mut header = vec![0; HEADER_BYTES];
         let length = file.read_at(&mut header, 0)?;
         header.truncate(length);
-        if let Some(id) = elf_build_id(&header) {
-            return Ok(id);
+        if let Some(id) = host_ops::elf::build_id(&header) {
+            return Ok(api::hex::encode(id));
         }
         let found = file.metadata()?;
         Ok(format!(
@@ -76,49 +72,6 @@ pub fn build_id() -> String {
         ))
     };
     read().unwrap_or_else(|_| "unknown".to_owned())
-}
-
-/// Finds the build id in the first bytes of a 64-bit ELF file, where linkers put notes.
-fn elf_build_id(bytes: &[u8]) -> Option<String> {
-    let at = |offset: usize, length: usize| bytes.get(offset..offset.checked_add(length)?);
-    let u16_at = |offset| Some(u16::from_ne_bytes(at(offset, 2)?.try_into().ok()?));
-    let u32_at = |offset| Some(u32::from_ne_bytes(at(offset, 4)?.try_into().ok()?));
-    let u64_at = |offset| usize::try_from(u64::from_ne_bytes(at(offset, 8)?.try_into().ok()?)).ok();
-    if at(0, 5)? != b"\x7fELF\x02" {
-        return None;
-    }
-    let (table, size, count) = (
-        u64_at(32)?,
-        usize::from(u16_at(54)?),
-        usize::from(u16_at(56)?),
-    );
-    for index in 0..count {
-        let entry = table.checked_add(index.checked_mul(size)?)?;
-        if u32_at(entry)? != SEGMENT_NOTE {
-            continue;
-        }
-        let (mut note, length) = (
-            u64_at(entry.checked_add(8)?)?,
-            u64_at(entry.checked_add(32)?)?,
-        );
-        let end = note.checked_add(length)?;
-        while note < end {
-            let (Some(name), Some(value), Some(kind)) =
-                (u32_at(note), u32_at(note + 4), u32_at(note + 8))
-            else {
-                break;
-            };
-            let (name, value) = (name as usize, value as usize);
-            let start = note
-                .checked_add(12)?
-                .checked_add(name.next_multiple_of(4))?;
-            if kind == NOTE_BUILD_ID && at(note + 12, name)? == b"GNU\0" {
-                return Some(api::hex::encode(at(start, value)?));
-            }
-            note = start.checked_add(value.next_multiple_of(4))?;
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -151,12 +104,12 @@ mod tests {
         assert!(build_id().len() >= 10, "{}", build_id());
         let header = fs::read("/proc/self/exe").unwrap();
         for cut in (0..HEADER_BYTES).step_by(7) {
-            let _ = elf_build_id(&header[..cut]);
+            let _ = host_ops::elf::build_id(&header[..cut]);
         }
         let mut bad = header[..HEADER_BYTES].to_vec();
         for at in 0..600 {
             bad[at] = 0xff;
-            let _ = elf_build_id(&bad);
+            let _ = host_ops::elf::build_id(&bad);
             bad[at] = header[at];
         }
     }

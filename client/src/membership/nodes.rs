@@ -1,11 +1,11 @@
 //! Finds the nodes in the view of a cluster, and describes their problems.
 
+use cluster::problems::{Problem, Subject, Survey};
 use cluster::view::{ClusterView, NodeView, PublishedPort};
 use cluster::{Availability, Node, NodeState, Timestamp};
 
 use super::PORT;
 use crate::failure::{Failure, Outcome};
-use crate::task_text::span;
 
 /// Leaves out the port of an address if it is the usual one.
 pub fn short_address(address: &str) -> String {
@@ -53,46 +53,34 @@ pub fn node_state(node: &Node) -> String {
 
 /// Returns the problems of a cluster as of `now`: nodes that do not answer, need an upgrade, or cannot publish ports.
 pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
-    let nodes = || cluster.nodes.iter().map(|view| &view.node);
-    let down = nodes().filter_map(|node| match node.state {
-        NodeState::Ready => None,
-        NodeState::Suspect { since, .. } | NodeState::Down { since } => Some(format!(
-            "{} has not answered for {}",
-            node.name(),
-            span(now, since)
-        )),
-    });
-    let version = |node: &Node| semver::Version::parse(&node.description.program).ok();
-    let versions = || nodes().filter_map(|node| Some((version(node)?, node.name())));
-    let newest = versions().max();
-    let other = versions().filter_map(|(own, name)| {
-        let (version, ahead) = newest.as_ref().filter(|(version, _)| own < *version)?;
-        Some(format!(
-            "{name} runs orc {own}, but {ahead} runs orc {version}"
-        ))
-    });
-    let ports = nodes().flat_map(|node| {
-        let problems = node.description.port_problems.iter();
-        problems.map(|problem| format!("{} {problem}", node.name()))
-    });
-    down.chain(other).chain(ports).collect()
+    node_problems(cluster, now)
+        .into_iter()
+        .map(|problem| problem.message)
+        .collect()
+}
+
+fn node_problems(cluster: &ClusterView, now: Timestamp) -> Vec<Problem> {
+    let nodes = Vec::from_iter(cluster.nodes.iter().map(|view| &view.node));
+    let mut problems = Survey::run(now, |survey| survey.check_nodes(&nodes));
+    problems.sort_by_key(|problem| problem.kind);
+    problems
 }
 
 /// Returns the problems of nodes that cannot publish one of these ports.
 pub fn port_problems(cluster: &ClusterView, ports: &[PublishedPort]) -> Vec<String> {
-    let is_about = |problem: &String, port: &PublishedPort| {
-        // The agent writes `cannot publish port [ADDRESS:]PORT/PROTOCOL: CAUSE`.
-        let subject = problem.split(": ").next().unwrap_or_default();
-        let number = subject.rsplit([' ', ':']).next();
-        number == Some(&format!("{}/{}", port.host_port, port.protocol))
-    };
-    let nodes = cluster.nodes.iter().map(|view| &view.node);
-    let problems = nodes.flat_map(|node| {
-        let problems = node.description.port_problems.iter();
-        let ours = problems.filter(|problem| ports.iter().any(|port| is_about(problem, port)));
-        ours.map(|problem| format!("{} {problem}", node.name()))
-    });
-    problems.collect()
+    let wanted = Vec::from_iter(
+        ports
+            .iter()
+            .map(|port| format!("{}/{}", port.host_port, port.protocol)),
+    );
+    let mut problems = node_problems(cluster, api::now());
+    problems.retain(
+        |problem| matches!(&problem.subject, Subject::Port { port, .. } if wanted.contains(port)),
+    );
+    problems
+        .into_iter()
+        .map(|problem| problem.message)
+        .collect()
 }
 
 #[cfg(test)]

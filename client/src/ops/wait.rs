@@ -11,7 +11,7 @@ use crate::convergence::{self, Convergence, Goal};
 use crate::failure::{Failure, Outcome};
 use crate::limits::STALL_MS;
 use crate::nodes::node_name;
-use crate::progress::{Renderer, Status, Step, Widths, ticking};
+use crate::progress::{Renderer, Status, Step, Widths};
 use crate::pulls::Pulls;
 use crate::report::Report;
 use crate::watch::StackWatch;
@@ -383,7 +383,7 @@ async fn until_verdict(
 
 /// Waits for the next change, and keeps the renderer's spinners turning.
 pub async fn changed(watch: &mut StackWatch, renderer: &mut dyn Renderer) -> Outcome {
-    ticking(watch.changed(), renderer.interval(), || renderer.tick()).await
+    watch.changed_with_progress(renderer).await
 }
 
 #[cfg(test)]

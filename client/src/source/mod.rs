@@ -159,7 +159,11 @@ impl SyncWatch {
         let reply = loop {
             let states = match &mut self.states {
                 Some(states) => states,
-                none => none.insert(open_sync(&self.client, &self.name, None).await?),
+                none => {
+                    let reopened = open_sync(&self.client, &self.name, None).await;
+                    let hint = "this manager lost its leader during the sync; check the result with `orc git ls` on another manager";
+                    none.insert(reopened.map_err(|failure| failure.hint(hint))?)
+                }
             };
             match states.message().await {
                 // The next leader continues the sync.

@@ -2,6 +2,7 @@
 
 use cluster::TaskId;
 use cluster::load::LoadView;
+use cluster::problems::{Kind, Problem};
 use cluster::view::StackView;
 use serde::Serialize;
 
@@ -20,7 +21,7 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Stage {
-    /// `requested`, `scaled`, `balanced`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `completed`, `health`, `ports`, `paused`, `stopping` or
+    /// `requested`, `scaled`, `balanced`, `data`, `placed`, `dependencies`, `image`, `started`, `exited`, `crashes`, `completed`, `health`, `ports`, `paused`, `stopping` or
     /// `next`.
     pub stage: &'static str,
     pub state: StageState,
@@ -65,6 +66,7 @@ impl Explanation {
             ("image", _) => "is being prepared",
             ("started", StageState::Failed) => "cannot start",
             ("started", _) => "has not started yet",
+            ("crashes", _) => "keeps crashing",
             ("exited", _) => "has exited",
             ("health", StageState::Failed) => "is unhealthy",
             ("health", _) => "is not healthy yet",
@@ -93,6 +95,37 @@ impl Explanation {
             .into_iter()
             .filter_map(|(name, text)| Some(super::stage(name, StageState::Ok, text?)));
         self.stages.splice(1..1, stages);
+    }
+
+    /// Marks a replica that is in a crash loop, although its container is running at the moment.
+    pub fn add_crash_loop(&mut self, problems: &[Problem]) {
+        let Some(task) = self.log.filter(|_| self.state() != StageState::Failed) else {
+            return;
+        };
+        let crash_loop = problems
+            .iter()
+            .find(|problem| problem.kind == Kind::CrashLoop && problem.tasks.contains(&task));
+        if let Some(problem) = crash_loop {
+            let position = self
+                .stages
+                .iter()
+                .take_while(|stage| stage.state == StageState::Ok)
+                .count();
+            self.stages.insert(
+                position,
+                super::stage("crashes", StageState::Failed, &problem.message),
+            );
+        }
+    }
+
+    /// Returns the name of the replica's service.
+    pub fn service<'a>(&'a self, stack: &StackView) -> &'a str {
+        match self.name.rsplit_once('-') {
+            Some((service, _)) if self.stages.len() > 1 && stack.services.contains_key(service) => {
+                service
+            }
+            _ => &self.name,
+        }
     }
 
     /// Adds the user's choices to a replica that waits for a lost node.

@@ -185,6 +185,7 @@ impl Explainer<'_> {
         let task = &view.task;
         let age = span(self.now, task.created_at);
         let node = match view.node.as_str() {
+            "" if view.is_node_down => "a node that was removed".to_owned(),
             "" => "this machine".to_owned(),
             name => format!("node {name}"),
         };
@@ -354,15 +355,7 @@ fn restarts(container: &ContainerStatus) -> String {
 
 /// Returns how a container exited: `exited with code 3`, `killed by signal 9 (out of memory)`.
 pub fn exit_text(exit: &Exit) -> String {
-    let cause = match (exit.oom, exit.unhealthy) {
-        (true, _) => " (out of memory)",
-        (false, true) => " (stopped because it was unhealthy)",
-        (false, false) => "",
-    };
-    match exit.code {
-        code @ 129..=192 => format!("killed by signal {}{cause}", code - 128),
-        code => format!("exited with code {code}{cause}"),
-    }
+    exit.to_string()
 }
 
 #[cfg(test)]

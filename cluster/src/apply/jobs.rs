@@ -37,7 +37,9 @@ impl crate::State {
                 {
                     "its new version waits for a backup"
                 }
-                Work::Command(_) | Work::Backup(_) if self.is_being_restored(&key.service) => {
+                Work::Command(_) | Work::Backup(_)
+                    if self.is_being_restored(&key.service) || self.is_rolling_back(stack) =>
+                {
                     "its data is being restored"
                 }
                 Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
@@ -53,7 +55,7 @@ impl crate::State {
         )
     }
 
-    fn is_being_restored(&self, service: &ServiceKey) -> bool {
+    pub(super) fn is_being_restored(&self, service: &ServiceKey) -> bool {
         let job = self.jobs.get(&JobKey::new(service, RESTORE));
         let run = job.and_then(|own| own.running.as_ref());
         run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
@@ -150,7 +152,7 @@ impl Step<'_> {
         }
     }
 
-    fn start_run(&mut self, key: &JobKey, mut cause: Cause) -> Result<(), Refusal> {
+    pub(super) fn start_run(&mut self, key: &JobKey, mut cause: Cause) -> Result<(), Refusal> {
         let missing = || Refusal::NotFound {
             object: format!("job `{key}`"),
         };
@@ -283,6 +285,9 @@ impl Step<'_> {
                 (job.has_begun, job.is_outdated) = (false, false);
             }
         }
+        for stack in Vec::from_iter(self.state.rollbacks.keys().cloned()) {
+            self.end_rollback(&stack, Some("the state was restored from a backup"));
+        }
     }
 
     /// Removes what a run has created, and starts what it has stopped.
@@ -300,8 +305,14 @@ impl Step<'_> {
                 },
             );
         }
+        self.record_rollback_restore(key, run);
+        let has_switched = match self.state.cluster_version >= crate::ClusterVersion::DATA_ROLLBACK
+        {
+            true => run.may_have_switched(),
+            false => run.has_switched,
+        };
         let has_no_dump = matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
-            && run.has_switched
+            && has_switched
             && run.verdict() != Some(Verdict::Succeeded);
         match has_no_dump {
             // Its clients would take the empty database for the real one, and so would the next backup.

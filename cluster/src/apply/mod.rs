@@ -28,6 +28,7 @@ mod replica;
 mod report;
 mod resource;
 mod restricted;
+mod rollback;
 mod rollout;
 mod routes;
 mod run;
@@ -125,6 +126,7 @@ struct Step<'a> {
 impl Step<'_> {
     fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         self.state.check_writers(&kind)?;
+        self.state.check_rollbacks(&kind)?;
         match kind {
             ChangeKind::ApplyStack(request) => self.apply_request(*request),
             ChangeKind::RemoveStack {
@@ -146,6 +148,7 @@ impl Step<'_> {
             ChangeKind::Scale { replicas } => self.scale(&replicas),
             ChangeKind::Autoscale { service, from, to } => self.autoscale(&service, from, to),
             ChangeKind::SetResource(action) => self.set_resource(action),
+            ChangeKind::RollBack { stack, step } => self.step_rollback(&stack, step),
             ChangeKind::Membership(action) => self.change_membership(action),
             ChangeKind::Managers(action) => self.change_managers(action),
             ChangeKind::PutNode { node, description } => self.put_node(node, description),

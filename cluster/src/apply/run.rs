@@ -81,6 +81,7 @@ impl Step<'_> {
             stack.version = self.version;
             self.touch_stack(name);
         }
+        self.state.rollbacks.remove(name);
         self.remove_services(name, options);
         self.remove_networks(name);
         for volume in volumes {

@@ -12,6 +12,7 @@ impl Step<'_> {
         self.touch_routes_of(key);
         if !key.stack.is_standalone() {
             self.sync_jobs(key);
+            self.release_from_rollback(key);
         }
         self.touch_allocations(key);
     }

@@ -6,9 +6,6 @@ use crate::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, 
 use super::{Class, Goal};
 use crate::limits;
 
-/// The exit code after SIGKILL.
-const KILLED: i32 = 137;
-
 /// The progress of one task.
 pub(crate) struct TaskProgress {
     pub(crate) class: Class,
@@ -118,9 +115,11 @@ pub(super) fn view_progress(
     }
     // A power cut or a killed shim says nothing about the next start.
     let is_recovering = view.task.container().is_some_and(|container| {
-        let was_killed = |exit: &Exit| exit.code == KILLED && exit.error.is_some();
         matches!(container.state, ContainerState::Restarting { .. })
-            && container.exit.as_ref().is_some_and(was_killed)
+            && container
+                .exit
+                .as_ref()
+                .is_some_and(Exit::was_caused_by_host)
     });
     match &view.waits {
         _ if is_recovering && goal.is_start() && view.task.problem().is_none() => {

@@ -255,7 +255,7 @@ impl State {
     }
 
     /// Returns the names of the places that a backup of a service reads.
-    pub(super) fn saved_places(&self, key: &ServiceKey, service: &crate::Service) -> Vec<String> {
+    pub(crate) fn saved_places(&self, key: &ServiceKey, service: &crate::Service) -> Vec<String> {
         let (spec, skipped) = (&service.spec, service.spec.targets_without_data());
         let mounts = spec
             .compose

@@ -5,6 +5,7 @@
 mod copy;
 mod data;
 mod orders;
+mod rollback;
 mod times;
 mod view;
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
 pub use self::data::{Destination, Location, Saved, Snapshot};
 pub use self::orders::{Call, Fetch, Order, Repository, Save, Step};
+pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
 use crate::{NodeId, ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
@@ -243,6 +245,11 @@ impl Run {
     #[must_use]
     pub fn verdict(&self) -> Option<Verdict> {
         self.end.map(|(verdict, _)| verdict)
+    }
+
+    /// Returns whether a restore has replaced the data, or lost its node while that may have been happening.
+    pub(crate) fn may_have_switched(&self) -> bool {
+        self.has_switched || self.verdict() == Some(Verdict::Unknown)
     }
 
     /// Returns the name under which nodes know the run. Numbers alone begin again after `down`.

@@ -122,7 +122,7 @@ pub struct Fetch {
     pub destinations: Vec<Destination>,
 }
 
-/// A request of a user that needs the keys of a target.
+/// A request of a user that needs the leader, usually for the keys of a target.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
@@ -136,4 +136,11 @@ pub enum Call {
     FetchSite(Repository, Option<Timestamp>),
     /// Reads the dump in a service's backup.
     Dump(ServiceKey, String),
+    /// Begins a rollback with data.
+    RollBack { plan: Box<super::RollbackPlan> },
+    /// Answers with the status of a stack's rollback as soon as it differs from the known one.
+    AwaitRollback {
+        stack: crate::StackName,
+        known: Box<super::RollbackStatus>,
+    },
 }

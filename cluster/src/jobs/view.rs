@@ -21,6 +21,8 @@ pub struct Overview {
     pub series: String,
     /// The names of the nodes; empty on a single machine.
     pub nodes: BTreeMap<NodeId, String>,
+    /// The last rollback with data of each stack, or `None` if the cluster version is too old to record them.
+    pub rollbacks: Option<BTreeMap<StackName, super::RollbackStatus>>,
 }
 
 /// A job with its record.
@@ -68,20 +70,8 @@ impl Job {
     /// Describes that run, with the command that shows more.
     #[must_use]
     pub fn problem(&self, key: &JobKey, now: Timestamp) -> Option<String> {
-        let (run, stack) = (self.failure()?, &key.service.stack);
-        let ago = age(now.ms_since(run.end?.1) / 1_000);
-        let more = match run.place.is_some() {
-            true => format!("; see `orc -p {stack} job logs {}`", key.short()),
-            false => String::new(),
-        };
-        let verb = match run.verdict() {
-            Some(Verdict::Unknown) => "ended without a result",
-            _ => "failed",
-        };
-        Some(format!(
-            "job `{key}` {verb} {ago} ago: {}{more}",
-            run.detail
-        ))
+        let problems = crate::problems::Survey::run(now, |survey| survey.check_job(key, self));
+        problems.first().map(ToString::to_string)
     }
 }
 
@@ -154,20 +144,19 @@ impl Overview {
 }
 
 impl State {
+    /// Returns the default node for a restore: the one with the service's data, or else the only one.
+    #[must_use]
+    pub fn restore_node(&self, key: &crate::ServiceKey) -> Option<NodeId> {
+        let only = self.nodes.keys().next().filter(|_| self.nodes.len() == 1);
+        self.node_with_data(key)
+            .filter(|node| self.nodes.contains_key(node))
+            .or(only.copied())
+    }
+
     /// Returns all jobs and targets.
     #[must_use]
     pub fn jobs_overview(&self, now: Timestamp) -> Overview {
-        let only = self
-            .nodes
-            .keys()
-            .next()
-            .filter(|_| self.nodes.len() == 1)
-            .copied();
-        let home = |key: &crate::ServiceKey| {
-            self.node_with_data(key)
-                .filter(|id| self.nodes.contains_key(id))
-                .or(only)
-        };
+        let home = |key: &crate::ServiceKey| self.restore_node(key);
         let view = |(key, job): (&JobKey, &Job)| {
             let work = self.work_of(key);
             let can_start = work.as_ref().is_some_and(|work| {
@@ -196,7 +185,13 @@ impl State {
         };
         let targets = self.targets.iter();
         let nodes = self.nodes.values().filter(|_| self.cluster.is_some());
+        let rollbacks = self
+            .rollbacks
+            .iter()
+            .map(|(stack, rollback)| (stack.clone(), rollback.status.clone()));
         Overview {
+            rollbacks: (self.cluster_version >= crate::ClusterVersion::DATA_ROLLBACK)
+                .then(|| rollbacks.collect()),
             jobs: self.jobs.iter().map(view).collect(),
             targets: targets
                 .map(|(name, own)| (name.clone(), own.location.clone()))

@@ -127,6 +127,7 @@ enum Key {
     Certificate(String),
     Job(crate::jobs::JobKey),
     Target(String),
+    Rollback(StackName),
 }
 
 #[derive(Serialize, Deserialize)]

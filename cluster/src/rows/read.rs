@@ -106,6 +106,12 @@ impl Reader {
             Key::Trust(prefix) => _ = state.trust.unrecorded().insert(prefix, from_slice(value)?),
             Key::Job(key) => _ = state.jobs.unrecorded().insert(key, from_slice(value)?),
             Key::Target(name) => _ = state.targets.unrecorded().insert(name, from_slice(value)?),
+            Key::Rollback(name) => {
+                _ = state
+                    .rollbacks
+                    .unrecorded()
+                    .insert(name, from_slice(value)?)
+            }
             Key::Routing => state.routing = from_slice(value)?,
             Key::Certificate(host) => {
                 _ = (state.certificates.unrecorded()).insert(host, from_slice(value)?)

@@ -49,6 +49,7 @@ impl KnownRows {
         writer.write_table(&mut state.certificates, Key::Certificate);
         writer.write_table(&mut state.jobs, Key::Job);
         writer.write_table(&mut state.targets, Key::Target);
+        writer.write_table(&mut state.rollbacks, Key::Rollback);
         writer.write_table(&mut state.sources, Key::Source);
         writer.write_table(&mut state.nodes, Key::Node);
         writer.write_table(&mut state.stores, Key::Store);

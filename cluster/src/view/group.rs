@@ -92,12 +92,9 @@ impl GroupView {
     /// Returns the problems of the group for users, each with its remedy.
     #[must_use]
     pub fn problem_texts(&self) -> Vec<String> {
-        let quorum = self.check_quorum().err();
-        let quorum =
-            quorum.map(|reason| format!("{reason}; {}", reason.hint().unwrap_or_default()));
-        let disks = self.problems.iter();
-        let disks = disks.map(|(node, problem)| format!("{} {problem}", self.names([*node])));
-        quorum.into_iter().chain(disks).collect()
+        let problems =
+            crate::problems::Survey::run(self.leader_since, |survey| survey.check_managers(self));
+        problems.iter().map(ToString::to_string).collect()
     }
 
     /// Checks that the group can accept changes.

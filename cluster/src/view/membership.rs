@@ -32,6 +32,7 @@ pub struct ClusterView {
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_encrypted: bool,
     /// The services that have fewer replicas than they should: `shop/web runs 1 of 3 replicas`.
+    /// Only clients of release 0.3 show these; later ones use [`crate::problems`].
     #[serde(default)]
     pub shortages: Vec<String>,
 }

@@ -2,8 +2,9 @@
 
 use client::pulls::Pulls;
 use client::why::{Explanation, Stage, StageState, explain};
+use cluster::problems::Problem;
 use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{RunState, SyncState, Timestamp};
+use cluster::{RunState, ServiceKey, SyncState, Timestamp};
 
 /// The colour of a state. The worst is the greatest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +87,13 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn of(stack: &StackView, name: &str, service: &ServiceView, now: Timestamp) -> Self {
+    pub(super) fn of(
+        stack: &StackView,
+        name: &str,
+        service: &ServiceView,
+        problems: &[Problem],
+        now: Timestamp,
+    ) -> Self {
         let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
         let tasks = || {
             service
@@ -101,35 +108,34 @@ impl Health {
             .min(wanted);
         let is_updating = tasks().any(|view| !view.current && view.task.slot <= service.replicas);
         let mut troubles = Vec::new();
-        if ready < wanted || is_updating {
-            let is_own = |replica: &Explanation| {
-                replica
-                    .name
-                    .rsplit_once('-')
-                    .is_some_and(|(service, _)| service == name)
-            };
+        let key = ServiceKey::new(&stack.name, name);
+        let has_error = problems
+            .iter()
+            .any(|problem| problem.is_error() && problem.subject.services().contains(&key));
+        if ready < wanted || is_updating || has_error {
             let is_trouble = |replica: &Explanation| {
-                is_own(replica)
+                replica.service(stack) == name
                     && replica
                         .blocker()
                         .is_some_and(|stage| stage.stage != "requested")
             };
-            troubles.extend(
-                explain(stack, name, &Pulls::default(), now)
-                    .into_iter()
-                    .filter(is_trouble),
-            );
+            troubles = explain(stack, name, &Pulls::default(), now);
+            for replica in &mut troubles {
+                replica.add_crash_loop(problems);
+            }
+            troubles.retain(is_trouble);
             troubles.sort_by_key(|replica| Tone::of_replica(replica) != Tone::Bad);
         }
         let (tone, word) = match troubles.first() {
             _ if service.removing || stack.removing => (Tone::Busy, "removing"),
-            _ if wanted == 0 => (Tone::Idle, "stopped"),
+            _ if wanted == 0 && !has_error => (Tone::Idle, "stopped"),
             Some(replica) if Tone::of_replica(replica) == Tone::Bad => (Tone::Bad, "failing"),
             _ if is_updating => (Tone::Busy, "updating"),
             _ if tasks().any(|view| view.waits.is_some()) || !service.pending.is_empty() => {
                 (Tone::Busy, "waiting")
             }
             _ if ready < wanted => (Tone::Busy, "starting"),
+            _ if has_error => (Tone::Bad, "degraded"),
             _ if tasks().all(|view| view.task.has_completed()) => (Tone::Idle, "completed"),
             _ => (Tone::Good, "running"),
         };
@@ -143,13 +149,17 @@ impl Health {
     }
 
     /// Returns the state of each service of a stack, without one-offs.
-    pub(super) fn of_all(stack: &StackView, now: Timestamp) -> Vec<(&String, Self)> {
+    pub(super) fn of_all<'s>(
+        stack: &'s StackView,
+        problems: &[Problem],
+        now: Timestamp,
+    ) -> Vec<(&'s String, Self)> {
         let services = stack
             .services
             .iter()
             .filter(|(_, service)| service.spec.one_off.is_none());
         services
-            .map(|(name, service)| (name, Self::of(stack, name, service, now)))
+            .map(|(name, service)| (name, Self::of(stack, name, service, problems, now)))
             .collect()
     }
 

@@ -94,7 +94,7 @@ impl View<'_> {
                             dd.loss { @if effects.is_empty() { "Its services continue on other nodes." } @for effect in effects { p { (prose(effect)) } } }
                         } @else if self.model.cluster.is_none() {
                             dt { "If it fails" }
-                            dd.loss { "All services stop. " a href={ (self.ui.root) "/volumes" } { "Data returns as of its last backup." } }
+                            dd.loss { "All services stop. " (self.data_risk(node)) }
                         }
                     }
                 } }
@@ -102,6 +102,23 @@ impl View<'_> {
                 (self.recording_note())
             }
         }
+    }
+
+    /// Says what a single machine would lose with its disk.
+    fn data_risk(&self, node: &Node) -> Markup {
+        let Some(outlook) = self
+            .model
+            .outlook
+            .as_ref()
+            .filter(|outlook| outlook.without_backup.is_some())
+        else {
+            return Markup::default();
+        };
+        let text = match outlook.backup_gap(node.name()) {
+            Some(gap) => format!("Data would be lost: {gap}."),
+            None => "There is no volume without a backup.".to_owned(),
+        };
+        html! { a href={ (self.ui.root) "/volumes" } { (prose(&text)) } }
     }
 
     pub(super) fn disk_of(&self, node: NodeId) -> Option<&(DiskUsageReply, Vec<Image>)> {

@@ -1,26 +1,18 @@
 //! The problems of a page, the worst first. Each is one line, which unfolds to its explanation.
 
-use client::membership;
 use client::why::Explanation;
+use cluster::TaskId;
+use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::StackView;
-use cluster::{SyncState, TaskId};
 use maud::{Markup, html};
 
 use super::health::{Health, Tone};
-use super::parts::{badge, prose};
+use super::parts::{badge, loading, prose};
 use super::{Tab, View};
 use crate::limits::{FIRST_PROBLEMS, PROBLEMS};
 
 /// The services of stacks, with their states.
 pub(super) type Stacks<'a> = Vec<(&'a StackView, Vec<(&'a String, Health)>)>;
-
-fn sentence(tone: Tone, subject: Option<(String, &str)>, text: &str) -> (Tone, Markup) {
-    let subject = subject.map(|(link, name)| html! { a href=(link) { strong { (name) } } " " });
-    (
-        tone,
-        html! { p.problem.(tone.class()) { (subject.unwrap_or_default()) (prose(text)) } },
-    )
-}
 
 impl<'a> View<'a> {
     pub(super) fn stacks(&self) -> Stacks<'a> {
@@ -29,8 +21,13 @@ impl<'a> View<'a> {
             .stacks
             .values()
             .filter(|stack| self.place.shows_stack(&stack.name));
-        own.map(|stack| (stack, Health::of_all(stack, self.now)))
-            .collect()
+        own.map(|stack| {
+            (
+                stack,
+                Health::of_all(stack, self.model.problems(), self.now),
+            )
+        })
+        .collect()
     }
 
     /// Returns the tasks whose last lines the page shows.
@@ -50,34 +47,12 @@ impl<'a> View<'a> {
 
     pub(super) fn problems(&self, stacks: &Stacks<'_>) -> Markup {
         let is_overview = self.place.stack.is_none();
-        let mut all = if is_overview {
-            self.cluster_problems()
-        } else {
-            Vec::new()
-        };
-        for (stack, services) in stacks {
-            let shown = services
+        let all = Vec::from_iter(
+            self.model
+                .problems()
                 .iter()
-                .filter(|(name, _)| self.place.shows_service(name));
-            all.extend(
-                shown.filter_map(|(name, health)| self.service_problem(stack, name, health)),
-            );
-        }
-        let jobs = self.model.jobs.iter().flat_map(|own| &own.jobs);
-        all.extend(
-            jobs.filter(|view| self.place.shows_stack(&view.key.service.stack))
-                .filter_map(|view| {
-                    let (run, name) = (view.job.failure()?, view.key.to_string());
-                    let link =
-                        format!("{}/jobs{}", self.ui.root, super::jobs::run_query(view, run));
-                    Some(sentence(
-                        Tone::Bad,
-                        Some((link, &name)),
-                        &format!("did not succeed: {}", run.detail),
-                    ))
-                }),
+                .filter(|problem| self.shows(&problem.subject)),
         );
-        all.sort_by_key(|(tone, _)| std::cmp::Reverse(*tone));
         let is_busy = stacks
             .iter()
             .any(|(_, services)| Health::sum(services).tone == Tone::Busy);
@@ -86,15 +61,17 @@ impl<'a> View<'a> {
                 @if !all.is_empty() {
                     @if is_overview { h2 { "Problems" span.count { (all.len()) } } }
                     div.card {
-                        @for (_, problem) in all.iter().take(FIRST_PROBLEMS) { (problem) }
+                        @for problem in all.iter().take(FIRST_PROBLEMS) { (self.problem(problem, stacks)) }
                         @if all.len() > FIRST_PROBLEMS {
                             details.more {
                                 summary { (all.len() - FIRST_PROBLEMS) " more" }
-                                @for (_, problem) in all.iter().take(PROBLEMS).skip(FIRST_PROBLEMS) { (problem) }
+                                @for problem in all.iter().take(PROBLEMS).skip(FIRST_PROBLEMS) { (self.problem(problem, stacks)) }
                                 @if all.len() > PROBLEMS { p.problem { "The pages of the stacks and services show the others." } }
                             }
                         }
                     }
+                } @else if is_overview && self.model.problems.is_none() {
+                    (loading())
                 } @else if is_overview {
                     p.calm { (badge(Tone::Good, "No problems")) (if is_busy { "A change is in progress." } else { "Everything runs as configured." }) }
                 }
@@ -102,96 +79,92 @@ impl<'a> View<'a> {
         }
     }
 
-    fn cluster_problems(&self) -> Vec<(Tone, Markup)> {
-        let mut texts = Vec::new();
-        if let Some(cluster) = &self.model.cluster {
-            texts.extend(cluster.group.problem_texts());
-            texts.extend(membership::problems(cluster, self.now));
-            texts.extend(client::certificates::problems(cluster, self.now));
-        }
-        texts.extend(
-            self.model
-                .outlook
-                .iter()
-                .flat_map(|own| own.problems.clone())
-                // Failed jobs get a line with a link to their run.
-                .filter(|text| !text.starts_with("job `")),
-        );
-        let mut all = Vec::from_iter(texts.iter().map(|text| sentence(Tone::Bad, None, text)));
-        for source in &self.model.sources {
-            let own = source.check.problem(self.now).or(source.mistake.clone());
-            all.extend(own.map(|text| {
-                sentence(
-                    Tone::Bad,
-                    None,
-                    &format!("Source `{}`: {text}", source.name),
-                )
-            }));
-            // The problem of an unhealthy stack is that of its service.
-            let is_stuck = |state| {
-                source.mistake.is_none()
-                    && Tone::of_sync(state) == Tone::Bad
-                    && state != SyncState::Unhealthy
-            };
-            for (name, stack) in source
-                .stacks
-                .iter()
-                .filter(|(_, stack)| is_stuck(stack.state))
-            {
-                let text = format!(
-                    "of source `{}`: {}, {}",
-                    source.name, stack.state, stack.detail
-                );
-                all.push(sentence(
-                    Tone::Bad,
-                    Some((self.link(name, Tab::Revisions, ""), &name.0)),
-                    &text,
-                ));
-            }
-        }
-        if let Some(routes) = &self.model.routes {
-            for (id, route) in routes.declared() {
-                let link = Some((format!("{}/routes", self.ui.root), id.as_str()));
-                all.extend(
-                    routes
-                        .problems_of(id, route, self.now)
-                        .first()
-                        .map(|text| sentence(Tone::Busy, link, text)),
-                );
-            }
-        }
-        all
+    fn shows(&self, subject: &Subject) -> bool {
+        let services = subject.services();
+        self.place.stack.as_ref().is_none_or(|stack| {
+            subject.belongs_to(stack)
+                && (services.is_empty()
+                    || services
+                        .iter()
+                        .any(|key| self.place.shows_service(&key.service)))
+        })
     }
 
-    fn service_problem(
-        &self,
-        stack: &StackView,
-        name: &str,
-        health: &Health,
-    ) -> Option<(Tone, Markup)> {
-        let link = self.link(&stack.name, Tab::Overview, name);
-        let Some(replica) = health.troubles.first() else {
-            let service = Some(&stack.services[name]).filter(|_| health.tone == Tone::Busy)?;
-            let tasks = service.tasks.values().flat_map(|view| &view.waits);
-            let wait = service.pending.values().chain(tasks).next()?;
-            return Some(sentence(
-                Tone::Busy,
-                Some((link, &format!("{}/{name}", stack.name))),
-                &wait.reason,
-            ));
+    fn problem(&self, problem: &Problem, stacks: &Stacks<'_>) -> Markup {
+        let tone = if problem.is_error() {
+            Tone::Bad
+        } else {
+            Tone::Busy
         };
-        let (tone, title) = (
-            Tone::of_replica(replica),
-            format!("{}/{}", stack.name, replica.name),
-        );
+        self.explained_problem(problem, tone, stacks).unwrap_or_else(|| html! {
+            p.problem.(tone.class()) data-kind=(problem.kind) {
+                a href=(self.page_about(&problem.subject)) { (prose(&problem.description())) }
+                br;
+                (self.age_and_hint(problem))
+            }
+        })
+    }
+
+    fn age_and_hint(&self, problem: &Problem) -> Markup {
+        let age = client::task_text::span(self.now, problem.since);
+        html! { span.muted { "for " (age) @if !problem.hint.is_empty() { " · " (prose(&problem.hint)) } } }
+    }
+
+    fn page_about(&self, subject: &Subject) -> String {
+        let root = &self.ui.root;
+        match subject {
+            Subject::Service { key } if !key.is_proxy() => {
+                self.link(&key.stack, Tab::Overview, &key.service)
+            }
+            Subject::Service { .. } | Subject::Route { .. } | Subject::Certificate { .. } => {
+                format!("{root}/routes")
+            }
+            Subject::Stack { name } => self.link(name, Tab::Revisions, ""),
+            Subject::Source { stacks, .. } => stacks.first().map_or(format!("{root}/"), |stack| {
+                self.link(stack, Tab::Revisions, "")
+            }),
+            Subject::Job { key } => {
+                let view = self.model.jobs.as_ref().and_then(|jobs| jobs.job(key));
+                let query =
+                    view.and_then(|view| Some(super::jobs::run_query(view, view.job.failure()?)));
+                format!("{root}/jobs{}", query.unwrap_or_default())
+            }
+            _ => format!("{root}/nodes"),
+        }
+    }
+
+    /// Shows the problem of a service by the stages of its worst replica.
+    fn explained_problem(
+        &self,
+        problem: &Problem,
+        tone: Tone,
+        stacks: &Stacks<'_>,
+    ) -> Option<Markup> {
+        let Subject::Service { key } = &problem.subject else {
+            return None;
+        };
+        let (stack, services) = stacks.iter().find(|(stack, _)| stack.name == key.stack)?;
+        let (name, health) = services.iter().find(|(name, _)| **name == key.service)?;
+        let replica = health.troubles.first()?;
+        // The failed dependency should stand out among the services that wait for it.
+        let is_waiting = replica
+            .blocker()
+            .is_some_and(|stage| stage.stage == "dependencies");
+        let tone = if is_waiting { Tone::Busy } else { tone };
+        let link = self.page_about(&problem.subject);
+        let summary = match problem.kind {
+            Kind::CrashLoop => "keeps crashing",
+            _ => replica.summary(),
+        };
+        let title = format!("{}/{}", stack.name, replica.name);
         let lines = replica
             .log
             .and_then(|task| self.details.last_lines.get(&task));
-        let problem = html! {
-            details.problem.(tone.class()) data-name=(title) open[self.place.stack.is_some() && tone == Tone::Bad] {
+        let details = html! {
+            details.problem.(tone.class()) data-name=(title) data-kind=(problem.kind) open[self.place.stack.is_some() && tone == Tone::Bad] {
                 summary {
                     span {
-                        a href=(link) { strong { (title) } } " " (replica.summary())
+                        a href=(link) { strong { (title) } } " " (summary)
                         @if health.troubles.len() > 1 { ", and " (health.troubles.len() - 1) " more" }
                         span.brief { @if let Some(stage) = replica.blocker() { " · " (prose(&stage.text)) } }
                     }
@@ -204,7 +177,7 @@ impl<'a> View<'a> {
                 }
             }
         };
-        Some((tone, problem))
+        Some(details)
     }
 }
 

@@ -3,8 +3,8 @@
 use client::routes::Routes;
 use maud::{Markup, html};
 
-use super::View;
 use super::parts::{loading, nothing, prose};
+use super::{Tab, View};
 
 impl View<'_> {
     /// On the page of a stack without routes, this is empty.
@@ -23,12 +23,14 @@ impl View<'_> {
                 div.card {
                     @for text in &all.problems { p.problem.bad { (prose(text)) } }
                     table {
-                        thead { tr { th { "Route" } th.wide { "To" } th { "Requests" } th { "5xx" } th { "Certificate" } } }
+                        thead { tr { th { "Route" } @if is_own_page { th { "Stack" } } th.wide { "To" } th { "Requests" } th { "5xx" } th { "Certificate" } } }
                         tbody { @for (id, route) in shown { tr {
                             th.long {
                                 a href=(route.url) rel="noreferrer" target="_blank" { (id) }
-                                @for problem in all.problems_of(id, route, self.now) { small { (prose(&problem)) } }
+                                @for problem in all.problems_of(id, route, self.now) { p.fault.bad { (prose(&problem)) } }
+                                @if route.targets.iter().any(|view| view.ready == 0 && view.wanted > 0) { p.fault.bad { "no replica is ready" } }
                             }
+                            @if is_own_page { td { a href=(self.link(&route.owner.stack, Tab::Overview, "")) { (route.owner.stack) } } }
                             td.wide { (Routes::targets_text(route)) }
                             td { (all.traffic(id).requests) }
                             td.ansi1[all.traffic(id).errors > 0] { (all.traffic(id).errors) }

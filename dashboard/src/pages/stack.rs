@@ -14,7 +14,10 @@ use crate::limits::{FIRST_REPLICAS, LOG_TASKS};
 
 impl View<'_> {
     pub(super) fn stack(&self, stack: &StackView) -> Markup {
-        let stacks = vec![(stack, Health::of_all(stack, self.now))];
+        let stacks = vec![(
+            stack,
+            Health::of_all(stack, self.model.problems(), self.now),
+        )];
         let sum = Health::sum(&stacks[0].1);
         let is_crowded = self.place.service().is_empty()
             && stack

@@ -4,7 +4,6 @@
 mod docker;
 mod routers;
 mod signatures;
-mod sources;
 pub(crate) mod start;
 
 use std::time::Duration;
@@ -14,10 +13,8 @@ use api::clients::Clients;
 use client::Client;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
-use gitops::Follower;
-use jobs::Jobs;
-use manager::{Group, Manager};
-use monitor::{Metrics, Monitor};
+use controllers::Controllers;
+use manager::Manager;
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -25,6 +22,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::idle::idle_for;
 use crate::limits::{FAILURE_NOTICE, LAST_ANSWERS, MANAGER_WAIT};
 use crate::membership::MembershipService;
+use crate::metrics::Metrics;
 
 /// The running services.
 pub(crate) struct Services {
@@ -32,7 +30,7 @@ pub(crate) struct Services {
     /// `None` on a worker.
     manager: Option<Manager>,
     /// `None` on a worker.
-    duties: Option<Duties>,
+    controllers: Option<Controllers>,
     agent: Agent,
     /// `None` on a single machine.
     identity: Option<api::SharedIdentity>,
@@ -42,17 +40,6 @@ pub(crate) struct Services {
     stop: watch::Sender<bool>,
     /// Work that ends with the services.
     tasks: JoinSet<()>,
-}
-
-/// The work of a manager while it leads.
-#[derive(Clone)]
-struct Duties {
-    /// Follows repositories.
-    follower: Follower,
-    /// Scales services and sends notifications.
-    monitor: Monitor,
-    /// Runs jobs and backups.
-    jobs: Jobs,
 }
 
 impl Services {
@@ -137,11 +124,9 @@ impl Services {
 
     /// Starts the work of a manager that needs a client.
     fn manage(&mut self, dirs: &Dirs) -> Option<JoinHandle<()>> {
-        let duties = self.duties.clone()?;
-        let state = self.manager.as_ref()?.sources();
+        let controllers = self.controllers.clone()?;
         let client = Client::over(start::in_process(self.user_router(), &mut self.tasks), dirs);
-        let group = self.membership.group.clone();
-        Some(host_ops::task::spawn(manage(duties, state, client, group)))
+        Some(host_ops::task::spawn(controllers.run(client)))
     }
 
     /// Serves `/metrics` if the user has asked for that, and returns whether that is so.
@@ -149,7 +134,7 @@ impl Services {
         let metrics = Metrics {
             dirs: dirs.clone(),
             agent: self.agent.node_service(),
-            state: self.manager.as_ref().map(Manager::sources),
+            state: self.manager.as_ref().map(Manager::state),
             group: self.membership.group.clone(),
             identity: self.identity.clone(),
         };
@@ -182,39 +167,6 @@ impl Services {
         }
         self.tasks.shutdown().await;
     }
-}
-
-/// Receives webhooks. Whenever this manager is the leader, it also follows repositories, watches the cluster, orders
-/// certificates and runs jobs.
-async fn manage(
-    Duties {
-        follower,
-        monitor,
-        jobs,
-    }: Duties,
-    state: manager::Sources,
-    client: Client,
-    group: Option<Group>,
-) {
-    let lead = || {
-        let (following, watching) = (follower.clone().run(), monitor.clone().lead(client.clone()));
-        let ordering = acme::lead(state.clone(), client.clone());
-        let running = jobs.clone().lead(client.clone());
-        async { _ = tokio::join!(following, watching, ordering, running) }
-    };
-    let while_leading = async {
-        let Some(group) = group else {
-            return lead().await;
-        };
-        loop {
-            let leader = group.leader();
-            tokio::select! {
-                () = lead(), if group.is_leader() => return,
-                () = group.clone().leader_changes(leader) => {}
-            }
-        }
-    };
-    tokio::join!(follower.listen(), while_leading);
 }
 
 /// Waits until the manager has failed. Never returns on a worker.

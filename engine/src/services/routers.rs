@@ -1,9 +1,7 @@
 //! Decides which services users, workers, managers and other hosts can use.
 
 use api::tls::{Members, Routers};
-use api::{
-    Router, control_server, membership_server, node_server, recovery_server, sources_server,
-};
+use api::{Router, control_server, membership_server, node_server, recovery_server};
 use manager::{Group, Manager};
 use tokio::sync::watch;
 
@@ -99,11 +97,8 @@ impl Services {
 
     /// Returns the services for users that only the leader can provide.
     fn of_leader(&self) -> Router {
-        match self.duties.clone() {
-            Some(duties) => Router::new()
-                .with(sources_server(duties.follower))
-                .with(api::monitor_server(duties.monitor))
-                .with(api::jobs_server(duties.jobs)),
+        match &self.controllers {
+            Some(controllers) => controllers.services(),
             None => Router::new(),
         }
     }

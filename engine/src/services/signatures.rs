@@ -5,7 +5,7 @@ use cluster::{ChangeKind, ResourceAction, TrustAction};
 use tonic::Status;
 
 pub(super) struct Signatures {
-    state: manager::Sources,
+    state: manager::StateHandle,
     verifier: agent::Verifier,
     /// The replicas of a service ask at the same time, and only the first needs `cosign`. An image's id chooses one of
     /// these locks, so that a slow registry delays few others.
@@ -15,7 +15,7 @@ pub(super) struct Signatures {
 impl Signatures {
     pub(super) fn new(manager: &manager::Manager, config: &agent::AgentConfig) -> Self {
         Self {
-            state: manager.sources(),
+            state: manager.state(),
             verifier: agent::Verifier::new(config),
             turns: Default::default(),
         }

@@ -12,14 +12,13 @@ use client::engine::identity;
 use client::failure::{Context, Failure, Outcome};
 use client::project;
 use cluster::NodeId;
-use gitops::Follower;
+use controllers::Controllers;
 use manager::{GroupConfig, Manager, ManagerConfig};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use super::sources::LocalManager;
 use super::{Services, routers};
 use crate::membership::renew::{Renewer, report_certificates};
 use crate::membership::{MembershipService, import};
@@ -84,11 +83,9 @@ impl Services {
                 restart,
                 busy,
             },
-            duties: manager.as_ref().map(|manager| super::Duties {
-                follower: Follower::new(LocalManager(manager.sources()), dirs.clone()),
-                monitor: monitor::Monitor::new(manager.sources()),
-                jobs: jobs::Jobs::new(manager, dirs.data.clone()),
-            }),
+            controllers: manager
+                .as_ref()
+                .map(|manager| Controllers::new(manager, dirs)),
             manager,
             agent,
             identity,

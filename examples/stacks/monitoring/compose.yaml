@@ -75,6 +75,7 @@ configs:
             - {alert: Down, expr: up == 0, for: 30s, labels: {severity: page}}
         - name: orc
           rules:
+            - {alert: Problem, expr: 'max by (kind) (orc_problems{severity="error"}) > 0', for: 2m}
             - {alert: ReplicasMissing, expr: orc_service_replicas_ready < orc_service_replicas_wanted, for: 2m}
             - {alert: KeepsRestarting, expr: "increase(orc_container_restarts_total[10m]) > 3"}
             - {alert: MemoryNearLimit, expr: orc_container_memory_bytes / orc_container_memory_limit_bytes > 0.9, for: 5m}

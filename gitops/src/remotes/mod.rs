@@ -43,8 +43,19 @@ struct Inner {
     refreshing: tokio::sync::Mutex<()>,
     /// Wakes the loop that starts checks.
     wake: Notify,
-    /// Reports a new commit.
-    changed: Notify,
+    /// Marked when a check finds a new commit or has another error than before.
+    results: tokio::sync::watch::Sender<()>,
+}
+
+/// The newest commit of each source, with the options that it was fetched with.
+#[derive(Default)]
+pub struct Fetched(BTreeMap<String, (Arc<SourceSettings>, cluster::Commit)>);
+
+impl Fetched {
+    pub(super) fn newest(&self, name: &str, settings: &SourceSettings) -> Option<&cluster::Commit> {
+        let (fetched_with, commit) = self.0.get(name)?;
+        is_checked_alike(fetched_with, settings).then_some(commit)
+    }
 }
 
 /// A source with one set of options. Dropping it ends its check, its watch and its connection.
@@ -70,7 +81,7 @@ impl Remotes {
             followed: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
             wake: Notify::new(),
-            changed: Notify::new(),
+            results: Default::default(),
         }))
     }
 
@@ -173,9 +184,24 @@ impl Remotes {
         source?.newest.clone()
     }
 
-    /// Waits until a source has a new commit.
-    pub(super) async fn changed(&self) {
-        self.0.changed.notified().await;
+    pub(super) fn fetched(&self) -> Fetched {
+        let followed = self.followed();
+        let commits = followed.iter().filter_map(|(name, source)| {
+            let commit = source.newest.as_ref()?.commit.clone();
+            Some((name.clone(), (source.settings.clone(), commit)))
+        });
+        Fetched(commits.collect())
+    }
+
+    pub(super) fn checks(&self) -> BTreeMap<String, SourceCheck> {
+        self.followed()
+            .iter()
+            .map(|(name, source)| (name.clone(), source.status.clone()))
+            .collect()
+    }
+
+    pub(super) fn results(&self) -> tokio::sync::watch::Receiver<()> {
+        self.0.results.subscribe()
     }
 
     /// Returns the result of the last check.
@@ -225,8 +251,10 @@ impl Remotes {
                 .await;
             let watch = std::mem::take(&mut kept.watch);
             remotes.update(&name, &settings, |source| {
-                if source.finish(&name, &result, kept) == Found::NewCommit {
-                    remotes.0.changed.notify_one();
+                let earlier_error = source.status.error.clone();
+                let found = source.finish(&name, &result, kept);
+                if found == Found::NewCommit || source.status.error != earlier_error {
+                    remotes.0.results.send_replace(());
                 }
             });
             // A command may have been interrupted.

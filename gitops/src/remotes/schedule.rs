@@ -70,7 +70,11 @@ impl Schedule {
         if self.is_requested {
             self.next_request_at.min(ended_at + REQUEST_INTERVAL_MS)
         } else if let Some(doublings) = self.failures.checked_sub(1) {
-            let delay = (interval.min(FIRST_BACK_OFF_MS) << doublings.min(16)).min(MAX_BACK_OFF_MS);
+            let backoff = units::Backoff {
+                first_ms: interval.min(FIRST_BACK_OFF_MS),
+                longest_ms: MAX_BACK_OFF_MS,
+            };
+            let delay = backoff.delay_ms(doublings);
             let jitter = stable_hash(url.chain(ended_at.to_le_bytes())) % (delay / 4);
             ended_at + delay - jitter
         } else {

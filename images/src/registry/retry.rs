@@ -257,7 +257,7 @@ pub(super) fn wait_of(text: &str, now: SystemTime) -> Option<Duration> {
 }
 
 fn delay(failed: u32) -> Duration {
-    (limits::PULL_DELAY * 2u32.saturating_pow(failed.saturating_sub(1))).min(limits::PULL_DELAY_MAX)
+    limits::PULL_RETRY.delay(failed.saturating_sub(1))
 }
 
 #[cfg(test)]
@@ -275,9 +275,9 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_a_limit() {
-        assert_eq!(delay(1), limits::PULL_DELAY);
-        assert_eq!(delay(2), limits::PULL_DELAY * 2);
-        assert_eq!(delay(30), limits::PULL_DELAY_MAX);
+        assert_eq!(delay(1), Duration::from_millis(200));
+        assert_eq!(delay(2), Duration::from_millis(200) * 2);
+        assert_eq!(delay(30), Duration::from_secs(5));
     }
 
     #[test]

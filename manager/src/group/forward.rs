@@ -23,6 +23,14 @@ const LOCAL_FUNCTIONS: [&str; 2] = [
     "/orc.managers.v1.Roster/Locate",
 ];
 
+/// The functions that wait for the work of a controller, which ends when its manager stops leading.
+const WAITING_FUNCTIONS: [&str; 4] = [
+    "/orc.sources.v1.Sources/Sync",
+    "/orc.control.v1.Jobs/FollowRun",
+    "/orc.control.v1.Jobs/Call",
+    "/orc.control.v1.Monitor/AwaitCopies",
+];
+
 /// The node that a call comes from, if it has a certificate, and its address.
 type Caller = (Option<Peer>, Option<SocketAddr>);
 
@@ -67,6 +75,12 @@ impl Group {
             self.wait_for(|view| view.reachable_leader().is_some() || view.check_quorum().is_err());
         let _ = tokio::time::timeout(QUERY_WAIT, is_decided).await;
         match self.leader() {
+            Some(leader)
+                if leader == self.node() && WAITING_FUNCTIONS.contains(&request.uri().path()) =>
+            {
+                let response = async { Some(local.answer(request).await) };
+                relay::until(response, self.leader_changes(Some(leader))).await
+            }
             Some(leader) if leader == self.node() => Ok(local.answer(request).await),
             // Two managers that disagree about the leader must not pass a call back and forth.
             Some(leader) if !was_forwarded => {

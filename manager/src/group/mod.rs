@@ -97,6 +97,12 @@ impl Group {
         self.0.view.borrow().clone()
     }
 
+    /// Returns a channel that is marked whenever [`Group::view`] changes.
+    #[must_use]
+    pub fn views(&self) -> watch::Receiver<GroupView> {
+        self.0.view.subscribe()
+    }
+
     /// Returns the leader, unless it is unknown or silent.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
@@ -149,6 +155,10 @@ impl Group {
             let is_new_leader = set(&mut view.leader, leader);
             if is_new_leader {
                 view.leader_since = self.0.clock.now();
+                match leader.map(|node| state.name_of_node(node).unwrap_or("another manager")) {
+                    Some(name) => tracing::info!("{name} was elected leader"),
+                    None => tracing::warn!("this manager has lost its leader"),
+                }
             }
             let members = core.member_views();
             // A promoted node is a worker until it has restarted its services. Its first answer shows that.
@@ -170,7 +180,9 @@ impl Group {
         });
     }
 
-    pub(crate) fn node(&self) -> NodeId {
+    /// Returns the node of this manager.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
         self.0.config.identity.get().node
     }
 

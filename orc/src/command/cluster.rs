@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use client::api::membership::{CreateRequest, NodeOptions};
+use client::cluster::problems::Subject;
 use client::cluster::view::ClusterView;
 use client::cluster::{ClusterVersion, Role, Timestamp};
 use serde_json::{Value, json};
@@ -157,8 +158,7 @@ fn is_public(address: IpAddr) -> bool {
 
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
     // This takes time, in which the states of nodes may change.
-    let checked = client.node_problems().await?.into_iter();
-    let mut problems = Vec::from_iter(checked.map(|problem| problem.text));
+    let problems = client.problems().await?;
     let cluster = client.cluster().await?;
     let outlook = match cluster.group.reachable_leader() {
         Some(_) => client.outlook().await,
@@ -170,11 +170,6 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
         .map(|outlook| outlook.costs(&cluster))
         .unwrap_or_default();
     let now = Timestamp(now_ms());
-    problems.extend(cluster.group.problem_texts());
-    problems.extend(membership::problems(&cluster, now));
-    problems.extend(client::certificates::problems(&cluster, now));
-    problems.extend(outlook.unwrap_or_default().problems);
-    problems.extend(cluster.shortages.iter().cloned());
     if !matches!(format, Form::Table) {
         let nodes: Value = cluster
             .nodes
@@ -182,7 +177,8 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             .map(|view| node::row(view, &cluster.group))
             .collect();
         let object = json!({
-            "ID": cluster.id, "CreatedAt": super::ps::time(cluster.created_at), "Nodes": nodes, "Problems": problems,
+            "ID": cluster.id, "CreatedAt": super::ps::time(cluster.created_at), "Nodes": nodes, "Problems": Vec::from_iter(problems.iter().map(ToString::to_string)),
+            "ProblemDetails": Vec::from_iter(problems.iter().map(super::status::problem_json)),
             "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
             "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms.map(|ms| ms / 1_000),
@@ -202,14 +198,19 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     }
     lines.extend(match harmless[..] {
         // Some services do not run now.
-        _ if !cluster.shortages.is_empty() => None,
+        _ if problems
+            .iter()
+            .any(|problem| matches!(problem.subject, Subject::Service { .. })) =>
+        {
+            None
+        }
         [] => None,
         [node] => Some(format!("if {node} fails: all services continue")),
         _ if lines.is_empty() => Some("if any one node fails: all services continue".to_owned()),
         _ => Some("if any other node fails: all services continue".to_owned()),
     });
     lines.iter().for_each(|line| output.line(line));
-    problems.iter().for_each(|problem| output.warning(problem));
+    problems.iter().for_each(|problem| output.problem(problem));
     Ok(())
 }
 

@@ -56,6 +56,7 @@ pub(crate) mod run;
 pub(crate) mod scale;
 pub(crate) mod secret;
 pub(crate) mod stats;
+pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod trust;
 pub(crate) mod ui;
@@ -156,6 +157,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Logout(args) => run_async(login::log_out(&args, global, output)),
         Command::Stats(args) => run_async(stats::run(&args, global, output)),
         Command::Df(args) => run_async(df::run(&args, global, output)),
+        Command::Status(args) => run_async(status::run(&args, global, output)),
         Command::Doctor(args) => run_async(doctor::run(&args, global, output)),
         Command::Top(args) => run_async(top::run(&args, global, output)),
         Command::Volumes(args) => run_async(volumes::run(&args, global, output)),

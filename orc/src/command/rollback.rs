@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::{ApplyStack, History, Revision, RevisionOrigin};
+use client::cluster::{History, Revision, RevisionOrigin};
 use serde_json::json;
 
 use super::backup::restore::RevisionData;
@@ -12,7 +12,6 @@ use super::up;
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::history::{self, ServiceChange};
@@ -84,21 +83,29 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         // A refusal must come before the data is replaced.
         client.apply(&request.put, true).await?;
         let stopped = data
-            .restore(&mut client, &mut watch, &request.put, output)
+            .roll_back(&mut client, target.number, &request.put, output)
             .await?;
         changed.extend(
             stopped
                 .into_iter()
                 .filter(|name| target.services.contains_key(name)),
         );
-    }
-    let goal = if args.detach {
-        Goal::Created
+        // The old watch has gone unread for as long as the restores took.
+        watch = StackWatch::open(&mut client, &stack).await?;
     } else {
-        Goal::Healthy
-    };
-    let condition = WaitCondition::new(changed, goal);
-    apply(&mut client, &mut watch, &request.put, condition, output).await?;
+        let reply = client.apply(&request.put, false).await?;
+        watch.wait_for_version(reply.version).await?;
+    }
+    if !args.detach && !changed.is_empty() {
+        let condition = WaitCondition::new(changed, Goal::Healthy);
+        wait::until_converged(
+            &mut watch,
+            &condition,
+            output,
+            "cannot restore all services",
+        )
+        .await?;
+    }
 
     let new = client.history(&stack).await?;
     let newest = new.as_ref().and_then(|history| history.newest());
@@ -148,21 +155,6 @@ fn show_result(
             output.note(&format!("{new} restores {old}{}", volumes_text(&volumes)));
         }
     }
-}
-
-async fn apply(
-    client: &mut Client,
-    watch: &mut StackWatch,
-    put: &ApplyStack,
-    condition: WaitCondition,
-    output: &Output,
-) -> Outcome {
-    let reply = client.apply(put, false).await?;
-    watch.wait_for_version(reply.version).await?;
-    if condition.goal == Goal::Created || condition.names.is_empty() {
-        return Ok(());
-    }
-    wait::until_converged(watch, &condition, output, "cannot restore all services").await
 }
 
 fn volumes_text(volumes: &[String]) -> String {

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::cluster::load::LoadView;
+use client::cluster::problems::{Kind, Problem, Subject};
 use client::cluster::view::{Outlook, StackView};
-use client::cluster::{NodeState, ServiceKey, TaskId, Timestamp};
-use serde_json::json;
+use client::cluster::{ServiceKey, TaskId, Timestamp};
+use serde_json::{Value, json};
 
 use super::ps::Format;
+use super::status::problem_json;
 use crate::global::Global;
 use crate::output::Output;
 use crate::{limits, project};
@@ -17,8 +19,7 @@ use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
 use client::pulls::Pulls;
-use client::task_text::span;
-use client::why::{Explanation, Unreachable, explain};
+use client::why::{Explanation, Stage, StageState, Unreachable, explain};
 
 /// Flags of `orc why`.
 #[derive(Debug, clap::Args)]
@@ -48,58 +49,68 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load()).await;
-    let of_routes = problems_of_routes(client.clone(), &view, &args.services);
-    let of_jobs = problems_of_jobs(client.clone(), &view, &args.services);
-    let ((outlook, problems), of_routes, of_jobs) =
-        tokio::join!(risks(&mut client, &view), of_routes, of_jobs);
+    let (problems, outlook) = tokio::join!(
+        relevant_problems(client.clone(), &view, &args.services),
+        outlook(client.clone())
+    );
+    let problems = problems?;
     let ports = Unreachable::find(&client, &view).await;
-    let mut found = replicas(args, &stack, &view, (&pulls, &load, &outlook, &ports))?;
+    let mut found = replicas(
+        args,
+        &stack,
+        &view,
+        &problems,
+        (&pulls, &load, &outlook, &ports),
+    )?;
     advise_sync(&client, &stack.name, &mut found).await;
-    let failed: BTreeSet<TaskId> = found
+    let failed = found
         .iter()
         .filter(|replica| !replica.is_ok())
-        .filter_map(|replica| replica.log)
-        .collect();
-    let logs = last_lines(&client, &view, &failed).await?;
+        .filter_map(|replica| replica.log);
+    let logs = last_lines(&client, &view, &failed.collect(), &problems).await?;
     let lines = |replica: &Explanation| {
-        let lines = replica.log.and_then(|task| logs.get(&task));
-        lines.cloned().unwrap_or_default()
+        replica
+            .log
+            .and_then(|task| logs.get(&task))
+            .cloned()
+            .unwrap_or_default()
     };
-    problems
-        .iter()
-        .chain(&of_routes)
-        .chain(&of_jobs)
-        .for_each(|problem| output.warning(problem));
+    let unexplained = Vec::from_iter(problems.iter().filter(|problem| {
+        !found
+            .iter()
+            .any(|replica| explains(replica, problem, &view))
+    }));
+    for problem in &unexplained {
+        output.problem(problem);
+    }
     if args.format == Format::Json {
-        let object = |replica: &Explanation| {
-            let last: Vec<_> = lines(replica)
-                .iter()
-                .map(|line| String::from_utf8_lossy(line).into_owned())
-                .collect();
-            json!({"Name": replica.name, "Ok": replica.is_ok(), "Stages": replica.stages, "LastLines": last})
-        };
-        let objects: serde_json::Value = found.iter().map(object).collect();
-        output.line(&objects.to_string());
+        let replicas = found
+            .iter()
+            .map(|replica| replica_json(replica, &lines(replica), &problems, &view));
+        let others = unexplained.iter().map(|problem| subject_json(problem));
+        output.line(&Value::from_iter(replicas.chain(others)).to_string());
         return Ok(());
     }
     if found.is_empty() {
-        output.line(match (problems.is_empty(), of_routes.is_empty()) {
-            (true, true) if !of_jobs.is_empty() => {
-                "all containers are running, but jobs have failed"
-            }
-            (true, true) => "everything is running as configured",
-            (true, false) => "all containers are running, but routes have problems",
-            (false, _) => "all containers are running, but the cluster has problems",
-        });
+        output.line(verdict(&problems));
     }
     for replica in &found {
         output.explanation(replica, &lines(replica));
     }
-    let is_shown = |key: &ServiceKey| args.services.is_empty() && key.stack == view.name;
-    for (key, text) in load.scaling.iter().filter(|(key, _)| is_shown(key)) {
-        output.line(&format!("{} has {text}", key.service));
+    if args.services.is_empty() {
+        print_scaling(&load, &view, output);
     }
     Ok(())
+}
+
+fn print_scaling(load: &LoadView, view: &StackView, output: &Output) {
+    for (key, text) in load
+        .scaling
+        .iter()
+        .filter(|(key, _)| key.stack == view.name)
+    {
+        output.line(&format!("{} has {text}", key.service));
+    }
 }
 
 /// Explains the replicas that the command names, or else those with a problem.
@@ -107,6 +118,7 @@ fn replicas(
     args: &Args,
     stack: &client::project::Stack,
     view: &StackView,
+    problems: &[Problem],
     (pulls, load, outlook, ports): (&Pulls, &LoadView, &Outlook, &Unreachable),
 ) -> Outcome<Vec<Explanation>> {
     let mut names = BTreeSet::new();
@@ -120,12 +132,10 @@ fn replicas(
             .collect();
         for mut replica in explain(view, name, pulls, Timestamp(now_ms())) {
             replica.add_load(view, load);
+            replica.add_crash_loop(problems);
             ports.explain(&mut replica);
             // The explanations include those of the service's dependencies.
-            let service = replica
-                .name
-                .rsplit_once('-')
-                .map_or(name.as_str(), |(service, _)| service);
+            let service = replica.service(view);
             let ways = outlook.ways.get(&ServiceKey::new(&view.name, service));
             replica.add_ways(ways.map_or(&[], Vec::as_slice));
             let wanted = !args.services.is_empty() || !replica.is_ok();
@@ -158,90 +168,135 @@ async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation])
     }
 }
 
-/// Returns the leader's judgement, and the problems of the nodes. Requests can fail although all containers run.
-async fn risks(client: &mut Client, view: &StackView) -> (Outlook, Vec<String>) {
-    if !client.site().is_node() || client.is_worker().await {
-        return Default::default();
+async fn outlook(mut client: Client) -> Outlook {
+    match client.site().is_node() {
+        true => client.outlook().await.unwrap_or_default(),
+        false => Outlook::default(),
     }
-    let (mut other, silent) = (client.clone(), silent_nodes(client.clone(), view));
-    let (outlook, problems, silent) = tokio::join!(client.outlook(), other.node_problems(), silent);
-    let outlook = outlook.unwrap_or_default();
-    let problems = problems.into_iter().flatten().map(|problem| problem.text);
-    // The stack's own jobs are reported by themselves.
-    let others = outlook
-        .problems
+}
+
+/// Returns the problems of the stack, or of the named services, and those of everything that all stacks share.
+async fn relevant_problems(
+    mut client: Client,
+    view: &StackView,
+    names: &[String],
+) -> Outcome<Vec<Problem>> {
+    let selection = Selection::new(Some(view), names);
+    let mut problems = client.problems().await?;
+    problems.retain(|problem| {
+        let services = problem.subject.services();
+        let is_selected = names.is_empty()
+            || services.is_empty()
+            || services
+                .iter()
+                .any(|key| selection.services.contains(&key.service));
+        problem.subject.is_shared() || problem.subject.belongs_to(&view.name) && is_selected
+    });
+    Ok(problems)
+}
+
+/// Returns whether the stages of a replica show a problem in more detail than its message.
+fn explains(replica: &Explanation, problem: &Problem, view: &StackView) -> bool {
+    let key = ServiceKey::new(&view.name, replica.service(view));
+    !replica.is_ok() && problem.subject == Subject::Service { key }
+}
+
+/// Sums up a stack in which no replica needs an explanation.
+fn verdict(problems: &[Problem]) -> &'static str {
+    match problems.first().map(|problem| &problem.subject) {
+        None => "everything is running as configured",
+        Some(Subject::Job { .. }) => "all containers are running, but jobs have failed",
+        Some(Subject::Route { .. } | Subject::Certificate { .. }) => {
+            "all containers are running, but routes have problems"
+        }
+        Some(_) => "all containers are running, but there are other problems",
+    }
+}
+
+fn replica_json(
+    replica: &Explanation,
+    lines: &[Vec<u8>],
+    problems: &[Problem],
+    view: &StackView,
+) -> Value {
+    let problems = problems
         .iter()
-        .filter(|text| !text.starts_with("job `"));
-    let problems = problems.chain(silent).chain(others.cloned()).collect();
-    (outlook, problems)
+        .filter(|problem| explains(replica, problem, view));
+    json!({
+        "Name": replica.name,
+        "Ok": replica.is_ok(),
+        "Stages": replica.stages,
+        "LastLines": Vec::from_iter(lines.iter().map(|line| String::from_utf8_lossy(line))),
+        "Problems": Value::from_iter(problems.map(problem_json)),
+    })
 }
 
-/// Names the suspect nodes of a stack. Until they are down, their tasks keep the last reported state.
-async fn silent_nodes(mut client: Client, view: &StackView) -> Vec<String> {
-    let tasks = || view.services.values().flat_map(|own| own.tasks.values());
-    let nodes = client.cluster().await.map(|cluster| cluster.nodes);
-    let nodes = nodes.into_iter().flatten().map(|view| view.node);
-    nodes
-        .filter_map(|node| match node.state {
-            NodeState::Suspect { since, .. } if tasks().any(|own| own.task.node == node.id) => {
-                Some(format!(
-                    "{} has not answered for {}, so the state of its containers may be out of date",
-                    node.name(),
-                    span(Timestamp(now_ms()), since)
-                ))
-            }
-            _ => None,
-        })
-        .collect()
-}
-
-/// Returns the problems of the routes of some services, or of all. Without a leader, none are known.
-async fn problems_of_routes(mut client: Client, view: &StackView, names: &[String]) -> Vec<String> {
-    // A reader does not see the routes in the specs, so only the leader can tell whether there are any.
-    let Ok(Ok(routes)) =
-        tokio::time::timeout(2 * client::limits::NODE_ANSWER, client.routes(false)).await
-    else {
-        return Vec::new();
+/// Gives a problem the fields of a replica, so that scripts can treat all entries alike.
+fn subject_json(problem: &Problem) -> Value {
+    let stage = Stage {
+        stage: problem.subject.type_name(),
+        state: if problem.is_error() {
+            StageState::Failed
+        } else {
+            StageState::Waiting
+        },
+        text: problem.to_string(),
     };
-    let services = view
-        .services
-        .keys()
-        .filter(|name| names.is_empty() || names.contains(name));
-    let keys = Vec::from_iter(services.map(|name| ServiceKey::new(&view.name, name)));
-    routes.problems_for(&keys, Timestamp(now_ms()))
+    json!({
+        "Name": problem.subject.to_string(),
+        "Ok": false,
+        "Stages": [stage],
+        "LastLines": [],
+        "Problems": [problem_json(problem)],
+    })
 }
 
-/// Returns the failures of the jobs of some services, or of all.
-async fn problems_of_jobs(mut client: Client, view: &StackView, names: &[String]) -> Vec<String> {
-    let Ok(Ok(overview)) = tokio::time::timeout(client::limits::NODE_ANSWER, client.jobs()).await
-    else {
-        return Vec::new();
-    };
-    let jobs = overview
-        .of(&view.name)
-        .filter(|own| names.is_empty() || names.contains(&own.key.service.service));
-    jobs.filter_map(|own| own.job.problem(&own.key, Timestamp(now_ms())))
-        .collect()
-}
-
-/// Returns the last lines of the logs of some tasks.
+/// Returns the last lines of the logs of some tasks. In a crash loop, those are the lines before the last crash.
 async fn last_lines(
     client: &Client,
     view: &StackView,
     tasks: &BTreeSet<TaskId>,
+    problems: &[Problem],
 ) -> Outcome<BTreeMap<TaskId, Vec<Vec<u8>>>> {
-    let query = Query {
-        tail: Some(limits::WHY_LINES),
-        ..Query::default()
-    };
-    let mut lines = Lines::new(client.clone(), query);
-    lines.add_tasks(view, |_, task| tasks.contains(&task.id));
+    let crash_loops = problems
+        .iter()
+        .filter(|problem| problem.kind == Kind::CrashLoop);
+    let crashing = BTreeSet::from_iter(crash_loops.flat_map(|problem| &problem.tasks));
+    let mut by_end = BTreeMap::<_, BTreeSet<TaskId>>::new();
+    for (id, replica) in view
+        .services
+        .values()
+        .flat_map(|service| &service.tasks)
+        .filter(|(id, _)| tasks.contains(id))
+    {
+        let restarted = replica
+            .task
+            .container()
+            .filter(|container| container.is_alive() && crashing.contains(id));
+        let until_ms = restarted
+            .and_then(|container| Some(container.exit.as_ref()?.at.0 + limits::LAST_LINE_DELAY_MS));
+        by_end.entry(until_ms).or_default().insert(*id);
+    }
     let mut found: BTreeMap<TaskId, Vec<Vec<u8>>> = BTreeMap::new();
-    while lines.is_open() {
-        if let Some(line) = lines.next().await?
-            && let Ok(task) = line.task.parse()
-        {
-            found.entry(task).or_default().push(line.line);
+    for (until_ms, tasks) in by_end {
+        let query = Query {
+            // `tail` applies before `until_ms`, so it also counts the lines of the current run.
+            tail: Some(until_ms.map_or(limits::WHY_LINES, |_| limits::WHY_SEARCHED_LINES)),
+            until_ms,
+            ..Query::default()
+        };
+        let mut lines = Lines::new(client.clone(), query);
+        lines.add_tasks(view, |_, task| tasks.contains(&task.id));
+        while lines.is_open() {
+            if let Some(line) = lines.next().await?
+                && let Ok(task) = line.task.parse()
+            {
+                let kept = found.entry(task).or_default();
+                kept.push(line.line);
+                if kept.len() as u64 > limits::WHY_LINES {
+                    kept.remove(0);
+                }
+            }
         }
     }
     Ok(found)

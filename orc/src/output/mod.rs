@@ -135,6 +135,17 @@ impl Output {
         raw::stderr(&format!("{title}: {}\n", escape(text)));
     }
 
+    /// Prints a problem of the machine or cluster, with its severity.
+    pub(crate) fn problem(&self, problem: &client::cluster::problems::Problem) {
+        let color = if problem.is_error() {
+            AnsiColor::Red
+        } else {
+            AnsiColor::Yellow
+        };
+        let title = paint(&problem.severity.to_string(), color, self.color_err);
+        raw::stderr(&format!("{title}: {}\n", escape(&problem.to_string())));
+    }
+
     /// Prints the reason why the command failed.
     pub(crate) fn failure(&self, failure: &Failure) {
         let stderr = std::io::stderr();

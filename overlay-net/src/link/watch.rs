@@ -34,12 +34,15 @@ const ROUTE_GROUPS: u32 = 0x40 | 0x400;
 const RULE_GROUPS: u32 = 0x80 | 1 << 18;
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR`, `RTMGRP_IPV6_IFADDR`.
 const LINK_GROUPS: u32 = 0x1 | 0x10 | 0x100;
+/// `RTNLGRP_IPV4_NETCONF` and `RTNLGRP_IPV6_NETCONF` as bits.
+const SETTING_GROUPS: u32 = 1 << 23 | 1 << 24;
 const NEW_LINK: u16 = 16;
 const DEL_LINK: u16 = 17;
 const NEW_ADDRESS: u16 = 20;
 const DEL_ADDRESS: u16 = 21;
 const DEL_ROUTE: u16 = 25;
 const DEL_RULE: u16 = 33;
+const NEW_SETTING: u16 = 80;
 
 /// The ports of the sockets with which the engine itself changes the kernel's state. Their changes are ignored.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +66,11 @@ impl Sources {
         let failed = |source: io::Error| Error::system("watch the network for changes", source);
         Ok(Sources {
             filter: open(Family::Netfilter, NFTABLES_GROUP).map_err(failed)?,
-            links: open(Family::Route, LINK_GROUPS | ROUTE_GROUPS | RULE_GROUPS).map_err(failed)?,
+            links: open(
+                Family::Route,
+                LINK_GROUPS | ROUTE_GROUPS | RULE_GROUPS | SETTING_GROUPS,
+            )
+            .map_err(failed)?,
             names: names.clone(),
             own,
         })
@@ -222,6 +229,7 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
     let foreign = |link: &Link| link.is_bridge && !is_bridge_of_an_engine(&link.name);
     let damages = messages(bytes).map(|message| match message.kind {
         NEW_ADDRESS if is_foreign_address(message.payload, names) => Damage::Order,
+        NEW_SETTING if turns_forwarding_off(message.payload) => Damage::Perhaps,
         DEL_ADDRESS => Damage::Perhaps,
         DEL_RULE if message.sender != own.links => Damage::Perhaps,
         DEL_ROUTE if message.sender != own.links && is_tunnel_route(message.payload) => {
@@ -239,6 +247,15 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
         _ => Damage::None,
     });
     damages.max().unwrap_or_default()
+}
+
+/// Returns whether IP forwarding was turned off for all interfaces, as `sysctl --system` does on a hardened host.
+fn turns_forwarding_off(payload: &[u8]) -> bool {
+    const NETCONFA_IFINDEX: u16 = 1;
+    const NETCONFA_FORWARDING: u16 = 2;
+    const ALL_INTERFACES: u32 = u32::MAX;
+    let attribute = |kind| crate::netlink::attrs(payload.get(4..).unwrap_or(&[])).u32(kind);
+    attribute(NETCONFA_IFINDEX) == Some(ALL_INTERFACES) && attribute(NETCONFA_FORWARDING) == Some(0)
 }
 
 /// Ignores the addresses of the engine's own links, as far as a report shows that: only those of IPv4 have a label.

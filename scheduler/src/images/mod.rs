@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::problems::{Kind, Problem, Subject};
 use cluster::{
     Availability, HostNeed, ImageOrders, Need, Node, NodeId, NodeState, Presence, Role,
     ServiceSpec, StackName, State, Timestamp, stable_hash,
@@ -122,8 +123,17 @@ impl<'a> Images<'a> {
     }
 
     /// Returns the problems of the images that services run.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
-        self.shared().filter_map(|wanted| self.problem(wanted))
+    pub fn problems(&self, now: cluster::Timestamp) -> Vec<Problem> {
+        let to_problem = |wanted: &Wanted<'_>| {
+            let subject = Subject::Service {
+                key: wanted.key.clone(),
+            };
+            Some(
+                Problem::new(Kind::ImageMissing, subject, now, self.problem(wanted)?)
+                    .hint("see `orc image ls` and `orc df`"),
+            )
+        };
+        self.shared().filter_map(to_problem).collect()
     }
 
     /// Returns the services whose image only one node has, with that node.

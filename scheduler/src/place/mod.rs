@@ -2,6 +2,7 @@
 //! the reasons explain why.
 
 mod explain;
+mod failover;
 mod filter;
 mod load;
 mod needs;
@@ -17,6 +18,7 @@ use cluster::{Demand, NodeId, Service, ServiceKey, State, Task};
 use crate::decide::Round;
 use crate::wait::WaitReason;
 
+pub(crate) use failover::without_room_elsewhere;
 pub(crate) use filter::Selector;
 pub(crate) use load::Load;
 pub(crate) use needs::Needs;

@@ -224,10 +224,7 @@ impl Scenario {
             self.working(3),
             self.broken.map(|(node, _)| format!("n{node}")),
         );
-        let (mut last, mut stranded) = (
-            Vec::new(),
-            Vec::from_iter(self.lost().map(|_| "shop/global runs")),
-        );
+        let (mut last, mut stranded) = (Vec::new(), Vec::new());
         stranded.extend(self.is_database_broken().then_some("shop/db runs"));
         eventually(
             "the status names the broken machine, and nothing else",

@@ -224,3 +224,35 @@ fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
     new.run("-p shop job run store/backup").ok();
     restore(&key).exits(1).says("use an empty one");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_with_data_completes_although_its_command_and_its_engine_are_killed() {
+    let machine = Machine::new("rollback-killed");
+    add_directory(&machine, "vault");
+    // This service ignores its stop signal, so the rollback waits until the test kills it.
+    let slow = "  slow: {image: orc/demo, command: demo sleep 4343, stop_signal: SIGWINCH, stop_grace_period: 5m}";
+    for (version, value) in [(1, "old"), (2, "migrated")] {
+        let file = format!(
+            "{}    environment: [VERSION={version}]\n{slow}",
+            store("before_update: true")
+        );
+        machine.compose(&file).run("up -d --wait").ok();
+        put(&machine, value);
+    }
+    let rollback = machine.start("rollback --with-data --yes");
+    rollback.says("stopping the stack");
+    machine.kill(machine.pids_of("rollback --with-data")[0], "KILL");
+    drop(rollback);
+    machine.kill_engine();
+    machine.run("status").exits(0).says("rolled back to r1");
+    machine.run("up -d").exits(1).says("is being rolled back");
+
+    machine.kill(machine.pids_of("demo sleep 4343")[0], "KILL");
+    has(&machine, "old");
+    machine.run("inspect store").says("VERSION=1");
+    eventually("the stack is healthy", || {
+        machine.run("status").stdout.contains("No problems")
+    });
+    leaves_nothing(machine, "vault");
+}

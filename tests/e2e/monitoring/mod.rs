@@ -5,6 +5,7 @@ mod dashboard;
 mod every_day;
 mod load;
 mod notify;
+mod status;
 
 use crate::support::Machine;
 

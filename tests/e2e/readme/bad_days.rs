@@ -102,7 +102,8 @@ fn each_recipe_brings_the_services_and_their_data_back() {
     site.follow("Prepare", |shell| {
         shell
             .through("cluster status")
-            .says("if n4 fails: `shop/db` waits for its volume");
+            .says("if n4 fails: `shop/db` waits for its volume")
+            .says("no backup covers `shop_");
         let backup = shell.through("cluster backup");
         let mut words = backup
             .ok()

@@ -297,7 +297,9 @@ impl Machine {
     /// Opens a datagram socket on the machine like another program.
     pub(crate) fn datagrams(&self, address: &str) -> UdpSocket {
         let address = socket_address(address);
-        link::inside(&self.network, || UdpSocket::bind(address)).expect("the address is free")
+        // A child that another scenario has just forked holds copies of closed sockets until it executes its program.
+        let bind = || link::inside(&self.network, || UdpSocket::bind(address)).ok();
+        super::eventually_some("the address is free", bind)
     }
 
     /// Runs `work` on a thread in the network namespace of the machine.

@@ -2,6 +2,7 @@
 
 mod group;
 mod physical;
+mod problems;
 mod reasons;
 mod routes;
 mod single;
@@ -37,6 +38,7 @@ struct Known {
 pub(crate) struct Checks {
     pub(crate) group: group::GroupChecks,
     pub(crate) markers: crate::data::Markers,
+    problems: problems::ProblemChecks,
     pub(crate) reasons: reasons::Reasons,
     /// Set in runs whose requests pass followers.
     pub(crate) single: Option<SingleManager>,

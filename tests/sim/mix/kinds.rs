@@ -47,7 +47,8 @@ impl Kind {
             ChangeKind::Managers(action) => Self::of_managers(action)?,
             ChangeKind::Once(_, change) => Self::of(change)?,
             // The leader creates these itself.
-            ChangeKind::PutNode { .. }
+            ChangeKind::RollBack { .. }
+            | ChangeKind::PutNode { .. }
             | ChangeKind::Report { .. }
             | ChangeKind::PutStore(..)
             | ChangeKind::PutNetwork(_)

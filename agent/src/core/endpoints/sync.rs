@@ -13,8 +13,7 @@ use overlay_net::{BalancerSpec, Conflict, Names, Protocol, ZoneChanges};
 use super::NodeView;
 use super::routes::RoutePlan;
 use crate::core::action::{ActionId, Failure, Outcome};
-use crate::core::task::restart::backoff_ms;
-use crate::limits::{RETRY_FIRST_MS, RETRY_LONGEST_MS};
+use crate::limits::RETRY;
 
 /// The last updates of names and ports.
 #[derive(Clone, Debug, Default)]
@@ -190,8 +189,7 @@ impl EndpointSync {
     }
 
     fn retry_later(&mut self, now: Timestamp) {
-        self.retry_at =
-            Some(now.plus_ms(backoff_ms(RETRY_FIRST_MS, RETRY_LONGEST_MS, self.failures)));
+        self.retry_at = Some(now.plus_ms(RETRY.delay_ms(self.failures)));
         self.failures = self.failures.saturating_add(1);
     }
 
@@ -259,16 +257,10 @@ impl EndpointSync {
 }
 
 fn message(conflict: &Conflict) -> String {
-    let address = conflict
-        .host_ip
-        .map(|ip| format!("{ip}:"))
-        .unwrap_or_default();
-    let port = format!(
-        "cannot publish port {address}{}/{}",
-        conflict.host_port, conflict.protocol
-    );
-    match &conflict.owner {
-        Some(owner) => format!("{port}: it is used by {owner}"),
-        None => format!("{port}: {}", conflict.reason),
-    }
+    let port = format!("{}/{}", conflict.host_port, conflict.protocol);
+    let reason = match &conflict.owner {
+        Some(owner) => format!("it is used by {owner}"),
+        None => conflict.reason.clone(),
+    };
+    cluster::problems::port_conflict_text(conflict.host_ip, &port, &reason)
 }

@@ -255,14 +255,21 @@ impl LocalTask {
     /// system that does not respond (NFS, FUSE).
     pub(crate) fn note_slowness(&mut self) {
         let operation = match &self.lane.in_progress {
-            Some((_, Step::Create | Step::Refresh)) if self.lane.is_slow => "creating",
+            Some((_, Step::Create | Step::Refresh | Step::Check)) if self.lane.is_slow => {
+                "creating"
+            }
             Some((_, Step::Start)) if self.lane.is_slow => "starting",
             _ => return,
         };
         let seconds = SLOW_ACTION_MS / 1000;
-        let message = format!(
+        let mut message = format!(
             "{operation} the container has taken over {seconds} s; a mounted file system may be unresponsive"
         );
+        let mounts = self.task.iter().flat_map(|task| &task.spec.compose.volumes);
+        let sources = Vec::from_iter(mounts.filter_map(|mount| mount.source.as_deref()));
+        if !sources.is_empty() {
+            message += &format!(": check `{}`", sources.join("`, `"));
+        }
         self.report.blocked = Some(Problem {
             message,
             retry_at: None,

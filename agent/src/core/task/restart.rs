@@ -4,9 +4,7 @@ use cluster::compose_spec::Duration;
 use cluster::{ServiceSpec, Timestamp};
 
 use super::record::Record;
-use crate::limits::{
-    RESTART_FIRST_MS, RESTART_JITTER_FROM_MS, RESTART_LONGEST_MS, RESTART_RESET_MS,
-};
+use crate::limits::{RESTART, RESTART_JITTER_FROM_MS, RESTART_RESET_MS};
 
 /// The restart policy of a service, from `deploy.restart_policy` or else `restart`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +171,7 @@ impl Policy {
         } else {
             record.streak
         };
-        let delay = backoff_ms(RESTART_FIRST_MS, RESTART_LONGEST_MS, streak);
+        let delay = RESTART.delay_ms(streak);
         let delay = delay
             .saturating_add(jitter(delay, run.seed, streak))
             .max(self.delay_ms);
@@ -183,15 +181,6 @@ impl Policy {
             restarts: record.restarts.saturating_add(1),
         }
     }
-}
-
-/// Returns the delay in milliseconds after `done` earlier attempts. It starts with `first` and
-/// doubles up to `longest`.
-#[must_use]
-pub fn backoff_ms(first: u64, longest: u64, done: u32) -> u64 {
-    first
-        .saturating_mul(1_u64.checked_shl(done.min(32)).unwrap_or(u64::MAX))
-        .min(longest)
 }
 
 /// Returns a pseudorandom addition of up to a quarter of a delay, so that containers that fail for

@@ -2,7 +2,9 @@
 
 use client::Client;
 use client::api::membership::NodeOptions;
-use client::cluster::jobs::{Action, BACKUP, Cause, JobKey, Overview, RESTORE, Snapshot, Verdict};
+use client::cluster::jobs::{
+    Action, BACKUP, Cause, JobKey, Overview, RESTORE, RollbackPlan, Snapshot, Verdict,
+};
 use client::cluster::view::StackView;
 use client::cluster::{
     ApplyStack, MembershipAction, ResourceAction, Revision, RunAction, RunState, ServiceKey,
@@ -131,9 +133,39 @@ impl RevisionData {
         }
     }
 
-    /// Stops the stack, so that no version meets the data of the other, and restores the backups. `put` is the rollback.
-    /// Returns the stopped services.
-    pub(crate) async fn restore(
+    /// Stops the stack, restores the backups, and applies `put`. Returns the services that were stopped.
+    pub(crate) async fn roll_back(
+        self,
+        client: &mut Client,
+        revision: u64,
+        put: &ApplyStack,
+        output: &Output,
+    ) -> Outcome<Vec<String>> {
+        if client.jobs().await?.rollbacks.is_some() {
+            // Otherwise the stack would be down for the rest of these backups.
+            for (key, _) in &self.0 {
+                await_rest(client, &JobKey::new(key, BACKUP)).await?;
+            }
+            let backups = self
+                .0
+                .into_iter()
+                .map(|(key, snapshot)| (key.service, snapshot));
+            let plan = RollbackPlan::new(revision, put.clone(), backups.collect());
+            return Ok(Vec::from_iter(
+                client.roll_back_with_data(plan, output).await?,
+            ));
+        }
+        output.warning("do not interrupt this command: until all nodes run orc 0.4, that would leave the stack stopped");
+        let mut watch = StackWatch::open(client, &put.spec.name.0).await?;
+        let stopped = self
+            .restore_from_here(client, &mut watch, put, output)
+            .await?;
+        client.apply(put, false).await?;
+        Ok(stopped)
+    }
+
+    /// Takes the steps that a leader of cluster version 0.3 cannot take itself.
+    async fn restore_from_here(
         self,
         client: &mut Client,
         watch: &mut StackWatch,

@@ -1,0 +1,119 @@
+//! The kinds of problems, with their severities and notifications. docs/status.md describes each kind.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Severity;
+
+/// The kind of a problem. Users' scripts and alert rules depend on these names. Likely causes come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Kind {
+    QuorumLost,
+    NoLeader,
+    ManagerCannotWrite,
+    NodeDown,
+    NodeSilent,
+    NodeUnreachable,
+    ClockWrong,
+    DiskLow,
+    NodeCertificateExpiring,
+    NodeOutdated,
+    PortUnavailable,
+    ImageMissing,
+    RollbackFailed,
+    CannotStart,
+    CrashLoop,
+    ServiceExited,
+    ServiceUnhealthy,
+    ServiceUnavailable,
+    ServiceStarting,
+    ServicePaused,
+    UpdateStalled,
+    RollbackRunning,
+    RouteBroken,
+    CertificateMissing,
+    CertificateFailing,
+    CertificateExpired,
+    JobFailed,
+    SourceUnreachable,
+    SyncFailed,
+    /// A problem that the leader of an earlier release reported as plain text.
+    Other,
+}
+
+/// The notifications about a kind of problem. Kinds with the same alert count as one incident per subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Alert {
+    /// The event that reports the problem.
+    pub begin: &'static str,
+    /// The event that reports its end.
+    pub end: &'static str,
+    /// The text of that event, in which `{}` stands for the subject.
+    pub end_text: &'static str,
+    /// How long the problem must last before it is reported.
+    pub delay_ms: u64,
+}
+
+impl Kind {
+    /// Returns the highest severity that a problem of this kind can have.
+    pub(super) fn severity(self) -> Severity {
+        match self {
+            Self::NoLeader
+            | Self::NodeSilent
+            | Self::ClockWrong
+            | Self::DiskLow
+            | Self::NodeOutdated
+            | Self::ImageMissing
+            | Self::ServiceStarting
+            | Self::ServicePaused
+            | Self::UpdateStalled
+            | Self::RollbackRunning
+            | Self::Other => Severity::Warning,
+            _ => Severity::Error,
+        }
+    }
+
+    /// Returns how receivers are notified, or `None` if they are not.
+    #[must_use]
+    #[rustfmt::skip]
+    pub fn alert(self) -> Option<Alert> {
+        // There is no wildcard arm, so that a new kind does not compile until its author has decided.
+        let (begin, end, delay_seconds, end_text) = match self {
+            Self::QuorumLost => ("quorum_lost", "quorum_restored", 15, "The managers have a quorum again"),
+            Self::ManagerCannotWrite => ("manager_failing", "manager_recovered", 2, "Manager {} can write its log again"),
+            Self::NodeDown => ("node_lost", "node_back", 0, "Node {} is back"),
+            // The delay leaves time for a second check, because the first may have met a restarting node.
+            Self::NodeUnreachable => ("node_unreachable", "node_reachable", 8, "All nodes that are up reach each other again"),
+            Self::ClockWrong => ("clock_wrong", "clock_right", 8, "The clocks of all nodes agree again"),
+            Self::DiskLow => ("disk_low", "disk_ok", 0, "The disk of {} has room again"),
+            Self::NodeCertificateExpiring => ("node_certificate_expiring", "node_certificate_renewed", 15, "Node {} has a new certificate"),
+            Self::PortUnavailable => ("port_unavailable", "port_available", 15, "The port conflict on {} has ended"),
+            Self::RollbackFailed => ("rollback_failed", "rollback_resolved", 0, "The failed rollback no longer keeps {} stopped"),
+            Self::CannotStart | Self::CrashLoop | Self::ServiceExited | Self::ServiceUnhealthy | Self::ServiceUnavailable => {
+                ("service_failing", "service_recovered", 15, "Service {} works again")
+            }
+            // A server without a health check counts as ready before it listens.
+            Self::RouteBroken => ("route_broken", "route_recovered", 60, "Route {} is no longer broken"),
+            Self::CertificateFailing | Self::CertificateExpired => ("certificate_failing", "certificate_issued", 0, "{} has a new certificate"),
+            Self::JobFailed => ("job_failed", "job_recovered", 0, "Job {} has succeeded again"),
+            Self::SourceUnreachable => ("source_unreachable", "source_reachable", 30, "Source {} can be fetched again"),
+            // These soon end, or turn into one of the kinds above.
+            Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
+            // A user has caused these, and is usually watching.
+            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::CertificateMissing => return None,
+            // The events about the service or the commit report the effects of these.
+            Self::ImageMissing | Self::SyncFailed | Self::Other => return None,
+        };
+        Some(Alert { begin, end, end_text, delay_ms: delay_seconds * 1_000 })
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}

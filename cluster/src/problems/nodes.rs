@@ -1,0 +1,223 @@
+//! The problems of managers and nodes.
+
+use std::net::IpAddr;
+
+use super::{Kind, Problem, Subject, Survey};
+use crate::limits::{CERTIFICATE_LIFE_MS, FIRST_CONTACT_MS};
+use crate::view::GroupView;
+use crate::{
+    Availability, CertificateStatus, ClusterVersion, Generation, Node, NodeState, Timestamp, age,
+};
+
+const PORT_CONFLICT: &str = "cannot publish port ";
+
+/// Returns an entry of [`crate::NodeDescription::port_problems`]. That field is stored as text, so this module both
+/// writes and reads its format. `port` is like `80/tcp`.
+#[must_use]
+pub fn port_conflict_text(address: Option<IpAddr>, port: &str, reason: &str) -> String {
+    let address = address
+        .map(|address| format!("{address}:"))
+        .unwrap_or_default();
+    format!("{PORT_CONFLICT}{address}{port}: {reason}")
+}
+
+fn conflicting_port(stored: &str) -> Option<&str> {
+    let endpoint = stored.strip_prefix(PORT_CONFLICT)?.split(": ").next()?;
+    endpoint.rsplit(':').next()
+}
+
+fn node_problem(kind: Kind, node: &Node, since: Timestamp, message: String) -> Problem {
+    Problem::new(
+        kind,
+        Subject::Node {
+            name: node.name().to_owned(),
+        },
+        since,
+        message,
+    )
+}
+
+impl Survey {
+    /// Checks the quorum and the managers' disks.
+    pub fn check_managers(&mut self, group: &GroupView) {
+        if let Err(refusal) = group.check_quorum() {
+            let since = group.silent.values().copied().max().unwrap_or(self.now);
+            let problem = Problem::new(
+                Kind::QuorumLost,
+                Subject::Cluster,
+                since,
+                refusal.to_string(),
+            );
+            self.add(problem.hint(refusal.hint().unwrap_or_default()));
+        }
+        for (node, reason) in &group.problems {
+            let name = group.names([*node]);
+            let message = format!("{name} {reason}");
+            let hint = format!("free disk space on {name}");
+            self.add(
+                Problem::new(
+                    Kind::ManagerCannotWrite,
+                    Subject::Node { name },
+                    self.now,
+                    message,
+                )
+                .hint(hint),
+            );
+        }
+    }
+
+    /// Checks the heartbeats, versions and published ports of a cluster's nodes.
+    pub fn check_nodes(&mut self, nodes: &[&Node]) {
+        let version = |node: &Node| semver::Version::parse(&node.description.program).ok();
+        let newest = nodes
+            .iter()
+            .filter_map(|node| Some((version(node)?, node.name())))
+            .max();
+        for node in nodes {
+            let name = node.name();
+            self.check_heartbeat(node);
+            if let Some((running, (newest, ahead))) = version(node).zip(newest.as_ref())
+                && running < *newest
+            {
+                let message = format!("{name} runs orc {running}, but {ahead} runs orc {newest}");
+                self.add(
+                    node_problem(Kind::NodeOutdated, node, self.now, message)
+                        .hint(format!("upgrade orc on {name}")),
+                );
+            }
+            for stored in &node.description.port_problems {
+                let mut problem = node_problem(
+                    Kind::PortUnavailable,
+                    node,
+                    self.now,
+                    format!("{name} {stored}"),
+                );
+                if let Some(port) = conflicting_port(stored) {
+                    problem.subject = Subject::Port {
+                        node: name.to_owned(),
+                        port: port.to_owned(),
+                    };
+                }
+                self.add(problem.hint(format!("free the port on {name}")));
+            }
+        }
+    }
+
+    fn check_heartbeat(&mut self, node: &Node) {
+        let name = node.name();
+        let (kind, since, hint) = match node.state {
+            NodeState::Ready => return,
+            // The state marks an admitted node as down until its first session.
+            NodeState::Down { since }
+                if since == node.member.joined_at
+                    && !self.has_passed(since.end_after(FIRST_CONTACT_MS, self.now)) =>
+            {
+                return;
+            }
+            NodeState::Down { since } => (
+                Kind::NodeDown,
+                since,
+                format!(
+                    "check the machine and its network, or remove it with `orc node rm {name}`"
+                ),
+            ),
+            NodeState::Suspect { since, .. } => (
+                Kind::NodeSilent,
+                since,
+                "the state of its containers may be out of date".to_owned(),
+            ),
+        };
+        let message = format!("{name} has not answered for {}", self.age(since));
+        let is_in_maintenance = node.member.availability == Availability::Drained;
+        self.add(
+            node_problem(kind, node, since, message)
+                .hint(hint)
+                .only_warn_if(is_in_maintenance),
+        );
+    }
+
+    /// Checks the nodes' certificates. Generations below `authority_since` come from a replaced certificate authority.
+    pub fn check_node_certificates(
+        &mut self,
+        nodes: &[&Node],
+        authority_since: Generation,
+        group: &GroupView,
+    ) {
+        for node in nodes {
+            // Without a leader, nodes renew their certificates but cannot report that.
+            if group.reachable_leader().is_some() || node.state != NodeState::Ready {
+                self.check_node_certificate(node, authority_since);
+            }
+        }
+    }
+
+    fn check_node_certificate(&mut self, node: &Node, authority_since: Generation) {
+        let renews = node.release() >= ClusterVersion::CERTIFICATES;
+        let issued_at = node.member.joined_at;
+        let status = match node.member.certificate {
+            Some(status) => status,
+            None if renews => return,
+            None => CertificateStatus {
+                issued_at,
+                expires_at: issued_at.plus_ms(CERTIFICATE_LIFE_MS),
+                ..Default::default()
+            },
+        };
+        let overdue_at = Timestamp(status.renew_at().0.midpoint(status.expires_at.0) + 1);
+        let has_expired = self.has_passed(status.expires_at);
+        let (since, fault) = if has_expired {
+            (
+                overdue_at,
+                format!("expired {} ago", self.age(status.expires_at)),
+            )
+        } else if status.generation < authority_since {
+            (self.now, "is from a replaced authority".to_owned())
+        } else if self.has_passed(overdue_at) {
+            (
+                overdue_at,
+                format!(
+                    "expires in {}",
+                    age(status.expires_at.ms_since(self.now) / 1_000)
+                ),
+            )
+        } else {
+            return;
+        };
+        let name = node.name();
+        let hint = match node.state {
+            _ if !renews => format!("upgrade orc on {name}, which renews it"),
+            NodeState::Ready => format!("see `orc engine logs` on {name}"),
+            _ => format!("{name} gets a new one when it returns"),
+        };
+        let message = format!("the certificate of {name} {fault}");
+        self.add(
+            node_problem(Kind::NodeCertificateExpiring, node, since, message)
+                .hint(hint)
+                .only_warn_if(!has_expired),
+        );
+    }
+
+    /// Checks the disk space of all nodes.
+    pub fn check_disks(&mut self, state: &crate::State) {
+        let full = state
+            .nodes
+            .values()
+            .filter(|node| state.is_full(node.id) && state.is_up(node.id));
+        for node in full {
+            let name = node.name();
+            let (effect, flag) = match state.cluster {
+                Some(_) => (", and gets no new tasks", format!(" --node {name}")),
+                None => ("", String::new()),
+            };
+            let problem = node_problem(
+                Kind::DiskLow,
+                node,
+                self.now,
+                format!("{name} has a nearly full disk{effect}"),
+            );
+            self.add(problem.hint(format!(
+                "see `orc df`, and run `orc image prune --all --cache{flag}`"
+            )));
+        }
+    }
+}

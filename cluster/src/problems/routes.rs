@@ -1,0 +1,149 @@
+//! The problems of routes and their certificates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Kind, Problem, Subject, Survey};
+use crate::limits::CERTIFICATE_URGENT_MS;
+use crate::routes::{Overview, ProxyStatus, RouteView};
+use crate::{NodeId, ServiceKey, Timestamp, age};
+
+type Proxies = BTreeMap<NodeId, ProxyStatus>;
+
+/// Returns what is wrong with a route and its certificate, for a table whose row already names the route.
+#[must_use]
+pub fn route_faults(
+    id: &str,
+    route: &RouteView,
+    overview: &Overview,
+    proxies: &Proxies,
+    now: Timestamp,
+) -> Vec<String> {
+    let mut faults = forwarding_faults(id, route, proxies);
+    let certificate = Survey::at(now).certificate_fault(&route.host, overview, proxies);
+    faults.extend(certificate.map(|(_, text)| text));
+    faults
+}
+
+fn forwarding_faults(id: &str, route: &RouteView, proxies: &Proxies) -> Vec<String> {
+    let mut faults = Vec::new();
+    for proxy in proxies.values() {
+        faults.extend(proxy.problems.get(id).cloned());
+        faults.extend(proxy.problems.get(&route.host).cloned());
+        for view in &route.targets {
+            let endpoint = format!("{}:{}", view.target.service, view.target.port);
+            faults.extend(proxy.closed_ports.get(&endpoint).cloned());
+        }
+    }
+    faults.sort();
+    faults.dedup();
+    if let Some(login) = &route.missing_login {
+        faults.push(format!("its login service `{login}` has no ready replica"));
+    }
+    faults
+}
+
+impl Survey {
+    /// Checks all routes against the reports of their proxies. Check the services first, so that no problem is listed twice.
+    pub fn check_routes(&mut self, overview: &Overview, proxies: &Proxies) {
+        let troubled =
+            BTreeSet::from_iter(self.problems.iter().map(|problem| problem.subject.clone()));
+        let mut hosts = BTreeMap::<&str, (&str, Vec<ServiceKey>)>::new();
+        for (id, route) in overview.routes.iter().filter(|(_, route)| !route.is_alias) {
+            let targets = route.targets.iter().map(|view| view.target.service.clone());
+            let mut services = Vec::from_iter(targets);
+            if !services.contains(&route.owner) {
+                services.push(route.owner.clone());
+            }
+            let (_, host_services) = hosts.entry(&route.host).or_insert((&route.url, Vec::new()));
+            host_services.extend(services.iter().cloned());
+
+            let mut faults = forwarding_faults(id, route, proxies);
+            // A server that exits with 0 looks like a completed job, and only its route shows that it is missed.
+            for view in route
+                .targets
+                .iter()
+                .filter(|view| view.ready == 0 && view.wanted > 0 && view.target.share > 0)
+            {
+                let key = &view.target.service;
+                if !troubled.contains(&Subject::Service { key: key.clone() }) {
+                    faults.push(format!("`{}` is not running", key.service));
+                }
+            }
+            let is_stopped =
+                route.redirect.is_none() && route.targets.iter().all(|view| view.wanted == 0);
+            if !faults.is_empty() && !is_stopped {
+                let message = format!("{}: {}", route.url, faults.join("; "));
+                let problem = Problem::new(
+                    Kind::RouteBroken,
+                    Subject::Route {
+                        id: id.clone(),
+                        services,
+                    },
+                    self.now,
+                    message,
+                );
+                self.add(problem.hint(format!("check the log and `x-routes` of {}", route.owner)));
+            }
+        }
+        for (host, (url, services)) in hosts {
+            let Some((kind, text)) = self.certificate_fault(host, overview, proxies) else {
+                continue;
+            };
+            let issued = overview
+                .certificates
+                .get(host)
+                .and_then(|record| record.issued.as_ref());
+            let urgent_at = issued
+                .map(|issued| Timestamp(issued.expires_at.0.saturating_sub(CERTIFICATE_URGENT_MS)));
+            let has_time = urgent_at.is_some_and(|time| !self.has_passed(time));
+            let subject = Subject::Certificate {
+                host: host.to_owned(),
+                services,
+            };
+            let problem = Problem::new(kind, subject, self.now, format!("{url}: {text}"));
+            self.add(problem.hint("see `orc route ls`").only_warn_if(has_time));
+        }
+    }
+
+    fn certificate_fault(
+        &mut self,
+        host: &str,
+        overview: &Overview,
+        proxies: &Proxies,
+    ) -> Option<(Kind, String)> {
+        let Some(record) = overview.certificates.get(host) else {
+            // The certificate comes from a secret, which only the proxies read.
+            let expiry = proxies
+                .values()
+                .filter_map(|proxy| proxy.expiries.get(host))
+                .min()?;
+            let text = "its certificate has expired; replace the secret".to_owned();
+            return self
+                .has_passed(*expiry)
+                .then_some((Kind::CertificateExpired, text));
+        };
+        if record.error.is_empty() {
+            return None;
+        }
+        let (kind, state) = match (&record.issued, record.attempts) {
+            (Some(_), _) => (Kind::CertificateFailing, "cannot renew the certificate"),
+            // No order was possible yet, typically because a new name does not resolve.
+            (None, 0) => (Kind::CertificateMissing, "no certificate"),
+            (None, _) => (Kind::CertificateFailing, "no certificate"),
+        };
+        let retry = match record.next_try().ms_since(self.now).div_ceil(1_000) {
+            0 => String::new(),
+            seconds => format!("; the next try is in {}", age(seconds)),
+        };
+        let expiry = match record
+            .issued
+            .as_ref()
+            .map(|issued| issued.expires_at.ms_since(self.now) / 1_000)
+        {
+            None => String::new(),
+            Some(0) => "; it has expired".to_owned(),
+            Some(seconds) => format!("; it expires in {}", age(seconds)),
+        };
+        Some((kind, format!("{state}: {}{retry}{expiry}", record.error)))
+    }
+}

@@ -1,0 +1,58 @@
+//! The problems of Git sources and their syncs.
+
+use super::{Kind, Problem, Subject, Survey};
+use crate::limits::SOURCE_OUTAGE_MS;
+use crate::{SourceView, SyncState, Timestamp};
+
+impl Survey {
+    /// Checks that a source can be fetched, and that its stacks run its newest commit.
+    pub fn check_source(&mut self, source: &SourceView) {
+        let name = &source.name;
+        let subject = Subject::Source {
+            name: name.clone(),
+            stacks: source.stacks.keys().cloned().collect(),
+        };
+        if !source.check.error.is_empty() {
+            let since = Timestamp(source.check.failing_since_ms);
+            let is_brief = !self.has_passed(since.plus_ms(SOURCE_OUTAGE_MS));
+            let message = format!("source `{name}` cannot be fetched: {}", source.check.error);
+            let problem = Problem::new(Kind::SourceUnreachable, subject.clone(), since, message);
+            self.add(
+                problem
+                    .hint(format!("run `orc git sync {name}` to try again"))
+                    .only_warn_if(is_brief),
+            );
+        }
+        let hint = format!("see `orc git ls {name}`");
+        if let Some(error) = &source.mistake {
+            let message = format!("the newest commit of source `{name}` is rejected: {error}");
+            self.add(Problem::new(Kind::SyncFailed, subject, self.now, message).hint(hint));
+            return;
+        }
+        for (stack, followed) in &source.stacks {
+            // An unhealthy stack is not listed here, because its services are.
+            let result = match followed.state {
+                SyncState::Rejected => "was rejected",
+                SyncState::RolledBack => "was rolled back",
+                SyncState::Failed => "has failed",
+                SyncState::Unconfirmed => "needs confirmation",
+                _ => continue,
+            };
+            let message = format!("the sync of stack {stack} from source `{name}` {result}");
+            let mut problem = Problem::new(
+                Kind::SyncFailed,
+                Subject::Stack {
+                    name: stack.clone(),
+                },
+                self.now,
+                message,
+            );
+            problem.detail.clone_from(&followed.detail);
+            self.add(
+                problem
+                    .hint(&hint)
+                    .only_warn_if(followed.state == SyncState::Unconfirmed),
+            );
+        }
+    }
+}

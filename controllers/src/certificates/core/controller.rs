@@ -1,0 +1,133 @@
+//! Chooses the hosts to work on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster::routes::{AcmeSettings, Certificate};
+use cluster::{ServiceKey, State, Timestamp, Version};
+
+use super::Work;
+use crate::certificates::limits::ORDERS_AT_ONCE;
+use crate::{Agenda, Controller, Input};
+
+/// Work for one host, with everything that it needs from the state.
+pub(crate) struct Assignment {
+    pub(crate) host: String,
+    pub(crate) work: Work,
+    pub(crate) record: Certificate,
+    pub(crate) settings: Arc<AcmeSettings>,
+}
+
+#[derive(Default)]
+pub(crate) struct CertificateController {
+    /// The version of the routes from which `settings` and `wanted` were derived.
+    version: Version,
+    has_proxy: bool,
+    settings: Arc<AcmeSettings>,
+    wanted: BTreeSet<String>,
+    /// The earliest times for work that leaves no pause in the state, such as a failed DNS lookup.
+    not_before: BTreeMap<(String, Work), Timestamp>,
+}
+
+impl Controller for CertificateController {
+    type Key = (String, Work);
+    type Work = Assignment;
+    /// When the same work makes sense again.
+    type Answer = Timestamp;
+
+    const PAUSE_MS: u64 = 100;
+
+    fn decide(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        self.refresh(input.state);
+        // An order is no longer due once it has recorded its attempt, and it may have a DNS record to remove.
+        agenda.keep(|_| true);
+        let mut busy_hosts =
+            BTreeSet::from_iter(agenda.running().iter().map(|(host, _)| host.clone()));
+        for (due_at, host, work) in self.schedule(input.state) {
+            if due_at > input.now {
+                agenda.wake_by(Some(due_at));
+            } else if busy_hosts.len() < ORDERS_AT_ONCE && !busy_hosts.contains(host) {
+                busy_hosts.insert(host.clone());
+                let record = input
+                    .state
+                    .certificates
+                    .get(host)
+                    .cloned()
+                    .unwrap_or_default();
+                agenda.run(
+                    (host.clone(), work),
+                    Assignment {
+                        host: host.clone(),
+                        work,
+                        record,
+                        settings: self.settings.clone(),
+                    },
+                );
+            }
+        }
+    }
+
+    fn record(&mut self, key: Self::Key, not_before: Timestamp) {
+        self.not_before.insert(key, not_before);
+    }
+}
+
+impl CertificateController {
+    fn refresh(&mut self, state: &State) {
+        let has_proxy = can_answer_challenges(state);
+        if self.version == state.routing.version && self.has_proxy == has_proxy {
+            return;
+        }
+        self.version = state.routing.version;
+        self.has_proxy = has_proxy;
+        self.wanted = state.certified_hosts();
+        self.not_before
+            .retain(|(host, _), _| self.wanted.contains(host));
+        if *self.settings != state.routing.settings.acme {
+            self.settings = Arc::new(state.routing.settings.acme.clone());
+            self.not_before.clear();
+        }
+    }
+
+    /// Returns the next work for each host, the most urgent first.
+    fn schedule<'a>(&'a self, state: &'a State) -> Vec<(Timestamp, &'a String, Work)> {
+        let provable = self
+            .wanted
+            .iter()
+            .filter(|host| self.has_proxy || self.settings.uses_dns(host));
+        let unwanted = state
+            .certificates
+            .keys()
+            .filter(|host| !self.wanted.contains(*host));
+        let no_record = Certificate::default();
+        let mut schedule = Vec::new();
+        for host in provable.chain(unwanted) {
+            let record = state.certificates.get(host).unwrap_or(&no_record);
+            for (due_at, work) in super::work(
+                record,
+                self.wanted.contains(host),
+                self.settings.directory(),
+            ) {
+                let not_before = self
+                    .not_before
+                    .get(&(host.clone(), work))
+                    .copied()
+                    .unwrap_or_default();
+                schedule.push((due_at.max(not_before), host, work));
+            }
+        }
+        schedule.sort_unstable();
+        schedule
+    }
+}
+
+fn can_answer_challenges(state: &State) -> bool {
+    // New ports belong to no proxy until the first new one takes over. A challenge before that would waste an attempt.
+    let is_changing_ports = state.service(&ServiceKey::proxy()).is_some_and(|proxy| {
+        proxy
+            .former
+            .as_ref()
+            .is_some_and(|former| former.spec.compose.ports != proxy.spec.compose.ports)
+    });
+    !is_changing_ports && !state.ready_proxies().is_empty()
+}

@@ -1,0 +1,184 @@
+//! Decides when a host gets an order, and what its failures mean. Pure.
+
+mod controller;
+#[cfg(test)]
+mod tests;
+
+use ::core::net::IpAddr;
+use cluster::Timestamp;
+use cluster::routes::{AcmeSettings, Certificate, Issued, is_within};
+
+pub(super) use self::controller::{Assignment, CertificateController};
+use super::limits::{
+    ATTEMPTS_PER_HOUR, ERROR_CHARS, FIRST_PAUSE_MS, HOUR_MS, LONGEST_LIMIT_MS, LONGEST_PAUSE_MS,
+};
+
+/// Domains that are not on the internet.
+const PRIVATE: [&str; 8] = [
+    "test",
+    "example",
+    "invalid",
+    "local",
+    "internal",
+    "lan",
+    "home",
+    "home.arpa",
+];
+
+/// Something to do for a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Work {
+    Order,
+    /// Ask the authority when to renew.
+    Ask,
+    /// Remove the record.
+    Forget,
+}
+
+/// A reason why there is no new certificate.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) text: String,
+    /// The pause that the authority demands, in milliseconds.
+    pub(crate) limit_ms: Option<u64>,
+}
+
+impl<T: Into<String>> From<T> for Failure {
+    fn from(text: T) -> Self {
+        Self {
+            text: text.into(),
+            limit_ms: None,
+        }
+    }
+}
+
+/// Returns the work for a host, each with its earliest time. A record without a route stays while it can save an order,
+/// or must prevent one.
+pub(crate) fn work(
+    record: &Certificate,
+    is_wanted: bool,
+    directory: &str,
+) -> Vec<(Timestamp, Work)> {
+    if !is_wanted {
+        let expires_at = record
+            .issued
+            .as_ref()
+            .map(|own| own.expires_at)
+            .unwrap_or_default();
+        let counts_until = record
+            .attempted_at
+            .last()
+            .map(|at| at.plus_ms(HOUR_MS))
+            .unwrap_or_default();
+        return vec![(
+            expires_at.max(record.next_try()).max(counts_until),
+            Work::Forget,
+        )];
+    }
+    match record
+        .issued
+        .as_ref()
+        .filter(|own| own.directory == directory)
+    {
+        Some(own) => vec![
+            (own.renew_at.max(record.next_try()), Work::Order),
+            (own.at, Work::Ask),
+        ],
+        None => vec![(record.next_try(), Work::Order)],
+    }
+}
+
+/// Returns the reason why an order would be useless with these settings.
+pub(crate) fn obstacle(host: &str, settings: &AcmeSettings) -> Option<&'static str> {
+    let is_private = !host.contains('.') || PRIVATE.iter().any(|domain| is_within(host, domain));
+    if is_private && settings.directory.is_empty() {
+        return Some(
+            "no public authority certifies this name; give the route a `certificate`, or use a name in `.localhost`",
+        );
+    }
+    (host.starts_with('*') && !settings.uses_dns(host))
+        .then_some("a wildcard needs a DNS record as proof; see `orc route set --dns-program`, or give the route a `certificate`")
+}
+
+/// Notes an order that begins now, with the pause that follows unless it succeeds.
+pub(crate) fn begin(record: &mut Certificate, now: Timestamp) {
+    // A certificate with a short life must get several attempts, too.
+    let life = record
+        .issued
+        .as_ref()
+        .map_or(u64::MAX, |own| own.expires_at.ms_since(own.at));
+    let backoff = units::Backoff {
+        first_ms: FIRST_PAUSE_MS.min(life / 30),
+        longest_ms: LONGEST_PAUSE_MS,
+    };
+    record.retry_at = now.plus_ms(backoff.delay_ms(record.attempts.saturating_mul(2)));
+    record.attempts = record.attempts.saturating_add(1);
+    record.attempted_at.retain(|at| now.ms_since(*at) < HOUR_MS);
+    record.attempted_at.push(now);
+    if let Some(oldest) = record.attempted_at.iter().nth_back(ATTEMPTS_PER_HOUR - 1) {
+        record.limited_until = oldest.plus_ms(HOUR_MS);
+    }
+}
+
+/// Notes a failure.
+pub(crate) fn fail(record: &mut Certificate, failure: &Failure, now: Timestamp) {
+    let text = failure.text.replace(char::is_control, " ");
+    (record.challenge, record.error) = (None, text.chars().take(ERROR_CHARS).collect());
+    if let Some(ms) = failure.limit_ms {
+        record.limited_until = record
+            .limited_until
+            .max(now.plus_ms(ms.min(LONGEST_LIMIT_MS)));
+    }
+}
+
+/// Returns the record for a new certificate. Without advice, it is renewed after two thirds of its life.
+pub(crate) fn issued(
+    digest: String,
+    directory: &str,
+    at: Timestamp,
+    expires_at: Timestamp,
+) -> Certificate {
+    let mut record = Certificate::default();
+    let issued = record.issued.insert(Issued::default());
+    (issued.digest, issued.directory) = (digest, directory.to_owned());
+    (issued.at, issued.expires_at) = (at, expires_at);
+    issued.renew_at = at.plus_ms(expires_at.ms_since(at) / 3 * 2);
+    record
+}
+
+/// Returns the time for a renewal within the authority's window. The digest spreads the renewals, and each leader finds the
+/// same time. No advice leads to a stream of orders, or leaves too little time for failures.
+pub(crate) fn advised(issued: &Issued, start: Timestamp, end: Timestamp) -> Timestamp {
+    let chance =
+        u64::from_str_radix(issued.digest.get(..12).unwrap_or_default(), 16).unwrap_or_default();
+    let life = issued.expires_at.ms_since(issued.at);
+    let (earliest, latest) = (HOUR_MS.min(life / 3), life / 6 * 5);
+    let chosen = start.plus_ms(chance.checked_rem(end.ms_since(start)).unwrap_or_default());
+    chosen.clamp(issued.at.plus_ms(earliest), issued.at.plus_ms(latest))
+}
+
+/// Explains a refusal of the authority. `kind` is the end of its type (RFC 8555, section 6.7).
+pub(crate) fn refusal(kind: &str, detail: &str, retry_after_ms: Option<u64>) -> Failure {
+    let cause = match kind {
+        "connection" => "port 80 is closed to the authority",
+        "dns" => "the authority cannot resolve the name",
+        "unauthorized" | "incorrectResponse" => "the authority has not found the proof",
+        "rateLimited" => "the authority's rate limit is reached",
+        "caa" => "a CAA record of the domain forbids this authority",
+        _ => "the authority refuses",
+    };
+    Failure {
+        text: format!("{cause}: {detail}"),
+        limit_ms: (kind == "rateLimited").then(|| retry_after_ms.unwrap_or(HOUR_MS)),
+    }
+}
+
+/// Returns a likely cause of a failed HTTP-01 challenge. An IPv4 address says little, because routers translate those.
+pub(crate) fn stray_address(resolved: &[IpAddr], of_nodes: &[IpAddr]) -> Option<String> {
+    let stray = resolved
+        .iter()
+        .find(|own| own.is_ipv6() && !of_nodes.contains(own))?;
+    Some(format!(
+        "the name has the AAAA record {stray}, which no node has, and authorities prefer IPv6"
+    ))
+}

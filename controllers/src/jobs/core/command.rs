@@ -1,0 +1,62 @@
+//! The runs of `x-jobs`: in a replica, or in a container of their own.
+
+use cluster::jobs::{Step, Verdict};
+use cluster::{Gate, Phase, Task};
+
+use super::RunError;
+use super::run::{Flow, Halt, Runner, Stage, check_node, ready_replica};
+use crate::jobs::limits::START_WAIT_MS;
+
+impl Runner<'_> {
+    pub(super) fn exec(&mut self, command: Vec<String>) -> Flow<String> {
+        let (task, node) = self.choose(ready_replica(self.state, &self.job.service))?;
+        Ok(self
+            .perform(Stage::Main, self.order(node, Step::Exec(task, command)))?
+            .summary())
+    }
+
+    /// Follows the container that the state has created together with the run.
+    pub(super) fn follow_container(&mut self) -> Flow<String> {
+        let removed = || RunError {
+            verdict: Verdict::Unknown,
+            reason: "its container was removed".to_owned(),
+        };
+        let Some((id, node)) = self.run.place else {
+            self.state
+                .service(&self.job.container(self.run.number))
+                .ok_or_else(removed)?;
+            return self.await_start("no node fits it");
+        };
+        let task = self.state.tasks.get(&id);
+        if task.is_some_and(Task::has_completed) {
+            return Ok(String::new());
+        }
+        if let Some(exit) = task.and_then(Task::final_exit) {
+            return Err(Halt::from(match &exit.error {
+                Some(reason) => reason.clone(),
+                None if exit.oom => "it ran out of memory".to_owned(),
+                None => format!("it exited with code {}", exit.code),
+            }));
+        }
+        check_node(self.state, node)?;
+        let task = task.ok_or_else(removed)?;
+        match task.problem() {
+            _ if task.is_fully_stopped() => Err("it was stopped".to_owned().into()),
+            Some(problem) if task.status.phase < Phase::Started => {
+                Err(format!("it cannot start: {}", problem.message).into())
+            }
+            _ if task.gate == Gate::Held => {
+                self.await_start("a service in `depends_on` is not ready")
+            }
+            _ => Err(Halt::Pending),
+        }
+    }
+
+    fn await_start(&mut self, obstacle: &str) -> Flow<String> {
+        self.wait_until(
+            &Stage::AwaitStart,
+            START_WAIT_MS,
+            Err(format!("it did not start, because {obstacle}")),
+        )
+    }
+}

@@ -1,0 +1,111 @@
+//! The work that the job controller asks for, and its results.
+
+use cluster::jobs::{Action, JobKey, Location, Order, Repository, Snapshot, Verdict};
+use cluster::{ChangeKind, NodeId, ResourceAction, ServiceKey};
+
+/// One piece of work. Each can be repeated without harm, by this leader or the next.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Changes the state. A refusal is a [`RunError`].
+    Submit {
+        change: Box<ChangeKind>,
+    },
+    /// Changes the state. After a refusal, the controller decides again.
+    Propose {
+        change: Box<ChangeKind>,
+    },
+    /// Has a node perform a step. It is sent until the node answers, and the node performs it only once.
+    Order {
+        node: NodeId,
+        order: Box<Order>,
+    },
+    /// Sends a brief order once.
+    Ask {
+        node: NodeId,
+        order: Box<Order>,
+    },
+    /// Reads the location and keys of a service's backups.
+    OpenRepository {
+        service: ServiceKey,
+    },
+    /// Removes the restic locks of a node that has left the cluster.
+    BreakLocks {
+        repository: Repository,
+    },
+    FindNewestBackup {
+        service: ServiceKey,
+    },
+    /// Saves the state and the locally built images in the target of this job.
+    SaveSite {
+        job: JobKey,
+    },
+}
+
+/// The result of an [`Effect`].
+#[derive(Clone, Debug)]
+pub enum Reply {
+    Done {
+        summary: String,
+    },
+    /// Restored data is in place, and the data that it replaced is at these locations.
+    Switched {
+        kept: Vec<Location>,
+    },
+    Opened {
+        repository: Repository,
+        marker: Repository,
+    },
+    Found {
+        snapshot: Snapshot,
+    },
+}
+
+/// Why a run has not succeeded.
+#[derive(Clone, Debug)]
+pub struct RunError {
+    pub verdict: Verdict,
+    pub reason: String,
+}
+
+impl Effect {
+    pub(super) fn submit(action: Action) -> Self {
+        Self::Submit {
+            change: job_change(action),
+        }
+    }
+
+    pub(super) fn propose(action: Action) -> Self {
+        Self::Propose {
+            change: job_change(action),
+        }
+    }
+}
+
+fn job_change(action: Action) -> Box<ChangeKind> {
+    Box::new(ChangeKind::SetResource(ResourceAction::Jobs(Box::new(
+        action,
+    ))))
+}
+
+impl Reply {
+    /// The reply of work that has nothing to report.
+    pub const DONE: Self = Self::Done {
+        summary: String::new(),
+    };
+
+    pub(super) fn summary(self) -> String {
+        match self {
+            Self::Done { summary } => summary,
+            _ => String::new(),
+        }
+    }
+}
+
+impl From<String> for RunError {
+    fn from(reason: String) -> Self {
+        Self {
+            verdict: Verdict::Failed,
+            reason,
+        }
+    }
+}

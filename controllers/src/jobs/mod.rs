@@ -1,0 +1,177 @@
+//! Starts jobs on schedule, and leads each run to its end: commands, backups, restores, backup tests, and rollbacks
+//! with data. [`core`] makes the decisions, and this module performs one [`Effect`] at a time.
+//!
+//! Invariant: a run is in the state before any of its work begins, and a new leader continues it from there.
+//! Invariant: the end of a run undoes what it has stopped or created in the same change, or else leaves a problem.
+
+mod calls;
+pub mod core;
+mod limits;
+mod repositories;
+mod site;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::node::WorkOrder;
+use cluster::jobs::{JobKey, Location, Order, Step, Verdict};
+use cluster::{NodeId, VolumeName};
+use manager::WholeState;
+use tokio::sync::watch;
+use tonic::{Code, Status};
+
+use self::core::{Effect, JobController, Reply, RunError};
+use crate::Context;
+use crate::drive::{Executor, drive};
+
+/// The errors of a change that was not refused: there was no leader, no confirmation, or no room in the queue.
+const UNDECIDED: [Code; 3] = [Code::Unavailable, Code::Unknown, Code::ResourceExhausted];
+
+type Outcome<T = Reply> = Result<T, RunError>;
+
+#[derive(Clone)]
+pub(crate) struct Jobs {
+    context: Context,
+    whole: WholeState,
+    data_dir: PathBuf,
+    /// What each run is doing, for waiting commands.
+    progress: watch::Sender<BTreeMap<JobKey, String>>,
+}
+
+impl Executor<JobController> for Jobs {
+    async fn perform(&self, effect: Effect) -> Result<Outcome, Status> {
+        let state = &self.context.state;
+        Ok(match effect {
+            Effect::Submit { change } => match state.submit(*change).await {
+                Ok(()) => Ok(Reply::DONE),
+                Err(status) if UNDECIDED.contains(&status.code()) => return Err(status),
+                Err(refusal) => Err(refusal.into()),
+            },
+            Effect::Propose { change } => {
+                state.submit(*change).await?;
+                Ok(Reply::DONE)
+            }
+            Effect::Order { node, order } => match self.send(node, &order).await {
+                Err(status) if [Code::Aborted, Code::InvalidArgument].contains(&status.code()) => {
+                    Err(status.into())
+                }
+                // After any other error, the node's engine may just be restarting.
+                sent => sent?,
+            },
+            Effect::Ask { node, order } => self.ask(node, &order).await,
+            Effect::OpenRepository { service } => match self.repository(&service).await {
+                Ok((target, repository)) => Ok(Reply::Opened {
+                    repository,
+                    marker: target.marker(),
+                }),
+                Err(status) => Err(status.into()),
+            },
+            Effect::BreakLocks { repository } => {
+                match self.restic(repository).break_locks().await {
+                    Ok(()) => Ok(Reply::DONE),
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Effect::FindNewestBackup { service } => self.newest_backup(&service).await,
+            Effect::SaveSite { job } => self
+                .save_site(&job)
+                .await
+                .map(|summary| Reply::Done { summary }),
+        })
+    }
+
+    fn after_decision(&self, controller: &JobController) {
+        self.progress.send_if_modified(|shown| {
+            let texts = controller.activities().filter_map(|(job, waiting_for)| {
+                Some((job.clone(), waiting_for.or(shown.get(job))?.clone()))
+            });
+            let texts = BTreeMap::from_iter(texts);
+            let has_changed = *shown != texts;
+            *shown = texts;
+            has_changed
+        });
+    }
+}
+
+impl Jobs {
+    pub(crate) fn new(context: Context, whole: WholeState, data_dir: PathBuf) -> Self {
+        Self {
+            context,
+            whole,
+            data_dir,
+            progress: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) async fn run(&self) {
+        let controller = JobController::new(NodeId::of_member(self.whole.number));
+        drive(&self.context.state, controller, self.clone()).await;
+    }
+
+    /// Sends an order once, and returns its result. Fails if the node does not answer to the end.
+    async fn send(&self, node: NodeId, order: &Order) -> Result<Outcome, Status> {
+        let mut client = self.context.client().await?.on(node);
+        let request = client.request(WorkOrder {
+            order_json: api::convert::to_json(order),
+        });
+        let mut messages = client.node.work(request).await?.into_inner();
+        while let Some(message) = messages.message().await? {
+            if !message.end_json.is_empty() {
+                return Ok(
+                    match api::convert::from_json(&message.end_json, "the result")? {
+                        (Verdict::Succeeded, text) => Ok(decode_reply(&order.step, text)),
+                        (verdict, reason) => Err(RunError { verdict, reason }),
+                    },
+                );
+            }
+            self.show(&order.job, message.text);
+        }
+        Err(Status::aborted("its node has cancelled it"))
+    }
+
+    async fn ask(&self, node: NodeId, order: &Order) -> Outcome {
+        let answer = tokio::time::timeout(
+            Duration::from_millis(order.timeout_ms),
+            self.send(node, order),
+        )
+        .await;
+        answer.map_err(|_| "it does not answer".to_owned())??
+    }
+
+    fn show(&self, job: &JobKey, text: String) {
+        self.progress.send_modify(|shown| {
+            shown.insert(job.clone(), text);
+        });
+    }
+}
+
+/// The protocol with the nodes, which includes those of release 0.3, carries each result as text.
+fn decode_reply(step: &Step, text: String) -> Reply {
+    let location = |line: &str| match line.starts_with('/') {
+        true => Location::Host(line.to_owned()),
+        false => Location::Volume(VolumeName(line.to_owned()), String::new()),
+    };
+    match step {
+        Step::Switch(_) => Reply::Switched {
+            kept: text.lines().map(location).collect(),
+        },
+        _ => Reply::Done { summary: text },
+    }
+}
+
+impl From<Status> for RunError {
+    fn from(status: Status) -> Self {
+        status.message().to_owned().into()
+    }
+}
+
+impl From<backup::Error> for RunError {
+    fn from(error: backup::Error) -> Self {
+        error.to_string().into()
+    }
+}
+
+fn refuse(reason: impl Into<String>) -> Status {
+    Status::failed_precondition(reason)
+}

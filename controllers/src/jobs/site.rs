@@ -1,0 +1,301 @@
+//! Saves the state and the images without a registry in a target, and fetches them for an empty machine.
+//!
+//! Each image has a snapshot of its own, so it is sent once. The snapshot of a state names those that it needs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use api::node::ImageBytes;
+use api::now;
+use backup::{Restic, Source, View};
+use client::Client;
+use client::failure::Failure;
+use cluster::compose_spec::Keep;
+use cluster::jobs::{JobKey, Repository, Snapshot};
+use cluster::{NodeId, State, Timestamp, stable_hash};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use super::limits::QUEUE;
+use super::{Jobs, Outcome, refuse};
+
+/// The file with the key of a backup of the state in its first line, followed by that backup.
+const STATE: &str = "state";
+const IMAGE: &str = "image.tar";
+/// The beginning of the note that names an image, in its own snapshot and in those of states.
+const IMAGE_NOTE: &str = "image=";
+
+fn is_state(snapshot: &Snapshot) -> bool {
+    snapshot.notes.iter().any(|note| note == STATE)
+}
+
+fn has_stacks(state: &State) -> bool {
+    state.stacks.keys().any(|own| !own.is_standalone())
+}
+
+impl Jobs {
+    pub(crate) async fn save_site(&self, job: &JobKey) -> Outcome<String> {
+        // A new machine with the same target must not hide the site that it is about to restore.
+        if !self.context.state.read(has_stacks).await? {
+            return Ok("there are no stacks to save".to_owned());
+        }
+        let name = &job.service.service;
+        let target = self.target(name).await?;
+        let (restic, directory) = (
+            self.restic(target.site()),
+            self.data_dir.join("jobs").join(format!("site.{name}")),
+        );
+        let (states, images): (Vec<_>, Vec<_>) = restic
+            .list_or_create(&target.marker())
+            .await?
+            .into_iter()
+            .partition(is_state);
+        let wanted = |state: &State| (state.series(), scheduler::Images::of(state).running());
+        let (series, running) = self.context.state.read(wanted).await?;
+        let spool = Spool::create(&directory)
+            .map_err(|error| format!("cannot create `{}`: {error}", directory.display()))?;
+        let labels = |notes: Vec<String>| Snapshot {
+            series: series.clone(),
+            is_complete: true,
+            notes,
+            at: now(),
+            ..Snapshot::default()
+        };
+        let (mut notes, mut missing) = (BTreeSet::from([STATE.to_owned()]), Vec::new());
+        for (image, nodes) in running {
+            let Some((mut client, found)) = self.find_image(&image, nodes).await? else {
+                missing.push(image);
+                continue;
+            };
+            let mut names = found.references;
+            names.extend(names.is_empty().then(|| found.id.clone()));
+            let note = format!(
+                "{IMAGE_NOTE}{:016x}",
+                stable_hash(format!("{} {names:?}", found.id).bytes())
+            );
+            let is_saved = images
+                .iter()
+                .any(|own| own.series == series && own.notes.contains(&note));
+            if found.digests.is_empty() && notes.insert(note.clone()) && !is_saved {
+                self.show(job, format!("saving image {}", names[0]));
+                spool.download(&mut client, names).await?;
+                spool.save(&restic, IMAGE, &labels(vec![note])).await?;
+            }
+        }
+        // The node of an image may only be away, and an earlier run may have saved it.
+        let last = states
+            .iter()
+            .rfind(|own| own.series == series && !missing.is_empty());
+        notes.extend(last.into_iter().flat_map(|own| own.notes.clone()));
+        self.show(job, "saving the state".to_owned());
+        spool.write_state(self.whole.backup().await?)?;
+        let new = labels(notes.into_iter().collect());
+        spool.save(&restic, STATE, &new).await?;
+        let note = forget_old(&restic, &states, &images, &new)
+            .await
+            .err()
+            .map(|error| format!("; old backups stay: {error}"));
+        let lacks = (!missing.is_empty()).then(|| format!("; no node has {}", missing.join(", ")));
+        Ok(format!(
+            "saved the state; images without a registry: {}{}{}",
+            new.notes.len() - 1,
+            lacks.unwrap_or_default(),
+            note.unwrap_or_default()
+        ))
+    }
+
+    /// Returns an image, and a client for a node that has it.
+    async fn find_image(
+        &self,
+        image: &str,
+        nodes: Vec<NodeId>,
+    ) -> Outcome<Option<(Client, api::node::Image)>> {
+        let own = self.context.client().await?;
+        let clients = Vec::from_iter(nodes.into_iter().map(|node| own.on(node)));
+        let mut unnamed = None;
+        for mut client in clients.into_iter().chain([own]) {
+            let all = client.images(Some(image.to_owned())).await;
+            match all.ok().and_then(|mut all| all.pop()) {
+                // A spare copy has no name.
+                Some(found) if found.references.is_empty() => unnamed = Some((client, found)),
+                Some(found) => return Ok(Some((client, found))),
+                None => {}
+            }
+        }
+        Ok(unnamed)
+    }
+}
+
+/// Removes old states, and the images that no remaining state names.
+async fn forget_old(
+    restic: &Restic,
+    states: &[Snapshot],
+    images: &[Snapshot],
+    new: &Snapshot,
+) -> backup::Result {
+    let mut expired = backup::expired(states, new, Keep::USUAL);
+    let kept = states
+        .iter()
+        .filter(|own| !expired.contains(own))
+        .chain([new]);
+    let needed = BTreeSet::from_iter(kept.flat_map(|own| &own.notes));
+    expired.extend(images.iter().filter(|own| {
+        own.series == new.series && !own.notes.iter().any(|note| needed.contains(note))
+    }));
+    let ids = Vec::from_iter(expired.iter().map(|own| own.id.as_str()));
+    restic.forget(&ids, backup::begins_day(states, new)).await
+}
+
+/// A directory for one file at a time. A stream could end by accident, but a file is whole before `restic` sees it.
+struct Spool<'a>(&'a Path);
+
+impl<'a> Spool<'a> {
+    fn create(directory: &'a Path) -> std::io::Result<Self> {
+        drop(Self(directory));
+        std::fs::create_dir_all(directory).map(|()| Self(directory))
+    }
+
+    fn write_state(&self, backup: manager::Backup) -> Result<(), String> {
+        let written = tokio::task::block_in_place(|| {
+            let (key, file) = backup.encrypt();
+            std::fs::write(self.0.join(STATE), [key.as_bytes(), b"\n", &file].concat())
+        });
+        written.map_err(|error| format!("cannot write in `{}`: {error}", self.0.display()))
+    }
+
+    async fn download(&self, client: &mut Client, names: Vec<String>) -> Outcome<()> {
+        let failed = |error| format!("cannot write in `{}`: {error}", self.0.display());
+        let mut file = tokio::fs::File::create(self.0.join(IMAGE))
+            .await
+            .map_err(failed)?;
+        let mut parts = client
+            .save_images(names)
+            .await
+            .map_err(Failure::in_one_line)?;
+        while let Some(part) = parts.message().await? {
+            file.write_all(&part.data).await.map_err(failed)?;
+        }
+        Ok(file.flush().await.map_err(failed)?)
+    }
+
+    async fn save(&self, restic: &Restic, name: &str, labels: &Snapshot) -> Outcome<()> {
+        let source = Source {
+            name: name.to_owned(),
+            root: self.0.join(name),
+            inner: Default::default(),
+        };
+        let written = restic
+            .save(
+                &View {
+                    directory: self.0.join("view"),
+                    sources: vec![source],
+                },
+                labels,
+            )
+            .await?;
+        written.unread.map_or(Ok(()), |reason| Err(reason.into()))
+    }
+}
+
+impl Drop for Spool<'_> {
+    fn drop(&mut self) {
+        // It may not exist.
+        let _ = std::fs::remove_dir_all(self.0);
+    }
+}
+
+impl Jobs {
+    /// Loads the images of the last state before a time, and sends the time of that state in a line, and its file.
+    pub(crate) async fn fetch_site(
+        &self,
+        target: &Repository,
+        at: Option<Timestamp>,
+        answer: &mpsc::Sender<Vec<u8>>,
+    ) -> Result<(), Status> {
+        let is_empty = |state: &State| state.cluster.is_none() && !has_stacks(state);
+        if !self.context.state.read(is_empty).await? {
+            return Err(refuse(
+                "this machine has stacks, or belongs to a cluster; use an empty one",
+            ));
+        }
+        let restic = self.restic(target.site());
+        let missing = || {
+            refuse(format!(
+                "{} has no backup of a cluster or machine{}",
+                target.location,
+                at.map_or("", |_| " from that time")
+            ))
+        };
+        let explain = |error: backup::Error| {
+            if error.is_missing() {
+                missing()
+            } else {
+                refuse(error)
+            }
+        };
+        restic.check().await.map_err(explain)?;
+        let all = restic.list().await.map_err(explain)?;
+        let state = all
+            .iter()
+            .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
+            .max_by_key(|own| super::repositories::is_past(own))
+            .ok_or_else(missing)?;
+        // The old leader may have died during a backup. A restore needs no right to write.
+        let _ = restic.break_locks().await;
+        let mut client = self.context.client().await?;
+        for note in state
+            .notes
+            .iter()
+            .filter(|note| note.starts_with(IMAGE_NOTE))
+        {
+            let image = all
+                .iter()
+                .find(|own| !is_state(own) && own.notes.contains(note));
+            let image = image.ok_or_else(|| refuse("the target lacks an image of that backup"))?;
+            let (parts, stream) = mpsc::channel(QUEUE);
+            let stream = tokio_stream::StreamExt::map(ReceiverStream::new(stream), |data| {
+                ImageBytes { data }
+            });
+            let load = async {
+                client
+                    .load_images(stream)
+                    .await
+                    .map_err(|failure| refuse(failure.in_one_line()))
+            };
+            let read = async {
+                let parts = parts;
+                read_file(&restic, &image.id, IMAGE, &parts).await
+            };
+            tokio::try_join!(read, load)?;
+        }
+        // The caller may have disconnected.
+        let _ = answer.send(format!("{}\n", state.at.0).into_bytes()).await;
+        read_file(&restic, &state.id, STATE, answer).await
+    }
+}
+
+/// Sends a file of a snapshot in parts.
+pub(crate) async fn read_file(
+    restic: &Restic,
+    id: &str,
+    name: &str,
+    parts: &mpsc::Sender<Vec<u8>>,
+) -> Result<(), Status> {
+    let mut reading = restic.read(id, name).await.map_err(refuse)?;
+    let mut output = reading
+        .output()
+        .ok_or_else(|| refuse("`restic` has no output"))?;
+    let copy = async {
+        loop {
+            let mut part = Vec::with_capacity(api::limits::CHUNK_BYTES);
+            if output.read_buf(&mut part).await? == 0 {
+                return Ok(());
+            }
+            // A reader of an archive may need no more than its last entry.
+            let _ = parts.send(part).await;
+        }
+    };
+    tokio::try_join!(copy, async { reading.finish().await.map_err(refuse) }).map(drop)
+}

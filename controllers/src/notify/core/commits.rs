@@ -1,0 +1,136 @@
+//! The messages about commits: one for each result, once all stacks of the commit have reached theirs.
+
+use std::collections::BTreeMap;
+
+use cluster::{Commit, Source, SourceView, StackName, SyncState, short_commit};
+
+use super::Message;
+use crate::Input;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Applied,
+    Rejected,
+    RolledBack,
+    Failed,
+}
+
+/// What the receivers know about each source.
+#[derive(Default)]
+pub(super) struct Commits(BTreeMap<String, Reported>);
+
+#[derive(Default)]
+struct Reported {
+    /// The commit that was rejected as a whole, until a valid one follows.
+    rejected_commit: Option<String>,
+    /// The last outcome of each stack, with the digest of the files that led to it.
+    stacks: BTreeMap<StackName, (Outcome, String)>,
+}
+
+impl Commits {
+    /// Assumes that an earlier leader has reported all outcomes so far.
+    pub(super) fn inherit(input: &Input<'_>) -> Self {
+        let mut commits = Self::default();
+        for (source, view) in sources(input) {
+            commits
+                .0
+                .entry(view.name.clone())
+                .or_default()
+                .update(source, &view);
+        }
+        commits
+    }
+
+    pub(super) fn update(&mut self, input: &Input<'_>) -> Vec<Message> {
+        self.0
+            .retain(|name, _| input.state.sources.contains_key(name));
+        let mut messages = Vec::new();
+        for (source, view) in sources(input) {
+            let mut stacks = view.stacks.values();
+            let is_deploying = stacks.any(|stack| {
+                matches!(stack.state, SyncState::Applying | SyncState::Updating)
+                    && stack.is_progressing
+            });
+            if view.mistake.is_some() || !is_deploying {
+                messages.extend(
+                    self.0
+                        .entry(view.name.clone())
+                        .or_default()
+                        .update(source, &view),
+                );
+            }
+        }
+        messages
+    }
+}
+
+fn sources<'a>(input: &Input<'a>) -> impl Iterator<Item = (&'a Source, SourceView)> {
+    let sources = input.state.sources.iter();
+    sources.filter_map(|(name, source)| Some((source, input.state.source_view(name, input.now)?)))
+}
+
+impl Reported {
+    fn update(&mut self, source: &Source, view: &SourceView) -> Vec<Message> {
+        let Some(commit) = &view.commit else {
+            return Vec::new();
+        };
+        let previously_rejected = self.rejected_commit.take();
+        if let Some(error) = &view.mistake {
+            self.rejected_commit = Some(commit.id.clone());
+            return match previously_rejected == self.rejected_commit {
+                true => Vec::new(),
+                false => vec![message(Outcome::Rejected, &view.name, commit, error)],
+            };
+        }
+        let mut details = BTreeMap::<_, Vec<_>>::new();
+        if previously_rejected.is_some() {
+            // The repair is worth a message even if it changes no stack.
+            details.insert(Outcome::Applied, Vec::new());
+        }
+        self.stacks.retain(|name, _| view.stacks.contains_key(name));
+        for (name, stack) in &view.stacks {
+            let outcome = match stack.state {
+                SyncState::Rejected => Outcome::Rejected,
+                SyncState::RolledBack => Outcome::RolledBack,
+                SyncState::Failed => Outcome::Failed,
+                SyncState::Healthy | SyncState::Unhealthy => Outcome::Applied,
+                _ => continue,
+            };
+            let result = (outcome, source.stacks[name].definition.inputs.clone());
+            if self.stacks.get(name) == Some(&result) {
+                continue;
+            }
+            self.stacks.insert(name.clone(), result);
+            details
+                .entry(outcome)
+                .or_default()
+                .push(match (outcome, &stack.logs_command) {
+                    (Outcome::Applied, _) => name.to_string(),
+                    (_, Some(command)) => format!("{name}: {}; see `{command}`", stack.detail),
+                    (_, None) => format!("{name}: {}", stack.detail),
+                });
+        }
+        details
+            .into_iter()
+            .map(|(outcome, stacks)| message(outcome, &view.name, commit, &stacks.join("; ")))
+            .collect()
+    }
+}
+
+fn message(outcome: Outcome, source: &str, commit: &Commit, details: &str) -> Message {
+    let (event, result) = match outcome {
+        Outcome::Applied => ("commit_applied", "is applied"),
+        Outcome::Rejected => ("commit_rejected", "is rejected"),
+        Outcome::RolledBack => ("commit_rolled_back", "is rolled back"),
+        Outcome::Failed => ("commit_failed", "has failed"),
+    };
+    let colon = if details.is_empty() { "" } else { ": " };
+    let text = format!(
+        "Commit {} of {source} ({}) {result}{colon}{details}",
+        short_commit(&commit.id),
+        commit.subject
+    );
+    let mut message = Message::new(event, source, &text);
+    message.commit = Some(commit.id.clone());
+    message
+}

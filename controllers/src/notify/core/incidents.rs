@@ -1,0 +1,299 @@
+//! Turns the differences between lists of problems into messages: one when a problem has lasted, and one when it ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster::problems::{Alert, Kind, Problem, Severity, Subject};
+use cluster::{NodeState, ServiceKey, State, Task};
+
+use super::message::{Message, ProblemFields};
+use crate::Input;
+use crate::limits::RECOVERY_MS;
+
+/// The open incidents.
+#[derive(Default)]
+pub(super) struct Incidents(BTreeMap<Key, Incident>);
+
+/// The alert, and the name of its subject unless it covers all subjects.
+type Key = (Alert, Option<String>);
+
+struct Incident {
+    first_problem: Problem,
+    /// The names of the affected subjects, separated by commas.
+    names: String,
+    /// The uptime at which to report it, or to look at it again; `None` while another message covers its cause.
+    due: Option<u64>,
+    /// The names and the severity in the last message.
+    reported: Option<(String, Severity)>,
+}
+
+/// What it means that an incident no longer has a problem.
+enum Resolution {
+    /// Its subject does not work yet either.
+    Pending,
+    Recovered,
+    /// Its subject was removed, which these words report.
+    Removed {
+        event: &'static str,
+        text: &'static str,
+    },
+    /// Its subject was removed, which needs no message.
+    Obsolete,
+}
+
+impl Incidents {
+    /// Assumes that an earlier leader has reported the problems that are old enough.
+    pub(super) fn inherit(problems: &[&Problem], input: &Input<'_>) -> Self {
+        let mut incidents = Self::default();
+        incidents.update(problems, input);
+        for ((alert, _), incident) in &mut incidents.0 {
+            if incident.due.is_some()
+                && input.now.ms_since(incident.first_problem.since) >= alert.delay_ms
+            {
+                incident.reported = Some((incident.names.clone(), incident.first_problem.severity));
+            }
+        }
+        incidents
+    }
+
+    /// Returns when a message may become due although nothing changes.
+    pub(super) fn next_due(&self, uptime_ms: u64) -> Option<u64> {
+        self.0
+            .values()
+            .filter_map(|incident| incident.due)
+            .filter(|due| *due > uptime_ms)
+            .min()
+    }
+
+    pub(super) fn update(&mut self, problems: &[&Problem], input: &Input<'_>) -> Vec<Message> {
+        let groups = group_by_incident(problems);
+        let services = TroubledServices::of(problems);
+        let mut messages = Vec::new();
+        for (key, mut incident) in std::mem::take(&mut self.0) {
+            let resolution = match groups.contains_key(&key) {
+                true => Resolution::Pending,
+                false => resolution(&incident.first_problem, &services, input.state),
+            };
+            let (event, text) = match resolution {
+                Resolution::Pending => {
+                    self.0.insert(key, incident);
+                    continue;
+                }
+                Resolution::Recovered
+                    if incident.reported.is_some()
+                        && may_crash_again(&incident.first_problem, input) =>
+                {
+                    incident.due = Some(input.uptime_ms + RECOVERY_MS / 10);
+                    self.0.insert(key, incident);
+                    continue;
+                }
+                Resolution::Obsolete => continue,
+                Resolution::Recovered => (key.0.end, key.0.end_text),
+                Resolution::Removed { event, text } => (event, text),
+            };
+            if let Some((names, _)) = &incident.reported {
+                messages.push(Message::new(event, names, &text.replace("{}", names)));
+            }
+        }
+        for (key, group) in groups {
+            let alert = key.0;
+            let problem = group[0];
+            let names =
+                BTreeSet::from_iter(group.iter().map(|problem| problem.subject.to_string()));
+            let names = Vec::from_iter(names).join(",");
+            let incident = self.0.entry(key).or_insert_with(|| Incident {
+                first_problem: problem.clone(),
+                names: names.clone(),
+                due: None,
+                reported: None,
+            });
+            if incident.names != names {
+                incident.names.clone_from(&names);
+                incident.due = None;
+            }
+            if has_reported_cause(problem, &services, input.state) {
+                incident.due = None;
+                continue;
+            }
+            let due = *incident.due.get_or_insert(input.uptime_ms + alert.delay_ms);
+            // A warning that turns into an error is reported again.
+            let is_news = incident.reported.as_ref().is_none_or(|(known, severity)| {
+                *known != names || *severity == Severity::Warning && problem.is_error()
+            });
+            if due <= input.uptime_ms && is_news && !may_be_over(problem, input) {
+                messages.push(report(alert, &names, &group));
+                incident.reported = Some((names, problem.severity));
+            }
+        }
+        messages
+    }
+}
+
+fn group_by_incident<'p>(problems: &[&'p Problem]) -> BTreeMap<Key, Vec<&'p Problem>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for problem in problems {
+        let Some(alert) = problem.kind.alert() else {
+            continue;
+        };
+        // One firewall or time server affects many nodes at once.
+        let is_per_subject = !matches!(problem.kind, Kind::NodeUnreachable | Kind::ClockWrong);
+        let name = is_per_subject.then(|| problem.subject.to_string());
+        groups.entry((alert, name)).or_default().push(*problem);
+    }
+    groups
+}
+
+/// The message leaves out [`Problem::detail`], which can contain passwords.
+fn report(alert: Alert, names: &str, group: &[&Problem]) -> Message {
+    let texts = group.iter().map(|problem| match problem.hint.as_str() {
+        "" => problem.message.clone(),
+        hint => format!("{}; {hint}", problem.message),
+    });
+    let mut message = Message::new(alert.begin, names, &Vec::from_iter(texts).join(". "));
+    message.problem = Some(ProblemFields {
+        kind: group[0].kind,
+        severity: group[0].severity,
+        since: client::docker::rfc3339(group[0].since),
+    });
+    message
+}
+
+#[derive(Default)]
+struct TroubledServices<'p> {
+    failing: BTreeSet<&'p ServiceKey>,
+    degraded: BTreeSet<&'p ServiceKey>,
+}
+
+impl<'p> TroubledServices<'p> {
+    fn of(problems: &[&'p Problem]) -> Self {
+        let mut services = Self::default();
+        for problem in problems {
+            let Subject::Service { key } = &problem.subject else {
+                continue;
+            };
+            if problem.is_error() {
+                services.failing.insert(key);
+            } else if ![Kind::ImageMissing, Kind::UpdateStalled].contains(&problem.kind) {
+                services.degraded.insert(key);
+            }
+        }
+        services
+    }
+
+    fn contains(&self, key: &ServiceKey) -> bool {
+        self.failing.contains(key) || self.degraded.contains(key)
+    }
+}
+
+/// Returns whether the message about a commit, a dependency or a lost node explains a problem.
+fn has_reported_cause(problem: &Problem, services: &TroubledServices<'_>, state: &State) -> bool {
+    let Subject::Service { key } = &problem.subject else {
+        return false;
+    };
+    let is_guarded = state
+        .histories
+        .get(&key.stack)
+        .is_some_and(|history| history.guard().is_some());
+    let is_deploying_commit = is_guarded && state.owner_of(&key.stack).is_some();
+    let mut dependencies = state
+        .service(key)
+        .into_iter()
+        .flat_map(|service| service.spec.compose.depends_on.keys());
+    let mut nodes = state
+        .tasks_of(key)
+        .map(|task| task.node)
+        .chain(state.node_with_data(key));
+    is_deploying_commit
+        || dependencies.any(|name| {
+            services
+                .failing
+                .contains(&ServiceKey::new(&key.stack, name))
+        })
+        || problem.kind == Kind::ServiceUnavailable
+            && nodes.any(|node| {
+                state
+                    .nodes
+                    .get(&node)
+                    .is_some_and(|node| node.state.is_down())
+            })
+}
+
+/// Many programs crash a few times while their database starts. That stays in the list briefly, but wakes nobody up.
+fn may_be_over(problem: &Problem, input: &Input<'_>) -> bool {
+    let mut tasks = problem
+        .tasks
+        .iter()
+        .filter_map(|id| input.state.tasks.get(id));
+    problem.kind == Kind::CrashLoop && tasks.all(|task| is_stable(task, input))
+}
+
+/// `orc restart` and updates reset the count of crashes, which does not show that they have helped.
+fn may_crash_again(problem: &Problem, input: &Input<'_>) -> bool {
+    let mut tasks = problem
+        .subject
+        .services()
+        .iter()
+        .flat_map(|key| input.state.tasks_of(key));
+    problem.kind == Kind::CrashLoop && tasks.any(|task| task.is_ready() && !is_stable(task, input))
+}
+
+fn is_stable(task: &Task, input: &Input<'_>) -> bool {
+    let started_at = task.container().and_then(|container| container.started_at);
+    task.is_ready()
+        && started_at.is_some_and(|at| at.end_after(RECOVERY_MS, input.now) <= input.now)
+}
+
+fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State) -> Resolution {
+    match &problem.subject {
+        Subject::Service { key } => match state.service(key) {
+            _ if services.contains(key) => Resolution::Pending,
+            Some(service) if service.started_slots().next().is_some() => Resolution::Recovered,
+            _ => Resolution::Removed {
+                event: "service_stopped",
+                text: "Service {} was stopped or removed",
+            },
+        },
+        Subject::Node { .. }
+            if matches!(problem.kind, Kind::NodeUnreachable | Kind::ClockWrong) =>
+        {
+            Resolution::Recovered
+        }
+        Subject::Node { name } => match state.nodes.values().find(|node| node.name() == name) {
+            Some(node) if node.state == NodeState::Ready => Resolution::Recovered,
+            Some(_) => Resolution::Pending,
+            None if problem.kind == Kind::NodeDown => Resolution::Removed {
+                event: "node_removed",
+                text: "Node {} was removed",
+            },
+            None => Resolution::Obsolete,
+        },
+        Subject::Route {
+            services: targets, ..
+        } if targets
+            .iter()
+            .all(|key| state.service(key).is_none_or(|service| service.removing)) =>
+        {
+            Resolution::Obsolete
+        }
+        // Proxies check only the ports of ready replicas.
+        Subject::Route {
+            services: targets, ..
+        } if targets.iter().any(|key| services.contains(key)) => Resolution::Pending,
+        Subject::Certificate { host, .. } => {
+            let overview = state.routes_overview();
+            match overview.certificates.get(host) {
+                _ if overview.routes.values().all(|route| route.host != *host) => {
+                    Resolution::Obsolete
+                }
+                Some(record) if record.issued.is_none() || record.attempts > 0 => {
+                    Resolution::Pending
+                }
+                None if overview.proxies.is_empty() => Resolution::Pending,
+                _ => Resolution::Recovered,
+            }
+        }
+        Subject::Job { key } if !state.jobs.contains_key(key) => Resolution::Obsolete,
+        Subject::Source { name, .. } if !state.sources.contains_key(name) => Resolution::Obsolete,
+        Subject::Stack { name } if state.is_rolling_back(name) => Resolution::Pending,
+        _ => Resolution::Recovered,
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides which messages to send, and queues them for each receiver, so that a slow one delays no other.
+
+mod commits;
+mod incidents;
+mod message;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use cluster::problems::{Kind, Survey};
+use cluster::view::GroupView;
+use cluster::{ClusterVersion, FileKind, NodeId, State};
+use serde_json::Value;
+
+use self::commits::Commits;
+use self::incidents::Incidents;
+pub(super) use self::message::Message;
+use crate::limits::{REDELIVERY_DELAYS_MS, WAITING_MESSAGES};
+use crate::problems::ProblemList;
+use crate::{Agenda, Controller, Input};
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Receiver {
+    pub(super) name: String,
+    pub(super) url_digest: String,
+}
+
+pub(crate) fn receivers(state: &State) -> Vec<Receiver> {
+    let receivers = state.files.iter().filter_map(|(key, file)| {
+        Some(Receiver {
+            name: FileKind::Receiver.name_in(key)?.to_owned(),
+            url_digest: file.digest.clone(),
+        })
+    });
+    receivers.collect()
+}
+
+pub(super) struct Delivery {
+    pub(super) receiver: Receiver,
+    pub(super) body: Value,
+}
+
+pub(super) struct DeliveryError {
+    pub(super) reason: String,
+    pub(super) can_retry: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    bodies: VecDeque<Value>,
+    /// The failed attempts to deliver the first message.
+    failures: usize,
+    /// The uptime of its next attempt, once a decision has set that.
+    due: Option<u64>,
+}
+
+/// This controller runs on every manager, because a cluster without a quorum has no leader.
+#[derive(Default)]
+pub(super) struct NotifyController {
+    /// `None` while another manager leads.
+    pub(super) list: Option<Arc<ProblemList>>,
+    /// This manager and its view of the others; `None` on a single machine.
+    pub(super) group: Option<(NodeId, GroupView)>,
+    /// The receivers whose queue was full in the last decision.
+    pub(super) overflowed: Vec<String>,
+    /// The receivers that the last decision found removed.
+    pub(super) removed: Vec<String>,
+    /// What the receivers have heard from the leader; `None` on a follower.
+    reported: Option<(Incidents, Commits)>,
+    quorum: Incidents,
+    queues: BTreeMap<Receiver, Queue>,
+}
+
+impl Controller for NotifyController {
+    type Key = Receiver;
+    type Work = Delivery;
+    type Answer = Result<(), DeliveryError>;
+
+    const PAUSE_MS: u64 = 100;
+
+    fn decide(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        let receivers = receivers(input.state);
+        let names = self.queues.keys().map(|receiver| receiver.name.clone());
+        self.removed = names
+            .filter(|name| receivers.iter().all(|receiver| receiver.name != *name))
+            .collect();
+        self.queues
+            .retain(|receiver, _| receivers.contains(receiver));
+        self.overflowed.clear();
+        if receivers.is_empty() {
+            self.reported = None;
+            return;
+        }
+        let mut messages = self.quorum_messages(input, agenda);
+        messages.extend(self.leader_messages(input, agenda));
+        let numbered = messages.iter().enumerate();
+        let bodies = Vec::from_iter(
+            numbered.map(|(index, message)| message.to_json(input.state, input.now, index)),
+        );
+        for receiver in receivers {
+            let queue = self.queues.entry(receiver.clone()).or_default();
+            queue.bodies.extend(bodies.iter().cloned());
+            if queue.bodies.len() > WAITING_MESSAGES {
+                queue.bodies.truncate(WAITING_MESSAGES);
+                self.overflowed.push(receiver.name.clone());
+            }
+            let Some(body) = queue.bodies.front() else {
+                continue;
+            };
+            let delay_ms = REDELIVERY_DELAYS_MS[..queue.failures].last().unwrap_or(&0);
+            let due = *queue.due.get_or_insert(input.uptime_ms + delay_ms);
+            match due <= input.uptime_ms {
+                true => agenda.run(
+                    receiver.clone(),
+                    Delivery {
+                        receiver,
+                        body: body.clone(),
+                    },
+                ),
+                false => agenda.wake_by_uptime(Some(due)),
+            }
+        }
+    }
+
+    fn record(&mut self, receiver: Receiver, result: Self::Answer) {
+        let Some(queue) = self.queues.get_mut(&receiver) else {
+            return;
+        };
+        queue.due = None;
+        if result.is_err_and(|error| error.can_retry) && queue.failures < REDELIVERY_DELAYS_MS.len()
+        {
+            queue.failures += 1;
+        } else {
+            queue.failures = 0;
+            queue.bodies.pop_front();
+        }
+    }
+}
+
+impl NotifyController {
+    fn quorum_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
+        let Some((this_node, group)) = &self.group else {
+            return Vec::new();
+        };
+        let mut problems = Survey::run(input.now, |survey| survey.check_managers(group));
+        problems.retain(|problem| problem.kind == Kind::QuorumLost);
+        for problem in &mut problems {
+            // The other managers may be fine, and only this one cut off.
+            problem.message = format!(
+                "manager {} reports: {}",
+                group.names([*this_node]),
+                problem.message
+            );
+        }
+        // Survivors that reach each other agree on one sender.
+        let can_send = |node: &&NodeId| {
+            let is_outdated = input
+                .state
+                .nodes
+                .get(node)
+                .is_some_and(|node| node.release() < ClusterVersion::QUORUM_ALERTS);
+            !is_outdated && !group.silent.contains_key(node)
+        };
+        let sender = group.members.keys().find(can_send);
+        if sender != Some(this_node) && !problems.is_empty() {
+            return Vec::new();
+        }
+        let messages = self.quorum.update(&Vec::from_iter(&problems), input);
+        agenda.wake_by_uptime(self.quorum.next_due(input.uptime_ms));
+        messages
+    }
+
+    fn leader_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
+        let Some(list) = &self.list else {
+            self.reported = None;
+            return Vec::new();
+        };
+        let problems = Vec::from_iter(
+            list.problems
+                .iter()
+                .filter(|problem| problem.kind != Kind::QuorumLost),
+        );
+        let (incidents, commits) = self.reported.get_or_insert_with(|| {
+            (
+                Incidents::inherit(&problems, input),
+                Commits::inherit(input),
+            )
+        });
+        let mut messages = incidents.update(&problems, input);
+        messages.extend(commits.update(input));
+        agenda.wake_by_uptime(incidents.next_due(input.uptime_ms));
+        messages
+    }
+}

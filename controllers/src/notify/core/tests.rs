@@ -1,0 +1,389 @@
+//! Follows incidents over time, from the state through the list of problems to the delivered messages.
+
+use cluster::problems::Observations;
+use cluster::routes::ProxyStatus;
+use cluster::view::{MemberView, Waits};
+use cluster::{
+    ApplyStack, CertificateStatus, Change, ChangeKind, ClusterVersion, ContainerState,
+    ContainerStatus, Exit, FileDigests, Health, Node, NodeDescription, NodeState, SourceAction,
+    SourceCheck, SourceSettings, StackSpec, StoredFile, Timestamp,
+};
+use serde_json::json;
+
+use super::*;
+
+const NOTHING: [&str; 0] = [];
+
+/// A cluster with one node and one receiver, in which `shop/web` depends on `shop/db`.
+struct Bench {
+    state: State,
+    observed: Observations,
+    controller: NotifyController,
+    now: Timestamp,
+    delivered: Vec<Value>,
+    /// The number of deliveries that the receiver will refuse.
+    refusals: usize,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let mut bench = Self {
+            state: State::new(),
+            observed: Observations::default(),
+            controller: NotifyController::default(),
+            now: Timestamp(1 << 40),
+            delivered: Vec::new(),
+            refusals: 0,
+        };
+        bench.state.cluster_version = ClusterVersion::CURRENT;
+        let description = NodeDescription {
+            name: "n1".to_owned(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            os: "linux".to_owned(),
+            architecture: scheduler::PROCESSOR.to_owned(),
+            ..NodeDescription::default()
+        };
+        bench.apply(ChangeKind::PutNode {
+            node: NodeId(1),
+            description,
+        });
+        let web = json!({"image": "web", "x-routes": ["shop.localhost:80"], "depends_on": {"db": {"condition": "service_started"}}});
+        let project = json!({"name": "shop", "services": {"db": {"image": "db"}, "web": web}});
+        let spec = StackSpec::from_project(
+            &serde_json::from_value(project).unwrap(),
+            &FileDigests::default(),
+        );
+        bench.apply(ChangeKind::ApplyStack(Box::new(ApplyStack::new(
+            spec.unwrap(),
+        ))));
+        let cluster = json!({"id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24", "tokens": {}, "created_at": 0});
+        bench.state.cluster = serde_json::from_value(cluster).unwrap();
+        bench.state.files.insert(
+            FileKind::Receiver.key("chat"),
+            StoredFile {
+                digest: String::new(),
+                size: 0,
+                created_at: bench.now,
+            },
+        );
+        bench.observed.group.leader = Some(NodeId(1));
+        assert_eq!(bench.pass(100), NOTHING);
+        assert_eq!(bench.listed(), NOTHING);
+        bench
+    }
+
+    fn apply(&mut self, kind: ChangeKind) {
+        self.state = scheduler::simulate(&self.state, Change { at: self.now, kind })
+            .unwrap()
+            .1;
+    }
+
+    /// Lets seconds pass, and returns the event and subject of each delivered message.
+    fn pass(&mut self, seconds: u64) -> Vec<String> {
+        let first = self.delivered.len();
+        for _ in 0..seconds {
+            let input = Input {
+                state: &self.state,
+                waits: &Waits::default(),
+                now: self.now,
+                uptime_ms: self.now.0,
+            };
+            let list = self.controller.list.take().unwrap_or_default();
+            self.controller.list = Some(Arc::new(list.next(
+                input.state,
+                input.waits,
+                &self.observed,
+                input.now,
+            )));
+            let mut agenda = Agenda::new(Default::default());
+            self.controller.decide(&input, &mut agenda);
+            for (receiver, delivery) in agenda.start {
+                if self.refusals > 0 {
+                    self.refusals -= 1;
+                    self.controller.record(
+                        receiver,
+                        Err(DeliveryError {
+                            reason: String::new(),
+                            can_retry: true,
+                        }),
+                    );
+                } else {
+                    self.delivered.push(delivery.body);
+                    self.controller.record(receiver, Ok(()));
+                }
+            }
+            self.now = self.now.plus_ms(1_000);
+        }
+        self.delivered[first..]
+            .iter()
+            .map(|body| format!("{} {}", body["event"], body["subject"]).replace('"', ""))
+            .collect()
+    }
+
+    fn listed(&self) -> Vec<String> {
+        let problems = &self.controller.list.as_ref().unwrap().problems;
+        problems
+            .iter()
+            .map(|problem| format!("{} {} {}", problem.severity, problem.kind, problem.subject))
+            .collect()
+    }
+
+    fn container(&mut self, service: &str) -> &mut ContainerStatus {
+        let task = self
+            .state
+            .tasks
+            .values_mut()
+            .find(|task| task.service.service == service)
+            .unwrap();
+        task.status.at = self.now;
+        task.status.container.as_mut().unwrap()
+    }
+
+    fn node(&mut self) -> &mut Node {
+        self.state.nodes.get_mut(&NodeId(1)).unwrap()
+    }
+
+    /// Lets a container exit, and restarts it before the leader looks.
+    fn crash(&mut self, service: &str) -> &mut Exit {
+        let at = self.now;
+        let container = self.container(service);
+        container.restarts += 1;
+        container.started_at = Some(at);
+        container.exit.insert(Exit {
+            code: 3,
+            oom: false,
+            error: None,
+            unhealthy: false,
+            at,
+        })
+    }
+}
+
+#[test]
+fn a_crash_loop_is_listed_between_its_crashes_and_reported_once() {
+    for seconds in [4, 25, 200] {
+        let mut bench = Bench::new();
+        let mut events = Vec::new();
+        for round in 1..=10 {
+            bench.crash("db");
+            events.extend(bench.pass(seconds));
+            assert_eq!(
+                bench.listed() == ["error crash_loop shop/db"],
+                round >= 3,
+                "crash {round} after {seconds} s"
+            );
+        }
+        assert_eq!(events, ["service_failing shop/db"]);
+        assert_eq!(bench.pass(seconds + 30), ["service_recovered shop/db"]);
+        assert_eq!(bench.listed(), NOTHING);
+    }
+}
+
+#[test]
+fn a_rough_start_and_occasional_crashes_wake_nobody_up() {
+    let mut bench = Bench::new();
+    for _ in 0..4 {
+        bench.crash("web");
+        assert_eq!(bench.pass(1), NOTHING);
+    }
+    for _ in 0..4 {
+        assert_eq!(bench.pass(600), NOTHING);
+        bench.crash("web");
+        bench.pass(1);
+        assert_eq!(bench.listed(), NOTHING);
+    }
+}
+
+#[test]
+fn waiting_for_a_database_after_a_power_cut_is_a_failure_only_if_it_lasts() {
+    let mut bench = Bench::new();
+    let exit = bench.crash("web");
+    exit.code = 137;
+    exit.error = Some("the host went down".to_owned());
+    bench.container("web").restarts = 7;
+    bench.container("web").state = ContainerState::Restarting { at: bench.now };
+    assert_eq!(bench.pass(290), NOTHING);
+    assert_eq!(bench.listed(), ["warning service_starting shop/web"]);
+    assert_eq!(bench.pass(30), ["service_failing shop/web"]);
+    assert_eq!(bench.listed(), ["error service_unavailable shop/web"]);
+}
+
+#[test]
+fn a_message_names_the_cause_and_quotes_no_output() {
+    let mut bench = Bench::new();
+    for service in ["db", "web"] {
+        bench.container(service).health = Health::Unhealthy {
+            failing_streak: 3,
+            output: "CANARY".to_owned(),
+        };
+    }
+    assert_eq!(bench.pass(60), ["service_failing shop/db"]);
+    assert_eq!(
+        bench.listed(),
+        [
+            "error service_unhealthy shop/db",
+            "error service_unhealthy shop/web"
+        ]
+    );
+    assert_eq!(bench.delivered[0]["kind"], "service_unhealthy");
+    assert!(!bench.delivered[0].to_string().contains("CANARY"));
+
+    // A new leader repeats nothing, and reports what the repair uncovers.
+    bench.controller = NotifyController::default();
+    assert_eq!(bench.pass(60), NOTHING);
+    bench.container("db").health = Health::Healthy;
+    assert_eq!(
+        bench.pass(60),
+        ["service_recovered shop/db", "service_failing shop/web"]
+    );
+}
+
+#[test]
+fn a_joining_node_is_lost_only_if_it_never_connects() {
+    let mut bench = Bench::new();
+    bench.node().member.joined_at = bench.now;
+    bench.node().state = NodeState::Down { since: bench.now };
+    assert_eq!(bench.pass(59), NOTHING);
+    assert_eq!(bench.pass(400), ["node_lost n1"]);
+    bench.node().state = NodeState::Ready;
+    assert_eq!(bench.pass(5), ["node_back n1"]);
+}
+
+#[test]
+fn one_survivor_reports_a_lost_quorum() {
+    for (this_node, expected) in [
+        (4, vec!["quorum_lost cluster", "quorum_restored cluster"]),
+        (5, vec![]),
+    ] {
+        let mut bench = Bench::new();
+        let voters = (1..=5).map(|id| {
+            (
+                NodeId(id),
+                MemberView {
+                    name: format!("n{id}"),
+                    address: None,
+                    is_voter: true,
+                },
+            )
+        });
+        let healthy = GroupView {
+            members: voters.collect(),
+            ..GroupView::default()
+        };
+        let broken = GroupView {
+            silent: (1..=3).map(|id| (NodeId(id), bench.now)).collect(),
+            ..healthy.clone()
+        };
+        let mut events = Vec::new();
+        for (group, seconds) in [(&broken, 5), (&healthy, 5), (&broken, 60), (&healthy, 5)] {
+            bench.controller.group = Some((NodeId(this_node), group.clone()));
+            events.extend(bench.pass(seconds));
+        }
+        assert_eq!(events, expected);
+    }
+}
+
+#[test]
+fn certificates_routes_and_sources_are_listed_and_reported() {
+    let mut bench = Bench::new();
+    let settings = SourceSettings {
+        url: "/srv/infra".to_owned(),
+        ..SourceSettings::default()
+    };
+    bench.apply(ChangeKind::SetSource {
+        name: "infra".to_owned(),
+        action: Box::new(SourceAction::Follow(settings)),
+    });
+    let check = SourceCheck {
+        error: "timed out".to_owned(),
+        failing_since_ms: bench.now.0,
+        ..SourceCheck::default()
+    };
+    bench.observed.sources.insert("infra".to_owned(), check);
+    let proxy = ProxyStatus {
+        closed_ports: [("shop/web:80".to_owned(), "nothing listens".to_owned())].into(),
+        expiries: [("shop.localhost".to_owned(), bench.now.plus_ms(100_000))].into(),
+        ..ProxyStatus::default()
+    };
+    bench.observed.proxies.insert(NodeId(1), proxy);
+    bench.node().member.certificate = Some(CertificateStatus {
+        issued_at: bench.now,
+        expires_at: bench.now.plus_ms(1_000_000),
+        ..CertificateStatus::default()
+    });
+    assert_eq!(
+        bench.pass(990),
+        [
+            "source_unreachable infra",
+            "route_broken shop.localhost",
+            "certificate_failing shop.localhost",
+            "source_unreachable infra",
+            "node_certificate_expiring n1"
+        ]
+    );
+    assert_eq!(
+        bench.listed(),
+        [
+            "error route_broken shop.localhost",
+            "error certificate_expired shop.localhost",
+            "error source_unreachable infra",
+            "warning node_certificate_expiring n1"
+        ]
+    );
+
+    bench.observed.sources.clear();
+    bench.observed.proxies.clear();
+    bench.node().member.certificate = None;
+    assert_eq!(
+        bench.pass(5),
+        [
+            "certificate_issued shop.localhost",
+            "node_certificate_renewed n1",
+            "route_recovered shop.localhost",
+            "source_reachable infra"
+        ]
+    );
+}
+
+#[test]
+fn a_message_gets_four_attempts_and_keeps_its_place_in_the_queue() {
+    for (refusals, expected) in [
+        (3, vec!["node_lost n1", "node_back n1"]),
+        (4, vec!["node_back n1"]),
+    ] {
+        let mut bench = Bench::new();
+        bench.refusals = refusals;
+        bench.node().state = NodeState::Down { since: bench.now };
+        bench.pass(1);
+        bench.node().state = NodeState::Ready;
+        assert_eq!(bench.pass(70), NOTHING);
+        assert_eq!(bench.pass(10), expected);
+    }
+}
+
+#[test]
+fn a_restart_that_does_not_help_is_no_recovery() {
+    let mut bench = Bench::new();
+    let mut events = Vec::new();
+    for round in 0..20 {
+        bench.crash("db");
+        if round == 10 {
+            let container = bench.container("db");
+            container.generation += 1;
+            container.restarts = 0;
+        }
+        events.extend(bench.pass(4));
+    }
+    assert_eq!(events, ["service_failing shop/db"]);
+}
+
+#[test]
+fn a_clean_exit_is_a_problem_only_behind_a_route() {
+    let mut bench = Bench::new();
+    for service in ["db", "web"] {
+        bench.crash(service).code = 0;
+        bench.container(service).state = ContainerState::Exited;
+    }
+    assert_eq!(bench.pass(70), ["route_broken shop.localhost"]);
+    assert_eq!(bench.listed(), ["error route_broken shop.localhost"]);
+}

@@ -1,0 +1,170 @@
+//! The leader's list of problems. `cluster::problems` has the rules; this module gathers the observations that they
+//! need from nodes, proxies and Git, and serves the result.
+
+mod core;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cluster::problems::{Observations, Problem};
+use cluster::routes::ProxyStatus;
+use cluster::{NodeId, State, Version};
+use manager::Group;
+use tokio::sync::watch;
+use tonic::Status;
+
+use self::core::ProblemController;
+pub(crate) use self::core::ProblemList;
+use crate::Context;
+use crate::drive::{Executor, Trigger, drive, trigger};
+
+#[derive(Clone)]
+pub(crate) struct Problems {
+    context: Context,
+    git: gitops::Follower,
+    checked: watch::Sender<Checked>,
+    /// `None` while another manager leads.
+    list: watch::Sender<Option<Arc<ProblemList>>>,
+}
+
+/// The last answers of the nodes and proxies.
+#[derive(Default)]
+struct Checked {
+    nodes: Vec<Problem>,
+    nodes_checked_at: Option<Instant>,
+    proxies: BTreeMap<NodeId, ProxyStatus>,
+}
+
+impl Problems {
+    pub(crate) fn new(context: Context, git: gitops::Follower) -> Self {
+        Self {
+            context,
+            git,
+            checked: watch::Sender::default(),
+            list: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) async fn run(&self) {
+        drive(
+            &self.context.state,
+            ProblemController::default(),
+            self.clone(),
+        )
+        .await;
+    }
+
+    /// Returns a channel with each new list.
+    pub(crate) fn lists(&self) -> watch::Receiver<Option<Arc<ProblemList>>> {
+        self.list.subscribe()
+    }
+
+    /// Discards what would be outdated if this manager led again.
+    pub(crate) fn forget(&self) {
+        self.list.send_replace(None);
+        self.checked.send_replace(Checked::default());
+    }
+
+    /// Returns the problems as of now, because a command expects to see the effect of the one before it.
+    pub(crate) async fn current(&self, is_polling: bool) -> Result<Vec<Problem>, Status> {
+        self.check(is_polling).await?;
+        let observed = self.observations();
+        let previous = self.list.borrow().clone().unwrap_or_default();
+        self.context
+            .state
+            .read_with_waits(move |state, waits| {
+                previous.next(state, waits, &observed, api::now()).problems
+            })
+            .await
+    }
+
+    async fn check(&self, accepts_recent: bool) -> Result<(), Status> {
+        let plan = |state: &State| (state.ready_proxies(), core::check_pause_ms(state));
+        let (proxies, max_age_ms) = self.context.state.read(plan).await?;
+        let checked_at = self.checked.borrow().nodes_checked_at;
+        let is_recent =
+            checked_at.is_some_and(|at| at.elapsed() < Duration::from_millis(max_age_ms));
+        let mut proxy_client = self.context.client().await?;
+        let mut node_client = proxy_client.clone();
+        let check_nodes = async {
+            match self.context.group.is_none() || accepts_recent && is_recent {
+                true => None,
+                false => node_client.node_problems().await.ok(),
+            }
+        };
+        let ask_proxies = proxy_client.proxy_statuses(proxies.keys().copied(), Version::default());
+        let (nodes, statuses) = tokio::join!(check_nodes, ask_proxies);
+        self.checked.send_modify(|checked| {
+            // A proxy that misses one request keeps its last report, so that its problems do not seem to end.
+            checked.proxies.retain(|node, _| proxies.contains_key(node));
+            checked.proxies.extend(statuses);
+            if let Some(nodes) = nodes {
+                checked.nodes = nodes.into_iter().map(Problem::from).collect();
+                checked.nodes_checked_at = Some(Instant::now());
+            }
+        });
+        Ok(())
+    }
+
+    fn observations(&self) -> Observations {
+        let mut observed = Observations::default();
+        observed.group = self
+            .context
+            .group
+            .as_ref()
+            .map(Group::view)
+            .unwrap_or_default();
+        observed.sources = self.git.checks();
+        let checked = self.checked.borrow();
+        observed.node_checks.clone_from(&checked.nodes);
+        observed.proxies.clone_from(&checked.proxies);
+        observed
+    }
+}
+
+impl Executor<ProblemController> for Problems {
+    async fn perform(&self, (): ()) -> Result<(), Status> {
+        self.check(false).await
+    }
+
+    fn triggers(&self) -> Vec<Trigger> {
+        let mut triggers = vec![
+            trigger(self.checked.subscribe()),
+            trigger(self.git.fetch_results()),
+        ];
+        triggers.extend(
+            self.context
+                .group
+                .as_ref()
+                .map(|group| trigger(group.views())),
+        );
+        triggers
+    }
+
+    fn before_decision(&self, controller: &mut ProblemController) {
+        controller.observed = self.observations();
+    }
+
+    fn after_decision(&self, controller: &ProblemController) {
+        let previous = self.list.send_replace(Some(controller.list.clone()));
+        log_changes(&previous.unwrap_or_default(), &controller.list);
+    }
+}
+
+/// Records the errors of the cluster and its nodes in the engine's log. Stacks have their own logs and histories.
+fn log_changes(before: &ProblemList, after: &ProblemList) {
+    let [before, after] = [before, after].map(|list| {
+        let logged = list
+            .problems
+            .iter()
+            .filter(|problem| problem.subject.is_shared() && problem.kind.alert().is_some());
+        BTreeMap::from_iter(logged.map(|problem| ((problem.kind, &problem.subject), problem)))
+    });
+    for (_, problem) in after.iter().filter(|(key, _)| !before.contains_key(key)) {
+        tracing::warn!("{}: {}", problem.kind, problem.message);
+    }
+    for (kind, subject) in before.keys().filter(|key| !after.contains_key(key)) {
+        tracing::info!("{kind}: resolved for {subject}");
+    }
+}

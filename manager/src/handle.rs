@@ -1,0 +1,89 @@
+//! Gives the rest of the engine access to its manager's state.
+
+use std::time::Instant;
+
+use cluster::view::Waits;
+use cluster::{ChangeKind, SourceAction, State};
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
+
+use crate::ask::{ask, read};
+use crate::blobs::Blobs;
+use crate::control::failure_status;
+use crate::run::Event;
+
+/// Reads and changes the replicated state.
+#[derive(Clone)]
+pub struct StateHandle(pub(crate) mpsc::Sender<Event>, pub(crate) Blobs);
+
+impl StateHandle {
+    /// Returns the content of a credential.
+    ///
+    /// # Errors
+    /// Its blob is missing or damaged.
+    pub async fn blob(&self, digest: &str) -> Result<Vec<u8>, Status> {
+        let (blobs, digest) = (self.1.clone(), digest.to_owned());
+        let read = host_ops::task::spawn_blocking(move || blobs.get(&digest)).await;
+        let content = read.map_err(std::io::Error::other)??;
+        content.ok_or_else(|| Status::not_found("the manager does not have them"))
+    }
+
+    /// Changes a source.
+    ///
+    /// # Errors
+    /// The state refused the change, or the manager does not lead.
+    pub async fn change_source(&self, name: &str, action: SourceAction) -> Result<(), Status> {
+        let digests = action.digests();
+        let requested_at = Instant::now();
+        let (name, action) = (name.to_owned(), Box::new(action));
+        self.submit(ChangeKind::SetSource { name, action }).await?;
+        self.1
+            .used(digests.iter().map(String::as_str), requested_at);
+        Ok(())
+    }
+
+    /// Returns a part of the state.
+    ///
+    /// # Errors
+    /// The manager has stopped.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        part: impl FnOnce(&State) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        read(&self.0, part).await
+    }
+
+    /// Like [`StateHandle::read`], with the scheduler's reasons for waiting.
+    ///
+    /// # Errors
+    /// The manager has stopped.
+    pub async fn read_with_waits<T: Send + 'static>(
+        &self,
+        part: impl FnOnce(&State, &Waits) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        ask(&self.0, |answer| {
+            Event::Read(Box::new(move |core| {
+                drop(answer.send(part(core.state(), core.waits())))
+            }))
+        })
+        .await
+    }
+
+    /// Returns a channel that is marked after each change of the state.
+    ///
+    /// # Errors
+    /// The manager has stopped.
+    pub async fn changes(&self) -> Result<watch::Receiver<()>, Status> {
+        ask(&self.0, Event::Subscribe).await
+    }
+
+    /// Changes the state.
+    ///
+    /// # Errors
+    /// The state refused the change, or the manager does not lead.
+    pub async fn submit(&self, kind: ChangeKind) -> Result<(), Status> {
+        let kind = Box::new(kind);
+        let result = ask(&self.0, |answer| Event::Request { kind, answer }).await?;
+        result.map(drop).map_err(|failure| failure_status(&failure))
+    }
+}

@@ -1,0 +1,214 @@
+//! `orc status`: says whether everything on a machine or cluster is all right.
+
+use std::collections::BTreeSet;
+
+use anstyle::AnsiColor;
+use client::cluster::problems::{Problem, Severity};
+use client::cluster::view::{ClusterView, StackView};
+use client::cluster::{NodeState, RunState, Timestamp};
+use client::failure::{Failure, Outcome};
+use client::task_text::span;
+use serde_json::{Value, json};
+
+use super::ps::Format;
+use crate::global::Global;
+use crate::limits::{STATUS_PROBLEMS, STATUS_STACKS};
+use crate::output::table::{Table, wrap_lines};
+use crate::output::{Output, paint};
+
+/// Flags of `orc status`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// List all stacks and problems, even if they do not fit on one screen
+    #[arg(short, long)]
+    all: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+/// Prints the stacks and the problems. Fails if a problem is an error.
+pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let mut client = global.connect().await?;
+    if client.site().is_node() && client.is_worker().await {
+        let doing = "cannot show the status of the cluster";
+        return Err(client.explain_refusal(doing, Failure::new(doing)).await);
+    }
+    let problems = client.problems().await?;
+    let views = client.list(None).await?;
+    let mut stacks = Vec::from_iter(views.iter().map(|view| StackSummary::of(view, &problems)));
+    stacks.sort_by_key(|stack| (stack.worst.is_none(), stack.worst));
+    let cluster = match client.site().is_node() {
+        true => Some(client.cluster().await?),
+        false => None,
+    };
+    let is_ok = !problems.iter().any(Problem::is_error);
+    match args.format {
+        Format::Json => {
+            let stacks = Value::from_iter(stacks.iter().map(StackSummary::to_json));
+            let problems = Value::from_iter(problems.iter().map(problem_json));
+            let cluster = cluster.map(|cluster| cluster.id);
+            output.line(
+                &json!({"Ok": is_ok, "Cluster": cluster, "Stacks": stacks, "Problems": problems})
+                    .to_string(),
+            );
+        }
+        Format::Table => {
+            let limit = |usual| if args.all { usize::MAX } else { usual };
+            output.line(
+                &cluster
+                    .as_ref()
+                    .map_or("single machine".to_owned(), headline),
+            );
+            print_stacks(&stacks, limit(STATUS_STACKS), output);
+            print_problems(&problems, limit(STATUS_PROBLEMS), output);
+        }
+    }
+    is_ok.then_some(()).ok_or(Failure::Exit(1))
+}
+
+/// Returns a problem as all commands print it with `--format json`.
+pub(super) fn problem_json(problem: &Problem) -> Value {
+    json!({
+        "Kind": problem.kind,
+        "Severity": problem.severity,
+        "SubjectType": problem.subject.type_name(),
+        "Subject": problem.subject.to_string(),
+        "Since": client::docker::rfc3339(problem.since),
+        "Message": problem.description(),
+        "Hint": problem.hint,
+    })
+}
+
+struct StackSummary<'a> {
+    name: &'a str,
+    ready: usize,
+    wanted: usize,
+    worst: Option<Severity>,
+}
+
+impl<'a> StackSummary<'a> {
+    fn of(stack: &'a StackView, problems: &[Problem]) -> Self {
+        let stack_problems = problems
+            .iter()
+            .filter(|problem| problem.subject.belongs_to(&stack.name));
+        let worst = stack_problems.map(|problem| problem.severity).min();
+        let mut summary = Self {
+            name: &stack.name.0,
+            ready: 0,
+            wanted: 0,
+            worst,
+        };
+        for service in stack
+            .services
+            .values()
+            .filter(|service| service.spec.one_off.is_none() && !service.removing)
+        {
+            let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
+            let ready = service.tasks.values().filter(|view| {
+                view.task.has_completed() || view.task.is_ready() && !view.is_node_down
+            });
+            let ready_slots =
+                BTreeSet::from_iter(ready.map(|view| view.task.slot).filter(is_started));
+            let wanted = (1..=service.replicas).filter(is_started).count();
+            summary.ready += ready_slots.len().min(wanted);
+            summary.wanted += wanted;
+        }
+        summary
+    }
+
+    fn status(&self) -> String {
+        match self.worst {
+            Some(severity) => severity.to_string(),
+            None if self.wanted == 0 => "stopped".to_owned(),
+            None => "ok".to_owned(),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({"Name": self.name, "Status": self.status(), "ReadyReplicas": self.ready, "Replicas": self.wanted})
+    }
+}
+
+fn headline(cluster: &ClusterView) -> String {
+    let leader = match cluster.group.reachable_leader() {
+        Some(leader) => format!("leader {}", cluster.group.names([leader])),
+        None => "no leader".to_owned(),
+    };
+    let ready = cluster
+        .nodes
+        .iter()
+        .filter(|view| view.node.state == NodeState::Ready)
+        .count();
+    format!(
+        "cluster {}   {leader}   {ready} of {} nodes ready",
+        cluster.id,
+        cluster.nodes.len()
+    )
+}
+
+fn print_stacks(stacks: &[StackSummary<'_>], limit: usize, output: &Output) {
+    output.line("");
+    if stacks.is_empty() {
+        return output.line("There are no stacks.");
+    }
+    let mut table = Table::new(&["STACK", "STATUS", "REPLICAS"]);
+    for stack in stacks.iter().take(limit) {
+        table.row([
+            stack.name.to_owned(),
+            stack.status(),
+            format!("{}/{}", stack.ready, stack.wanted),
+        ]);
+    }
+    output.data(&table.render_within(output.width()));
+    print_omitted(stacks.len(), limit, output);
+}
+
+fn print_problems(problems: &[Problem], limit: usize, output: &Output) {
+    output.line("");
+    if problems.is_empty() {
+        return output.painted_line(
+            &paint("✔", AnsiColor::Green, output.color()),
+            " No problems.",
+        );
+    }
+    let width = output
+        .width()
+        .map_or(usize::MAX, |width| width.saturating_sub(2).max(20));
+    for problem in problems.iter().take(limit) {
+        let sign = match problem.severity {
+            Severity::Error => paint("✘", AnsiColor::Red, output.color()),
+            Severity::Warning => paint("!", AnsiColor::Yellow, output.color()),
+        };
+        let age = span(Timestamp(client::now_ms()), problem.since);
+        let separator = if problem.hint.is_empty() { "" } else { "; " };
+        let text = format!(
+            "{}\n{} for {age}{separator}{}",
+            problem.description(),
+            problem.kind,
+            problem.hint
+        );
+        output.painted_line(
+            &sign,
+            &format!(" {}", wrap_lines(&text, width).join("\n  ")),
+        );
+    }
+    print_omitted(problems.len(), limit, output);
+    let errors = problems.iter().filter(|problem| problem.is_error()).count();
+    let counted =
+        |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    output.line(&format!(
+        "\n{}, {}",
+        counted(errors, "error"),
+        counted(problems.len() - errors, "warning")
+    ));
+}
+
+fn print_omitted(count: usize, limit: usize, output: &Output) {
+    if count > limit {
+        output.line(&format!(
+            "… and {} more; use `--all` to list them",
+            count - limit
+        ));
+    }
+}

@@ -1,0 +1,152 @@
+//! Runs the real job controller on each manager that believes that it leads, as the engine's driver does.
+
+use std::collections::BTreeMap;
+
+use cluster::jobs::{Action, Repository, Verdict};
+use cluster::{ChangeKind, ResourceAction};
+use controllers::jobs::core::{Effect, JobController, Reply, RunError, WorkKey};
+use controllers::{Agenda, Controller};
+use manager::core::{Failure, Input, RequestId};
+
+use super::node::{Nodes, snapshot_of};
+use crate::sabotage::Sabotage;
+use crate::world::{World, host_of, node_of};
+
+/// The ids of the controllers' requests begin here.
+pub(crate) const FIRST_REQUEST: u64 = 1 << 62;
+
+type Answer = Result<Reply, RunError>;
+
+enum Flight {
+    Proposed {
+        id: RequestId,
+        reports_refusal: bool,
+    },
+    /// The work is done, and its answer arrives in the next round. `None` means that it must be retried.
+    Performed { answer: Option<Answer> },
+}
+
+struct Leader {
+    controller: JobController,
+    running: BTreeMap<WorkKey, Flight>,
+    /// See [`crate::managers::ManagerHost::stops`].
+    stops: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct JobDriver {
+    leaders: BTreeMap<usize, Leader>,
+    pub(super) nodes: Nodes,
+    /// The number of effects that have been started.
+    pub(super) steps: u64,
+}
+
+impl JobDriver {
+    /// Delivers the answers to a manager's controller, lets it decide at this time of day, and starts its work.
+    pub(crate) fn round(&mut self, world: &mut World, host: usize, now: cluster::Timestamp) {
+        let stops = world.managers[host].stops;
+        let known = self
+            .leaders
+            .remove(&host)
+            .filter(|leader| leader.stops == stops);
+        let is_abandoned = known.is_none() && self.steps > 0 && world.has(Sabotage::AbandonedRuns);
+        let Some(core) = world.managers[host].as_leader().filter(|_| !is_abandoned) else {
+            return;
+        };
+        let mut leader = known.unwrap_or_else(|| Leader {
+            controller: JobController::new(node_of(host)),
+            running: BTreeMap::new(),
+            stops,
+        });
+        for (key, flight) in std::mem::take(&mut leader.running) {
+            let answer = match flight {
+                Flight::Performed { answer } => answer,
+                Flight::Proposed {
+                    id,
+                    reports_refusal,
+                } => match world.controller_answers.remove(&id) {
+                    Some(Ok(_)) => Some(Ok(Reply::DONE)),
+                    Some(Err(Failure::Refused(refusal))) if reports_refusal => {
+                        Some(Err(refusal.to_string().into()))
+                    }
+                    Some(Err(_)) => None,
+                    None => {
+                        leader.running.insert(key, flight);
+                        continue;
+                    }
+                },
+            };
+            if let Some(answer) = answer {
+                leader.controller.record(key, answer);
+            }
+        }
+        let mut agenda = Agenda::new(leader.running.keys().cloned().collect());
+        let input = controllers::Input {
+            state: core.state(),
+            waits: core.waits(),
+            now,
+            uptime_ms: world.now.0,
+        };
+        leader.controller.decide(&input, &mut agenda);
+        leader.running.retain(|key, _| !agenda.cancel.contains(key));
+        for (key, effect) in agenda.start {
+            world.log(format_args!("n{} starts {key:?}", host + 1));
+            self.steps += 1;
+            leader.running.insert(key, self.start(world, host, effect));
+        }
+        self.leaders.insert(host, leader);
+    }
+
+    fn start(&mut self, world: &mut World, host: usize, effect: Effect) -> Flight {
+        let answer = match effect {
+            Effect::Submit { change } => return self.propose(world, host, *change, true),
+            Effect::Propose { change } => return self.propose(world, host, *change, false),
+            Effect::Order { node, order } => {
+                self.nodes.perform(world, host, host_of(node.0), &order)
+            }
+            Effect::Ask { node, order } => {
+                let answer = self.nodes.perform(world, host, host_of(node.0), &order);
+                Some(answer.unwrap_or_else(|| Err("it does not answer".to_owned().into())))
+            }
+            Effect::OpenRepository { .. } => Some(Ok(Reply::Opened {
+                repository: Repository::default(),
+                marker: Repository::default(),
+            })),
+            Effect::FindNewestBackup { service } => Some(Ok(Reply::Found {
+                snapshot: snapshot_of(&service.service),
+            })),
+            Effect::BreakLocks { .. } | Effect::SaveSite { .. } => Some(Ok(Reply::DONE)),
+        };
+        Flight::Performed { answer }
+    }
+
+    fn propose(
+        &self,
+        world: &mut World,
+        host: usize,
+        mut kind: ChangeKind,
+        reports_refusal: bool,
+    ) -> Flight {
+        if world.has(Sabotage::CertainVerdicts)
+            && let ChangeKind::SetResource(ResourceAction::Jobs(action)) = &mut kind
+            && let Action::Finish(_, _, verdict @ Verdict::Unknown, _) = &mut **action
+        {
+            *verdict = Verdict::Failed;
+        }
+        let id = RequestId(FIRST_REQUEST + self.steps);
+        world.step_manager(host, Input::Request { id, kind });
+        Flight::Proposed {
+            id,
+            reports_refusal,
+        }
+    }
+
+    /// Drops the answers of nodes that are on their way.
+    pub(super) fn lose_answers(&mut self) {
+        for leader in self.leaders.values_mut() {
+            leader
+                .running
+                .retain(|_, flight| matches!(flight, Flight::Proposed { .. }));
+        }
+    }
+}
