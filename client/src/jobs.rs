@@ -253,6 +253,7 @@ impl Client {
                     output.note(&format!("{}; trying again", failure.in_one_line()));
                     failing_since = Some(Instant::now());
                 }
+                // Requests fail at once during an election, so the retries need a pause.
                 (Err(_), Some(since)) if since.elapsed() < LEADERLESS_WAIT => {
                     tokio::time::sleep(Duration::from_millis(cluster::limits::ELECTION_MS / 4))
                         .await

@@ -184,6 +184,7 @@ pub(crate) async fn wait_for<T: Send + 'static>(
         if let Some(value) = state.read(move |state| find(state)).await? {
             return Ok(value);
         }
+        // Reads block the manager's main loop, so a burst of changes causes only one.
         sleep(WAIT_PAUSE).await;
         changes.changed().await.map_err(|_| stopped())?;
     }

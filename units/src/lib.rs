@@ -1,4 +1,4 @@
-//! Sizes, durations, and the names of processors and capabilities, as Docker writes them, and retry delays.
+//! Sizes, durations, and the names of CPU architectures and capabilities, as Docker writes them, and retry delays.
 //! This crate is pure.
 
 mod backoff;

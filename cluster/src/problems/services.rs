@@ -1,4 +1,4 @@
-//! The problems of services. Each service has at most one: that of its worst replica.
+//! The problems of services. Each service has at most one, which comes from its worst replica.
 
 use std::collections::BTreeSet;
 

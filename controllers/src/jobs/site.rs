@@ -240,7 +240,7 @@ impl Jobs {
         let state = all
             .iter()
             .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
-            .max_by_key(|own| super::repositories::is_past(own))
+            .max_by_key(|entry| super::repositories::is_past(entry))
             .ok_or_else(missing)?;
         // The old leader may have died during a backup. A restore needs no right to write.
         let _ = restic.break_locks().await;
