@@ -1,7 +1,5 @@
 //! Applies the steps of a rollback with data.
 
-use std::collections::BTreeSet;
-
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{
     Action, Cause, JobKey, RESTORE, Rollback, RollbackPlan, RollbackStatus, RollbackStep, Run,
@@ -226,28 +224,30 @@ impl Step<'_> {
 
     /// Ends the rollback of a stack, if one is in progress.
     pub(super) fn end_rollback(&mut self, stack: &StackName, failure: Option<&str>) {
-        let rollback = self.state.rollbacks.get_mut(stack);
-        let Some(Rollback {
-            plan: plan @ Some(_),
-            status,
-        }) = rollback
-        else {
+        let Some(Rollback { plan, status }) = self.state.rollbacks.get_mut(stack) else {
             return;
         };
-        *plan = None;
+        let Some(plan) = plan.take() else {
+            return;
+        };
         status.ended_at = Some(self.at);
         status.failure =
             failure.map(|reason| reason.chars().take(limits::RUN_DETAIL_CHARS).collect());
-        let to_start = match failure.is_some() && status.is_mixed {
-            true => BTreeSet::new(),
-            false => std::mem::take(&mut status.stopped),
-        };
-        for service in to_start {
-            self.start_again(&ServiceKey::new(stack, &service));
+        if failure.is_none() || !status.is_mixed {
+            for service in std::mem::take(&mut status.stopped) {
+                self.start_again(&ServiceKey::new(stack, &service));
+            }
+            return;
+        }
+        // The data is just as incomplete if the user had stopped its services before the rollback.
+        status.stopped.extend(plan.backups.into_keys());
+        // The rollback itself may have removed a service, or started a database to load its dump.
+        for service in status.stopped.clone() {
+            self.release_from_rollback(&ServiceKey::new(stack, &service));
         }
     }
 
-    /// Forgets that a failed rollback left a service stopped, once a user has started or removed it.
+    /// Forgets that a failed rollback left a service stopped, once that was started or removed.
     pub(super) fn release_from_rollback(&mut self, key: &ServiceKey) {
         let rollback = self.state.rollbacks.get(&key.stack);
         if !rollback.is_some_and(|rollback| {
@@ -255,10 +255,9 @@ impl Step<'_> {
         }) {
             return;
         }
-        let service = self.state.service(key);
-        if service.is_none_or(|service| service.removing || service.run == RunState::Started)
-            && let Some(rollback) = self.state.rollbacks.get_mut(&key.stack)
-        {
+        let service = self.state.service(key).filter(|service| !service.removing);
+        let is_stopped = service.is_some_and(|service| matches!(service.run, RunState::Stopped(_)));
+        if !is_stopped && let Some(rollback) = self.state.rollbacks.get_mut(&key.stack) {
             rollback.status.stopped.remove(&key.service);
         }
     }

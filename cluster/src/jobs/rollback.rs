@@ -34,7 +34,8 @@ pub struct RollbackPlan {
 pub struct RollbackStatus {
     pub revision: u64,
     pub began_at: Timestamp,
-    /// The services that the rollback has stopped, and that have not been started since.
+    /// The services to start when the rollback ends. After a failure with mixed data, the services that are still
+    /// stopped; deployments are refused until there are none.
     pub stopped: BTreeSet<String>,
     /// The restores that have begun, by service. The old revision may lack the jobs, so their results are copied here.
     pub restores: BTreeMap<String, Run>,

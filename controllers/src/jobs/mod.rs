@@ -84,7 +84,9 @@ impl Executor<JobController> for Jobs {
     fn after_decision(&self, controller: &JobController) {
         self.progress.send_if_modified(|shown| {
             let texts = controller.activities().filter_map(|(job, waiting_for)| {
-                Some((job.clone(), waiting_for.or(shown.get(job))?.clone()))
+                // While a node works on a run, its last progress line stays.
+                let text = waiting_for.or(shown.get(job))?;
+                Some((job.clone(), text.clone()))
             });
             let texts = BTreeMap::from_iter(texts);
             let has_changed = *shown != texts;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use cluster::jobs::{Action, Repository, Verdict};
-use cluster::{ChangeKind, ResourceAction};
+use cluster::{ChangeKind, ResourceAction, Timestamp, Version};
 use controllers::jobs::core::{Effect, JobController, Reply, RunError, WorkKey};
 use controllers::{Agenda, Controller};
-use manager::core::{Failure, Input, RequestId};
+use manager::core::{Applied, Failure, Input, RequestId};
 
 use super::node::{Nodes, snapshot_of};
 use crate::sabotage::Sabotage;
@@ -31,6 +31,44 @@ struct Leader {
     running: BTreeMap<WorkKey, Flight>,
     /// See [`crate::managers::ManagerHost::stops`].
     stops: u64,
+    /// The version of the state in the last decision, and the times at which that asked for the next one.
+    decided_on: Option<Version>,
+    wake_at: Option<Timestamp>,
+    wake_at_uptime: Option<u64>,
+}
+
+impl Leader {
+    /// Gives the controller the answers that have arrived. Returns whether any work has ended.
+    fn deliver_answers(
+        &mut self,
+        replies: &mut BTreeMap<RequestId, Result<Applied, Failure>>,
+    ) -> bool {
+        let mut has_work_ended = false;
+        for (key, flight) in std::mem::take(&mut self.running) {
+            let answer = match flight {
+                Flight::Performed { answer } => answer,
+                Flight::Proposed {
+                    id,
+                    reports_refusal,
+                } => match replies.remove(&id) {
+                    Some(Ok(_)) => Some(Ok(Reply::DONE)),
+                    Some(Err(Failure::Refused(refusal))) if reports_refusal => {
+                        Some(Err(refusal.to_string().into()))
+                    }
+                    Some(Err(_)) => None,
+                    None => {
+                        self.running.insert(key, flight);
+                        continue;
+                    }
+                },
+            };
+            has_work_ended = true;
+            if let Some(answer) = answer {
+                self.controller.record(key, answer);
+            }
+        }
+        has_work_ended
+    }
 }
 
 #[derive(Default)]
@@ -43,7 +81,7 @@ pub(crate) struct JobDriver {
 
 impl JobDriver {
     /// Delivers the answers to a manager's controller, lets it decide at this time of day, and starts its work.
-    pub(crate) fn round(&mut self, world: &mut World, host: usize, now: cluster::Timestamp) {
+    pub(crate) fn round(&mut self, world: &mut World, host: usize, now: Timestamp) {
         let stops = world.managers[host].stops;
         let known = self
             .leaders
@@ -57,28 +95,18 @@ impl JobDriver {
             controller: JobController::new(node_of(host)),
             running: BTreeMap::new(),
             stops,
+            decided_on: None,
+            wake_at: None,
+            wake_at_uptime: None,
         });
-        for (key, flight) in std::mem::take(&mut leader.running) {
-            let answer = match flight {
-                Flight::Performed { answer } => answer,
-                Flight::Proposed {
-                    id,
-                    reports_refusal,
-                } => match world.controller_answers.remove(&id) {
-                    Some(Ok(_)) => Some(Ok(Reply::DONE)),
-                    Some(Err(Failure::Refused(refusal))) if reports_refusal => {
-                        Some(Err(refusal.to_string().into()))
-                    }
-                    Some(Err(_)) => None,
-                    None => {
-                        leader.running.insert(key, flight);
-                        continue;
-                    }
-                },
-            };
-            if let Some(answer) = answer {
-                leader.controller.record(key, answer);
-            }
+        let has_work_ended = leader.deliver_answers(&mut world.controller_answers);
+        // Deciding only when the engine's driver would makes a forgotten wakeup visible.
+        let is_due = leader.decided_on != Some(core.state().index)
+            || leader.wake_at.is_some_and(|time| time <= now)
+            || leader.wake_at_uptime.is_some_and(|ms| ms <= world.now.0);
+        if !has_work_ended && !is_due {
+            self.leaders.insert(host, leader);
+            return;
         }
         let mut agenda = Agenda::new(leader.running.keys().cloned().collect());
         let input = controllers::Input {
@@ -88,6 +116,9 @@ impl JobDriver {
             uptime_ms: world.now.0,
         };
         leader.controller.decide(&input, &mut agenda);
+        leader.decided_on = Some(core.state().index);
+        leader.wake_at = agenda.wake_at;
+        leader.wake_at_uptime = agenda.wake_at_uptime;
         leader.running.retain(|key, _| !agenda.cancel.contains(key));
         for (key, effect) in agenda.start {
             world.log(format_args!("n{} starts {key:?}", host + 1));
@@ -143,10 +174,11 @@ impl JobDriver {
 
     /// Drops the answers of nodes that are on their way.
     pub(super) fn lose_answers(&mut self) {
-        for leader in self.leaders.values_mut() {
-            leader
-                .running
-                .retain(|_, flight| matches!(flight, Flight::Proposed { .. }));
+        let leaders = self.leaders.values_mut();
+        for flight in leaders.flat_map(|leader| leader.running.values_mut()) {
+            if let Flight::Performed { answer } = flight {
+                *answer = None;
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A backup, a restore, a backup test and a rollback with data, each with a fault after each of its steps.
 
 mod driver;
+mod edits;
 mod node;
 
 use cluster::jobs::{
@@ -47,6 +48,10 @@ fn service(name: &str) -> ServiceKey {
 }
 
 fn release(version: u32) -> ChangeKind {
+    release_edited(version, |_| {})
+}
+
+fn release_edited(version: u32, edit: impl FnOnce(&mut serde_json::Value)) -> ChangeKind {
     let store = |volume: &str, consistency| {
         json!({
             "image": format!("store:{version}"), "restart": "always", "stop_grace_period": "1s",
@@ -55,11 +60,12 @@ fn release(version: u32) -> ChangeKind {
             "x-backup": {"to": "vault", "schedule": "0 0 29 2 *", "consistency": consistency},
         })
     };
-    let services = json!({
+    let mut services = json!({
         "db": store("rows", json!({"dump": ["dump"], "load": ["load"]})),
         "files": store("uploads", json!("freeze")),
         "app": {"image": format!("app:{version}"), "stop_grace_period": "1s", "depends_on": {"db": {"condition": "service_started"}}},
     });
+    edit(&mut services);
     let project =
         json!({"name": "books", "services": services, "volumes": {"rows": {}, "uploads": {}}});
     let project = serde_json::from_value(project).expect("a project");

@@ -3,7 +3,7 @@
 
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::jobs::{Action, Cause, Destination, Fetch, Location, Snapshot, Step, Verdict};
-use cluster::{NodeId, ServiceKey, State, Task};
+use cluster::{ClusterVersion, NodeId, ServiceKey, State, Task};
 
 use super::run::{Flow, Halt, Runner, Stage, ignore_failure, ready_replica};
 use super::{Effect, Reply, RunError};
@@ -132,14 +132,21 @@ impl Runner<'_> {
         };
         let reason = error.reason;
         let note = self.kept_data_note();
-        let advice = match snapshot.is_dump() {
+        // Until all nodes run orc 0.4, the state starts the services again unless it has a record of the switch.
+        let stays_stopped = snapshot.is_dump()
+            && (self.run.has_switched
+                || self.state.cluster_version >= ClusterVersion::DATA_ROLLBACK);
+        let advice = match stays_stopped {
             // A rollback has its own advice.
             _ if self.state.is_rolling_back(&self.job.service.stack) => "",
             true => "; the services stay stopped, so restore again and run `orc start`",
             false => "; restore again",
         };
         if self.run.has_switched {
-            return format!("cannot load the dump: {reason}{note}{advice}").into();
+            return match snapshot.is_dump() {
+                true => format!("cannot load the dump: {reason}{note}{advice}").into(),
+                false => format!("{reason}, after the data was replaced{note}").into(),
+            };
         }
         let was_ordered =
             self.memory.is_inherited || self.memory.issued.contains_key(&self.switch_stage());
@@ -157,7 +164,11 @@ impl Runner<'_> {
                 verdict: Verdict::Unknown,
                 reason: format!("{reason}, possibly after the data was replaced{note}{advice}"),
             },
-            false => reason.into(),
+            // Even if the node was lost, the data is known to be unchanged.
+            false => RunError {
+                verdict: Verdict::Failed,
+                reason,
+            },
         }
     }
 

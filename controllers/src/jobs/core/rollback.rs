@@ -101,7 +101,7 @@ fn next_step(
     Some(
         match state.restore_node(&key).filter(|node| state.is_up(*node)) {
             None => RollbackStep::Fail {
-                reason: format!("the node with the data of `{service}` is down"),
+                reason: format!("no running node has the data of `{service}`"),
             },
             Some(_) if plan.needs_old_version(service) && !status.is_prepared => {
                 RollbackStep::Prepare

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::compose_spec::Backup;
 use cluster::jobs::{Action, JobKey, Order, Repository, Run, Step, Verdict, Work};
 use cluster::{NodeId, ServiceKey, State, Task, TaskId};
 
@@ -71,6 +72,8 @@ impl<E: Into<RunError>> From<E> for Halt {
 pub(super) struct RunMemory {
     /// The declaration as this leader first saw it. An edit during the run does not change its stages.
     work: Work,
+    /// Likewise the backups of the stack that a test covers, by service.
+    pub(super) tested_backups: BTreeMap<String, Backup>,
     /// Whether an earlier leader may have performed some stages.
     pub(super) is_inherited: bool,
     /// The uptime at which the run has reached its time limit.
@@ -101,8 +104,13 @@ impl RunMemory {
                 .max(SHORT_ORDER_MS),
             false => work.timeout_ms(),
         };
+        let tested_backups = match work {
+            Work::Verify(_) => input.state.backups_of(&job.service.stack),
+            _ => BTreeMap::new(),
+        };
         Some(Self {
             work,
+            tested_backups,
             is_inherited,
             deadline: input.uptime_ms.saturating_add(time_left),
             wait_deadlines: BTreeMap::new(),

@@ -25,7 +25,7 @@ impl Runner<'_> {
         let stack = &self.job.service.stack;
         let mut backups = BTreeMap::new();
         let mut dumps = Vec::new();
-        for (name, rule) in self.state.backups_of(stack) {
+        for (name, rule) in self.memory.tested_backups.clone() {
             let service = ServiceKey::new(stack, &name);
             let snapshot = self.newest_backup(&service)?;
             if let Some(command) = load_command(&service, &rule, &snapshot)? {

@@ -1,0 +1,96 @@
+//! What users do before, during and after a run, and what the state makes of it.
+
+use cluster::problems::{Kind, Survey};
+use cluster::{Change, RunAction, Task, Timestamp};
+
+use super::*;
+
+fn deployed(operation: Operation) -> Scenario {
+    Scenario::new(1, operation, None).expect("a deployed stack")
+}
+
+fn apply(state: &mut State, kind: ChangeKind) -> Result<(), cluster::Refusal> {
+    let at = Timestamp(1 << 40);
+    state.apply(Change { at, kind }).map(drop)
+}
+
+fn set_run(names: &[&str], action: RunAction) -> ChangeKind {
+    let services = names.iter().map(|name| service(name)).collect();
+    ChangeKind::SetRun { services, action }
+}
+
+/// Returns a release that adds the service `name` as a copy of `files` on the same volume.
+fn release_with(name: &str) -> ChangeKind {
+    release_edited(2, |services| services[name] = services["files"].clone())
+}
+
+/// Rolls back to the first revision, and fails once that has been prepared.
+fn fail_halfway(state: &mut State) {
+    let begin = Operation::Rollback.request(state, NodeId(4));
+    apply(state, begin).expect("the rollback begins");
+    let reason = "the dump is damaged".to_owned();
+    for step in [RollbackStep::Prepare, RollbackStep::Fail { reason }] {
+        let stack = stack();
+        apply(state, ChangeKind::RollBack { stack, step }).expect("a step of the rollback");
+    }
+}
+
+/// Returns whether a failed rollback is listed, and checks that deployments are refused exactly then.
+fn is_blocked(state: &State) -> bool {
+    let problems = Survey::run(Timestamp(1 << 40), |survey| {
+        survey.check_rollback(&stack(), &state.rollbacks[&stack()].status);
+    });
+    let is_listed = problems
+        .iter()
+        .any(|problem| problem.kind == Kind::RollbackFailed);
+    assert_eq!(apply(&mut state.clone(), release(4)).is_err(), is_listed);
+    is_listed
+}
+
+#[test]
+fn a_failed_rollback_blocks_deployments_until_the_user_accepts_the_data() {
+    const ALL: [&str; 3] = ["app", "db", "files"];
+    let mut scenario = deployed(Operation::Rollback);
+    let running = scenario.world.leader_state().expect("a leader").clone();
+    let mut extended = running.clone();
+    apply(&mut extended, release_with("worker")).expect("a new revision");
+    let stop = set_run(&ALL, RunAction::Stop(Default::default()));
+    scenario.world.submit(&stop);
+    let has_stopped = |scenario: &Scenario| {
+        let state = scenario.world.leader_state().ok()?;
+        let mut tasks = state.tasks.values();
+        tasks.all(Task::is_fully_stopped).then(|| state.clone())
+    };
+    let stopped = scenario.run_until("it stops", has_stopped).unwrap();
+
+    let start = set_run(&ALL, RunAction::Start);
+    let remove = set_run(&ALL, RunAction::Remove(Default::default()));
+    for (case, mut state, after) in [
+        ("a running stack", running, &start),
+        ("a service that the old revision lacks", extended, &start),
+        ("a stopped stack", stopped.clone(), &start),
+        ("removed containers", stopped, &remove),
+    ] {
+        fail_halfway(&mut state);
+        assert!(is_blocked(&state), "{case}");
+        apply(&mut state, after.clone()).expect(case);
+        assert!(!is_blocked(&state), "{case}");
+    }
+}
+
+#[test]
+fn a_backup_test_reports_only_the_backups_that_it_began_with() {
+    let mut scenario = deployed(Operation::Verify);
+    let state = scenario.world.leader_state().expect("a leader");
+    let request = Operation::Verify.request(state, NodeId(4));
+    scenario.world.submit(&request);
+    let has_copy = |scenario: &Scenario| {
+        let state = scenario.world.leader_state().ok()?;
+        state.stacks.get(&stack().copy()).map(drop)
+    };
+    scenario.run_until("the copy starts", has_copy).unwrap();
+    scenario.world.submit(&release_with("late"));
+    let (verdict, detail) = scenario.run_until("it ends", Scenario::result).unwrap();
+    assert_eq!(verdict, Verdict::Succeeded, "{detail}");
+    assert!(!detail.contains("late"), "{detail}");
+}
