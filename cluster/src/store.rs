@@ -78,7 +78,13 @@ impl State {
     /// Returns whether a node of a cluster is too full for new tasks. A single machine has no other place for them.
     #[must_use]
     pub fn is_full(&self, node: NodeId) -> bool {
-        self.cluster.is_some() && self.stores.get(&node).is_some_and(|store| store.is_full)
+        self.cluster.is_some() && self.is_low_on_disk(node)
+    }
+
+    /// Returns whether a node or a single machine has reported a nearly full disk.
+    #[must_use]
+    pub fn is_low_on_disk(&self, node: NodeId) -> bool {
+        self.stores.get(&node).is_some_and(|store| store.is_full)
     }
 
     /// Returns a node's report about an image, or `None` if it has not answered.

@@ -1,4 +1,5 @@
-//! Runs a controller. This is the only module that subscribes to the state, sets timers, retries work and cancels it.
+//! Runs a controller. This is the only module that subscribes to the state, wakes controllers, and retries or cancels
+//! their work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

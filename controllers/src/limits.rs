@@ -24,6 +24,8 @@ pub(crate) const CONFIRM_PAUSE_MS: u64 = 2_000;
 
 /// A crash loop is not reported while its containers have been running for this long, because it may be over.
 pub(crate) const RECOVERY_MS: u64 = 10_000;
+/// The pause between two checks of whether such containers have now been running for long enough.
+pub(crate) const RECOVERY_CHECK_MS: u64 = 1_000;
 /// The characters of a message's text.
 pub(crate) const TEXT_CHARS: usize = 1_000;
 /// The messages that wait for one receiver. Further ones are dropped.

@@ -202,7 +202,7 @@ impl Survey {
         let full = state
             .nodes
             .values()
-            .filter(|node| state.is_full(node.id) && state.is_up(node.id));
+            .filter(|node| state.is_low_on_disk(node.id) && state.is_up(node.id));
         for node in full {
             let name = node.name();
             let (effect, flag) = match state.cluster {

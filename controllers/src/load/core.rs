@@ -45,7 +45,7 @@ impl Controller for LoadController {
         if !agenda.running().is_empty() {
             return agenda.keep(|()| true);
         }
-        if self.next_round > Some(input.uptime_ms) {
+        if self.next_round.is_some_and(|round| round > input.uptime_ms) {
             return agenda.wake_by_uptime(self.next_round);
         }
         let state = input.state;

@@ -247,15 +247,11 @@ impl Page {
                 &labels,
                 (node.state == NodeState::Ready).into(),
             );
-            let is_low = state
-                .stores
-                .get(&node.id)
-                .is_some_and(|store| store.is_full);
             self.add(
                 "node_disk_low",
                 "Whether the node's disk is nearly full",
                 &labels[..1],
-                is_low.into(),
+                state.is_low_on_disk(node.id).into(),
             );
             self.add(
                 "node_tasks",

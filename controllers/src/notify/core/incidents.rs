@@ -7,7 +7,7 @@ use cluster::{NodeState, ServiceKey, State, Task};
 
 use super::message::{Message, ProblemFields};
 use crate::Input;
-use crate::limits::RECOVERY_MS;
+use crate::limits::{RECOVERY_CHECK_MS, RECOVERY_MS};
 
 /// The open incidents.
 #[derive(Default)]
@@ -69,11 +69,11 @@ impl Incidents {
         let services = TroubledServices::of(problems);
         let mut messages = Vec::new();
         for (key, mut incident) in std::mem::take(&mut self.0) {
-            let resolution = match groups.contains_key(&key) {
-                true => Resolution::Pending,
-                false => resolution(&incident.first_problem, &services, input.state),
-            };
-            let (event, text) = match resolution {
+            if groups.contains_key(&key) {
+                self.0.insert(key, incident);
+                continue;
+            }
+            let (event, text) = match resolution(&incident.first_problem, &services, input.state) {
                 Resolution::Pending => {
                     self.0.insert(key, incident);
                     continue;
@@ -82,7 +82,7 @@ impl Incidents {
                     if incident.reported.is_some()
                         && may_crash_again(&incident.first_problem, input) =>
                 {
-                    incident.due = Some(input.uptime_ms + RECOVERY_MS / 10);
+                    incident.due = Some(input.uptime_ms + RECOVERY_CHECK_MS);
                     self.0.insert(key, incident);
                     continue;
                 }
@@ -258,6 +258,10 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
             Resolution::Recovered
         }
         Subject::Node { name } => match state.nodes.values().find(|node| node.name() == name) {
+            // The list may be older than the state, and leaves out the disks of nodes that were down.
+            Some(node) if problem.kind == Kind::DiskLow && state.is_low_on_disk(node.id) => {
+                Resolution::Pending
+            }
             Some(node) if node.state == NodeState::Ready => Resolution::Recovered,
             Some(_) => Resolution::Pending,
             None if problem.kind == Kind::NodeDown => Resolution::Removed {

@@ -109,7 +109,10 @@ impl Controller for NotifyController {
             let Some(body) = queue.bodies.front() else {
                 continue;
             };
-            let delay_ms = REDELIVERY_DELAYS_MS[..queue.failures].last().unwrap_or(&0);
+            let delay_ms = match queue.failures {
+                0 => 0,
+                failures => REDELIVERY_DELAYS_MS[failures - 1],
+            };
             let due = *queue.due.get_or_insert(input.uptime_ms + delay_ms);
             match due <= input.uptime_ms {
                 true => agenda.run(

@@ -82,42 +82,50 @@ impl Bench {
     fn pass(&mut self, seconds: u64) -> Vec<String> {
         let first = self.delivered.len();
         for _ in 0..seconds {
-            let input = Input {
-                state: &self.state,
-                waits: &Waits::default(),
-                now: self.now,
-                uptime_ms: self.now.0,
-            };
             let list = self.controller.list.take().unwrap_or_default();
-            self.controller.list = Some(Arc::new(list.next(
-                input.state,
-                input.waits,
-                &self.observed,
-                input.now,
-            )));
-            let mut agenda = Agenda::new(Default::default());
-            self.controller.decide(&input, &mut agenda);
-            for (receiver, delivery) in agenda.start {
-                if self.refusals > 0 {
-                    self.refusals -= 1;
-                    self.controller.record(
-                        receiver,
-                        Err(DeliveryError {
-                            reason: String::new(),
-                            can_retry: true,
-                        }),
-                    );
-                } else {
-                    self.delivered.push(delivery.body);
-                    self.controller.record(receiver, Ok(()));
-                }
-            }
+            let next = list.next(&self.state, &Waits::default(), &self.observed, self.now);
+            self.controller.list = Some(Arc::new(next));
+            self.notify();
             self.now = self.now.plus_ms(1_000);
         }
         self.delivered[first..]
             .iter()
             .map(|body| format!("{} {}", body["event"], body["subject"]).replace('"', ""))
             .collect()
+    }
+
+    fn notify(&mut self) {
+        let input = Input {
+            state: &self.state,
+            waits: &Waits::default(),
+            now: self.now,
+            uptime_ms: self.now.0,
+        };
+        let mut agenda = Agenda::new(Default::default());
+        self.controller.decide(&input, &mut agenda);
+        for (receiver, delivery) in agenda.start {
+            if self.refusals > 0 {
+                self.refusals -= 1;
+                self.controller.record(
+                    receiver,
+                    Err(DeliveryError {
+                        reason: String::new(),
+                        can_retry: true,
+                    }),
+                );
+            } else {
+                self.delivered.push(delivery.body);
+                self.controller.record(receiver, Ok(()));
+            }
+        }
+    }
+
+    fn fill_disk(&mut self) {
+        let store = cluster::Store {
+            is_full: true,
+            ..Default::default()
+        };
+        self.state.stores.insert(NodeId(1), store);
     }
 
     fn listed(&self) -> Vec<String> {
@@ -386,4 +394,27 @@ fn a_clean_exit_is_a_problem_only_behind_a_route() {
     }
     assert_eq!(bench.pass(70), ["route_broken shop.localhost"]);
     assert_eq!(bench.listed(), ["error route_broken shop.localhost"]);
+}
+
+#[test]
+fn a_full_disk_is_listed_on_a_single_machine_too() {
+    let mut bench = Bench::new();
+    bench.state.cluster = None;
+    bench.fill_disk();
+    assert_eq!(bench.pass(1), ["disk_low n1"]);
+    assert_eq!(bench.listed(), ["warning disk_low n1"]);
+}
+
+#[test]
+fn a_node_that_returns_with_a_full_disk_has_not_recovered() {
+    let mut bench = Bench::new();
+    bench.fill_disk();
+    assert_eq!(bench.pass(1), ["disk_low n1"]);
+    bench.node().state = NodeState::Down { since: bench.now };
+    assert_eq!(bench.pass(1), ["node_lost n1"]);
+    bench.node().state = NodeState::Ready;
+    // The same change wakes both controllers, so this one may still see the previous list.
+    bench.notify();
+    assert_eq!(bench.pass(5), ["node_back n1"]);
+    assert_eq!(bench.delivered.len(), 3);
 }
