@@ -7,6 +7,7 @@ use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::LEADERLESS_WAIT;
 use crate::progress::{Renderer, Status, step};
+use crate::report::Report;
 
 /// Sorts after the lines of the services.
 const LINE: &str = "9 leader";
@@ -28,6 +29,23 @@ pub(crate) async fn missing_leader(mut client: Client) -> Option<String> {
 }
 
 impl LeaderLoss {
+    /// Reports each change in the result of [`missing_leader`], for a command without a progress display.
+    pub(crate) fn warn(&mut self, reason: Option<String>, output: &dyn Report) {
+        match (reason, self.0) {
+            (Some(reason), None) => {
+                output.warning(&format!(
+                    "this manager has no leader, so it sees no changes: {reason}"
+                ));
+                self.0 = Some(Instant::now());
+            }
+            (None, Some(_)) => {
+                output.note("this manager has a leader again");
+                self.0 = None;
+            }
+            _ => {}
+        }
+    }
+
     /// Shows the result of [`missing_leader`]. Fails once the leader has been missing for too long.
     pub(crate) fn update(
         &mut self,

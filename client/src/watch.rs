@@ -17,6 +17,7 @@ use crate::limits::LEADER_CHECK;
 use crate::pick;
 use crate::progress::{Renderer, ticking};
 use crate::pulls::Pulls;
+use crate::report::Report;
 
 /// A stack, and on request the image pulls that it may wait for.
 pub struct StackWatch {
@@ -129,18 +130,7 @@ impl StackWatch {
     /// Like [`StackWatch::changed`], but keeps a renderer's spinners turning, and reports a lost leader there.
     pub(crate) async fn changed_with_progress(&mut self, renderer: &mut dyn Renderer) -> Outcome {
         loop {
-            let client = self.client.clone();
-            let is_node = client.site().is_node();
-            let check_leader = async {
-                tokio::time::sleep(LEADER_CHECK).await;
-                missing_leader(client).await
-            };
-            let next = async {
-                tokio::select! {
-                    changed = self.changed() => ControlFlow::Break(changed),
-                    reason = check_leader, if is_node => ControlFlow::Continue(reason),
-                }
-            };
+            let next = self.change_or_leader_check();
             match ticking(next, renderer.interval(), || renderer.tick()).await {
                 ControlFlow::Break(changed) => {
                     changed?;
@@ -148,6 +138,30 @@ impl StackWatch {
                 }
                 ControlFlow::Continue(reason) => self.leader_loss.update(reason, renderer)?,
             }
+        }
+    }
+
+    /// Like [`StackWatch::changed`], but warns when the manager loses its leader, and keeps waiting. Cancel safe.
+    pub async fn changed_with_warnings(&mut self, output: &dyn Report) -> Outcome {
+        loop {
+            match self.change_or_leader_check().await {
+                ControlFlow::Break(changed) => return changed,
+                ControlFlow::Continue(reason) => self.leader_loss.warn(reason, output),
+            }
+        }
+    }
+
+    /// Waits for the next change. If none comes for a while, returns why the manager has no leader, if that is so.
+    async fn change_or_leader_check(&mut self) -> ControlFlow<Outcome, Option<String>> {
+        let client = self.client.clone();
+        let is_node = client.site().is_node();
+        let check_leader = async {
+            tokio::time::sleep(LEADER_CHECK).await;
+            missing_leader(client).await
+        };
+        tokio::select! {
+            changed = self.changed() => ControlFlow::Break(changed),
+            reason = check_leader, if is_node => ControlFlow::Continue(reason),
         }
     }
 

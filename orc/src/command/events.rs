@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let before = watch.view().cloned();
         let left = until.map(|until| Duration::from_millis(until.saturating_sub(now_ms())));
         tokio::select! {
-            changed = watch.changed() => changed?,
+            changed = watch.changed_with_warnings(output) => changed?,
             () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => return Ok(()),
         }
         events

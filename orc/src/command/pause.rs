@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &Args, paused: bool, global: &Global, output: &Out
     }
     // The next command must see the new state.
     while self::tasks(&target, from).any(|task| tasks.contains(&task.task.id.to_string())) {
-        target.watch.changed().await?;
+        target.watch.changed_with_warnings(output).await?;
     }
     for task in self::tasks(&target, to).filter(|task| tasks.contains(&task.task.id.to_string())) {
         output.note(&format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anstyle::AnsiColor;
-use client::cluster::problems::{Problem, Severity};
+use client::cluster::problems::{Kind, Problem, Severity};
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{NodeState, RunState, Timestamp};
 use client::failure::{Failure, Outcome};
@@ -85,6 +85,8 @@ struct StackSummary<'a> {
     ready: usize,
     wanted: usize,
     worst: Option<Severity>,
+    /// Without a leader, nodes cannot report what happens to their containers.
+    is_stale: bool,
 }
 
 impl<'a> StackSummary<'a> {
@@ -98,6 +100,9 @@ impl<'a> StackSummary<'a> {
             ready: 0,
             wanted: 0,
             worst,
+            is_stale: problems
+                .iter()
+                .any(|problem| matches!(problem.kind, Kind::QuorumLost | Kind::NoLeader)),
         };
         for service in stack
             .services
@@ -120,6 +125,7 @@ impl<'a> StackSummary<'a> {
     fn status(&self) -> String {
         match self.worst {
             Some(severity) => severity.to_string(),
+            None if self.is_stale => "unknown".to_owned(),
             None if self.wanted == 0 => "stopped".to_owned(),
             None => "ok".to_owned(),
         }

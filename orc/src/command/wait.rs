@@ -50,7 +50,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             obstacle.iter().for_each(|text| output.note(text));
             reported = obstacle;
         }
-        target.watch.changed().await?;
+        target.watch.changed_with_warnings(output).await?;
     };
     if args.down_project {
         target
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .remove_stack(&target.stack.name, &[], false, StopOptions::default())
             .await?;
         while target.watch.view().is_some() {
-            target.watch.changed().await?;
+            target.watch.changed_with_warnings(output).await?;
         }
     }
     exec_session::exit_with(code)

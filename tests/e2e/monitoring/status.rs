@@ -75,10 +75,15 @@ fn a_lost_quorum_reaches_the_receiver_the_log_and_a_waiting_command() {
     let web = "image: orc/demo, command: demo sleep, deploy: {placement: {constraints: [node.hostname == n1]}}";
     let check =
         "healthcheck: {test: [CMD, demo, cat, /ready], start_period: 10m, start_interval: 1s}";
+    n1.compose(&format!("name: steady\nservices: {{web: {{{web}}}}}"))
+        .run("up -d --wait")
+        .ok();
     let up = n1
         .compose(&format!("services: {{web: {{{web}, {check}}}}}"))
         .start("up -d --wait");
     up.says("starting");
+    let events = n1.start("events --since 1h");
+    events.says("container start");
     assert!(
         !receiver.all().contains(r#""subject":"n4""#),
         "{}",
@@ -88,17 +93,20 @@ fn a_lost_quorum_reaches_the_receiver_the_log_and_a_waiting_command() {
     cluster.cut(2);
     cluster.cut(3);
     up.says("no quorum");
+    events.says("this manager has no leader");
     eventually("the survivor reports it", || {
         receiver.all().contains("quorum_lost")
     });
     n1.run("status")
         .exits(1)
-        .says("no quorum, n2 and n3 are silent");
+        .says("no quorum, n2 and n3 are silent")
+        .says("unknown");
     assert!(
         kinds(&cluster.status(1)["ProblemDetails"]).contains(&"quorum_lost cluster".to_owned())
     );
 
     cluster.heal(2);
+    events.says("has a leader again");
     eventually("the quorum is back", || {
         receiver.all().contains("quorum_restored")
     });
