@@ -103,7 +103,7 @@ impl Cause {
         match self {
             _ if has_rule => match state.last_backup(key) {
                 Some(at) => format!(
-                    "loses the writes since its backup {} ago",
+                    "needs that node or a restore, which loses the writes since its backup {} ago",
                     age(now.ms_since(at) / 1_000)
                 ),
                 None => "loses all its data, because no backup has succeeded yet".to_owned(),
