@@ -108,6 +108,8 @@ pub(crate) const CRASH_LOOP_RECOVERY_MS: u64 = 30_000;
 pub(crate) const CRASH_LOOP_BACKOFF_MS: u64 = 800;
 /// Milliseconds after which a replica that is still starting counts as unavailable.
 pub(crate) const SLOW_START_MS: u64 = 5 * 60_000;
+/// Milliseconds for which a failed restore or rollback is listed if it has changed no data. Nothing else would clear it.
+pub(crate) const HARMLESS_FAILURE_MS: u64 = 24 * 3_600_000;
 /// Milliseconds that a new node has to connect before it is reported as down.
 pub(crate) const FIRST_CONTACT_MS: u64 = 60_000;
 /// Milliseconds for which an unreachable repository is only a warning.

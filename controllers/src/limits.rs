@@ -26,6 +26,8 @@ pub(crate) const CONFIRM_PAUSE_MS: u64 = 2_000;
 pub(crate) const RECOVERY_MS: u64 = 10_000;
 /// The pause between two checks of whether such containers have now been running for long enough.
 pub(crate) const RECOVERY_CHECK_MS: u64 = 1_000;
+/// How long a drained node may be down before it is reported. That is enough for a reboot.
+pub(crate) const MAINTENANCE_MS: u64 = 5 * 60_000;
 /// The characters of a message's text.
 pub(crate) const TEXT_CHARS: usize = 1_000;
 /// The messages that wait for one receiver. Further ones are dropped.

@@ -7,7 +7,7 @@ use cluster::{NodeState, ServiceKey, State, Task};
 
 use super::message::{Message, ProblemFields};
 use crate::Input;
-use crate::limits::{RECOVERY_CHECK_MS, RECOVERY_MS};
+use crate::limits::{MAINTENANCE_MS, RECOVERY_CHECK_MS, RECOVERY_MS};
 
 /// The open incidents.
 #[derive(Default)]
@@ -17,6 +17,7 @@ pub(super) struct Incidents(BTreeMap<Key, Incident>);
 type Key = (Alert, Option<String>);
 
 struct Incident {
+    /// The problem that began the incident, with the severity of the last message.
     first_problem: Problem,
     /// The names of the affected subjects, separated by commas.
     names: String,
@@ -47,7 +48,8 @@ impl Incidents {
         incidents.update(problems, input);
         for ((alert, _), incident) in &mut incidents.0 {
             if incident.due.is_some()
-                && input.now.ms_since(incident.first_problem.since) >= alert.delay_ms
+                && input.now.ms_since(incident.first_problem.since)
+                    >= delay_ms(alert, &incident.first_problem)
             {
                 incident.reported = Some((incident.names.clone(), incident.first_problem.severity));
             }
@@ -114,7 +116,10 @@ impl Incidents {
                 incident.due = None;
                 continue;
             }
-            let due = *incident.due.get_or_insert(input.uptime_ms + alert.delay_ms);
+            // The delay gets shorter if a drained node is activated while it is down.
+            let latest = input.uptime_ms + delay_ms(&alert, problem);
+            let due = incident.due.map_or(latest, |due| due.min(latest));
+            incident.due = Some(due);
             // A warning that turns into an error is reported again.
             let is_news = incident.reported.as_ref().is_none_or(|(known, severity)| {
                 *known != names || *severity == Severity::Warning && problem.is_error()
@@ -122,9 +127,19 @@ impl Incidents {
             if due <= input.uptime_ms && is_news && !may_be_over(problem, input) {
                 messages.push(report(alert, &names, &group));
                 incident.reported = Some((names, problem.severity));
+                incident.first_problem.severity = problem.severity;
             }
         }
         messages
+    }
+}
+
+/// Returns how long a problem must last before it is reported.
+fn delay_ms(alert: &Alert, problem: &Problem) -> u64 {
+    let is_drained_node = problem.kind == Kind::NodeDown && !problem.is_error();
+    match is_drained_node {
+        true => MAINTENANCE_MS,
+        false => alert.delay_ms,
     }
 }
 
@@ -295,9 +310,15 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
                 _ => Resolution::Recovered,
             }
         }
-        Subject::Job { key } if !state.jobs.contains_key(key) => Resolution::Obsolete,
+        // The warning about a harmless failure expires although nothing has succeeded.
+        Subject::Job { key } => match state.jobs.get(key) {
+            Some(job) if job.failure().is_none() => Resolution::Recovered,
+            Some(_) if problem.is_error() => Resolution::Pending,
+            _ => Resolution::Obsolete,
+        },
         Subject::Source { name, .. } if !state.sources.contains_key(name) => Resolution::Obsolete,
         Subject::Stack { name } if state.is_rolling_back(name) => Resolution::Pending,
+        Subject::Stack { .. } if !problem.is_error() => Resolution::Obsolete,
         _ => Resolution::Recovered,
     }
 }

@@ -56,6 +56,23 @@ struct Queue {
     due: Option<u64>,
 }
 
+impl Queue {
+    /// Drops a failed `quorum_lost` together with its `quorum_restored`. A manager that reached neither the other managers
+    /// nor the receiver was most likely cut off alone, and its late message would advise a recovery of a healthy cluster.
+    fn drop_outdated_quorum_messages(&mut self) {
+        let Some(alert) = Kind::QuorumLost.alert().filter(|_| self.failures > 0) else {
+            return;
+        };
+        let position = |event: &str| self.bodies.iter().position(|body| body["event"] == event);
+        if let (Some(0), Some(end)) = (position(alert.begin), position(alert.end)) {
+            self.bodies.remove(end);
+            self.bodies.pop_front();
+            self.failures = 0;
+            self.due = None;
+        }
+    }
+}
+
 /// This controller runs on every manager, because a cluster without a quorum has no leader.
 #[derive(Default)]
 pub(super) struct NotifyController {
@@ -105,6 +122,9 @@ impl Controller for NotifyController {
             if queue.bodies.len() > WAITING_MESSAGES {
                 queue.bodies.truncate(WAITING_MESSAGES);
                 self.overflowed.push(receiver.name.clone());
+            }
+            if !agenda.running().contains(&receiver) {
+                queue.drop_outdated_quorum_messages();
             }
             let Some(body) = queue.bodies.front() else {
                 continue;

@@ -120,6 +120,21 @@ impl Bench {
         }
     }
 
+    /// Makes this manager one of five voters, and the first `silent` of them unreachable.
+    fn silence_managers(&mut self, this_node: u64, silent: u64) {
+        let voter = |id| MemberView {
+            name: format!("n{id}"),
+            address: None,
+            is_voter: true,
+        };
+        let group = GroupView {
+            members: (1..=5).map(|id| (NodeId(id), voter(id))).collect(),
+            silent: (1..=silent).map(|id| (NodeId(id), self.now)).collect(),
+            ..GroupView::default()
+        };
+        self.controller.group = Some((NodeId(this_node), group));
+    }
+
     fn fill_disk(&mut self) {
         let store = cluster::Store {
             is_full: true,
@@ -264,27 +279,9 @@ fn one_survivor_reports_a_lost_quorum() {
         (5, vec![]),
     ] {
         let mut bench = Bench::new();
-        let voters = (1..=5).map(|id| {
-            (
-                NodeId(id),
-                MemberView {
-                    name: format!("n{id}"),
-                    address: None,
-                    is_voter: true,
-                },
-            )
-        });
-        let healthy = GroupView {
-            members: voters.collect(),
-            ..GroupView::default()
-        };
-        let broken = GroupView {
-            silent: (1..=3).map(|id| (NodeId(id), bench.now)).collect(),
-            ..healthy.clone()
-        };
         let mut events = Vec::new();
-        for (group, seconds) in [(&broken, 5), (&healthy, 5), (&broken, 60), (&healthy, 5)] {
-            bench.controller.group = Some((NodeId(this_node), group.clone()));
+        for (silent, seconds) in [(3, 5), (0, 5), (3, 60), (0, 5)] {
+            bench.silence_managers(this_node, silent);
             events.extend(bench.pass(seconds));
         }
         assert_eq!(events, expected);
@@ -417,4 +414,43 @@ fn a_node_that_returns_with_a_full_disk_has_not_recovered() {
     bench.notify();
     assert_eq!(bench.pass(5), ["node_back n1"]);
     assert_eq!(bench.delivered.len(), 3);
+}
+
+#[test]
+fn a_drained_node_has_time_to_reboot() {
+    let mut bench = Bench::new();
+    bench.node().member.availability = cluster::Availability::Drained;
+    for (seconds, expected) in [(200, vec![]), (400, vec!["node_lost n1", "node_back n1"])] {
+        bench.node().state = NodeState::Down { since: bench.now };
+        let mut events = bench.pass(seconds);
+        bench.node().state = NodeState::Ready;
+        events.extend(bench.pass(5));
+        assert_eq!(events, expected);
+    }
+}
+
+#[test]
+fn a_manager_that_was_cut_off_does_not_report_its_lost_quorum_afterwards() {
+    let mut bench = Bench::new();
+    bench.refusals = 3;
+    bench.silence_managers(4, 3);
+    assert_eq!(bench.pass(30), NOTHING);
+    bench.silence_managers(4, 0);
+    bench.node().state = NodeState::Down { since: bench.now };
+    assert_eq!(bench.pass(2), ["node_lost n1"]);
+    assert_eq!(bench.pass(100), NOTHING);
+}
+
+#[test]
+fn a_rollback_that_fails_without_changing_data_is_a_warning_for_a_day() {
+    let mut bench = Bench::new();
+    let status = json!({"revision": 1, "ended_at": bench.now, "failure": "the node is down"});
+    let rollback = serde_json::from_value(json!({"status": status})).unwrap();
+    let stack = cluster::StackName("shop".to_owned());
+    bench.state.rollbacks.insert(stack, rollback);
+    assert_eq!(bench.pass(1), ["rollback_failed shop"]);
+    assert_eq!(bench.listed(), ["warning rollback_failed shop"]);
+    bench.now = bench.now.plus_ms(24 * 3_600_000);
+    assert_eq!(bench.pass(1), NOTHING);
+    assert_eq!(bench.listed(), NOTHING);
 }
