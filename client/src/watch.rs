@@ -145,7 +145,11 @@ impl StackWatch {
     pub async fn changed_with_warnings(&mut self, output: &dyn Report) -> Outcome {
         loop {
             match self.change_or_leader_check().await {
-                ControlFlow::Break(changed) => return changed,
+                ControlFlow::Break(changed) => {
+                    changed?;
+                    self.leader_loss.warn(None, output);
+                    return Ok(());
+                }
                 ControlFlow::Continue(reason) => self.leader_loss.warn(reason, output),
             }
         }

@@ -241,9 +241,15 @@ impl Step<'_> {
         }
         // The data is just as incomplete if the user had stopped its services before the rollback.
         status.stopped.extend(plan.backups.into_keys());
-        // The rollback itself may have removed a service, or started a database to load its dump.
-        for service in status.stopped.clone() {
-            self.release_from_rollback(&ServiceKey::new(stack, &service));
+        for name in status.stopped.clone() {
+            let key = ServiceKey::new(stack, &name);
+            match self.state.service(&key).filter(|service| !service.removing) {
+                // The old revision lacks it, so no command could start it.
+                None => self.release_from_rollback(&key),
+                Some(service) if matches!(service.run, RunState::Stopped(_)) => {}
+                // It had no containers, or was started to load its dump.
+                Some(_) => self.set_service_run(&key, RunState::Stopped(Default::default())),
+            }
         }
     }
 

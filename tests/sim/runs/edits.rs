@@ -65,11 +65,14 @@ fn a_failed_rollback_blocks_deployments_until_the_user_accepts_the_data() {
 
     let start = set_run(&ALL, RunAction::Start);
     let remove = set_run(&ALL, RunAction::Remove(Default::default()));
+    let mut removed = stopped.clone();
+    apply(&mut removed, remove.clone()).expect("no container runs");
     for (case, mut state, after) in [
         ("a running stack", running, &start),
         ("a service that the old revision lacks", extended, &start),
         ("a stopped stack", stopped.clone(), &start),
-        ("removed containers", stopped, &remove),
+        ("containers that are removed afterwards", stopped, &remove),
+        ("containers that were removed before", removed, &remove),
     ] {
         fail_halfway(&mut state);
         assert!(is_blocked(&state), "{case}");

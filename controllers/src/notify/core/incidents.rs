@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::problems::{Alert, Kind, Problem, Severity, Subject};
-use cluster::{NodeState, ServiceKey, State, Task};
+use cluster::{Availability, NodeState, ServiceKey, State, Task};
 
 use super::message::{Message, ProblemFields};
 use crate::Input;
@@ -225,10 +225,10 @@ fn has_reported_cause(problem: &Problem, services: &TroubledServices<'_>, state:
         })
         || problem.kind == Kind::ServiceUnavailable
             && nodes.any(|node| {
-                state
-                    .nodes
-                    .get(&node)
-                    .is_some_and(|node| node.state.is_down())
+                // The message about a drained node comes too late to explain an outage.
+                state.nodes.get(&node).is_some_and(|node| {
+                    node.state.is_down() && node.member.availability != Availability::Drained
+                })
             })
 }
 
@@ -317,8 +317,8 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
             _ => Resolution::Obsolete,
         },
         Subject::Source { name, .. } if !state.sources.contains_key(name) => Resolution::Obsolete,
-        Subject::Stack { name } if state.is_rolling_back(name) => Resolution::Pending,
         Subject::Stack { .. } if !problem.is_error() => Resolution::Obsolete,
+        Subject::Stack { name } if state.is_rolling_back(name) => Resolution::Pending,
         _ => Resolution::Recovered,
     }
 }

@@ -57,16 +57,19 @@ struct Queue {
 }
 
 impl Queue {
-    /// Drops a failed `quorum_lost` together with its `quorum_restored`. A manager that reached neither the other managers
+    /// Drops a delayed `quorum_lost` together with its `quorum_restored`. A manager that reached neither the other managers
     /// nor the receiver was most likely cut off alone, and its late message would advise a recovery of a healthy cluster.
     fn drop_outdated_quorum_messages(&mut self) {
         let Some(alert) = Kind::QuorumLost.alert().filter(|_| self.failures > 0) else {
             return;
         };
         let position = |event: &str| self.bodies.iter().position(|body| body["event"] == event);
-        if let (Some(0), Some(end)) = (position(alert.begin), position(alert.end)) {
+        if let (Some(begin), Some(end)) = (position(alert.begin), position(alert.end))
+            && begin < end
+        {
             self.bodies.remove(end);
-            self.bodies.pop_front();
+            self.bodies.remove(begin);
+            // The network has just returned, so the remaining messages get new attempts at once.
             self.failures = 0;
             self.due = None;
         }
