@@ -79,7 +79,7 @@ impl Volumes {
 
 impl Replacement {
     /// Adds a volume, or a path in it. Returns the directory in which the caller must create `entry`. The old files get
-    /// `suffix` behind their name.
+    /// `suffix` behind their name, and a number if that name is taken.
     ///
     /// # Errors
     /// The name is invalid, or an I/O error.
@@ -90,7 +90,8 @@ impl Replacement {
         entry: &str,
         suffix: &str,
     ) -> Result<PathBuf> {
-        let (directory, kept) = (self.volumes.dir_of(name)?, format!("{name}{suffix}"));
+        let directory = self.volumes.dir_of(name)?;
+        let kept = unused_name(&self.volumes.dir, &format!("{name}{suffix}"));
         let data = self.volumes.dir_of(&kept)?.join(DATA);
         let (root, inner, old) = match inner {
             "" => (directory, DATA.into(), data),
@@ -123,7 +124,8 @@ impl Replacement {
             )));
         };
         fs::create_dir_all(parent).map_err(Error::file("cannot create", parent))?;
-        let old = parent.join(format!("{}{suffix}", name.to_string_lossy()));
+        let kept = format!("{}{suffix}", name.to_string_lossy());
+        let old = parent.join(unused_name(parent, &kept));
         let new = self.staging(parent).join(entry);
         self.add(Item {
             new,
@@ -226,6 +228,18 @@ impl Receipt {
         kept.dedup();
         has_switched.then_some(kept)
     }
+}
+
+/// Returns `name`, or else the first of `name-2`, `name-3` and so on that a directory does not contain. Suffixes are
+/// times, which repeat if two restores begin in the same second or the clock is set back.
+fn unused_name(directory: &Path, name: &str) -> String {
+    let mut candidate = name.to_owned();
+    let mut number = 1;
+    while directory.join(&candidate).symlink_metadata().is_ok() {
+        number += 1;
+        candidate = format!("{name}-{number}");
+    }
+    candidate
 }
 
 fn inode(path: &Path) -> Option<u64> {

@@ -85,3 +85,20 @@ fn a_link_of_a_container_does_not_lead_out_of_its_volume() {
     new.switch().unwrap_err();
     assert_all(top, &[top.join("host/side")], "old");
 }
+
+#[test]
+fn a_repeated_suffix_keeps_the_old_files_of_every_replacement() {
+    let top = tempfile::tempdir().unwrap();
+    let top = top.path();
+    for suffix in ["-old", "-old-2", "-old-3"] {
+        let (_, new, places) = prepare(top);
+        new.switch().unwrap();
+        assert_all(top, &places, "new");
+        let kept = [
+            format!("volumes/a{suffix}/_data"),
+            format!("volumes/b{suffix}/_data/x"),
+            format!("db{suffix}"),
+        ];
+        assert_all(top, &kept.map(|path| top.join(path)), "old");
+    }
+}
