@@ -44,6 +44,29 @@ impl Space {
             || self.free_inodes < (self.inodes / 100 * percent).min(bytes >> 14)
     }
 
+    /// Checks that the disk would not be nearly full with these further bytes.
+    pub(crate) fn check_room(self, bytes: u64) -> Result<(), String> {
+        let afterwards = Self {
+            free_bytes: self.free_bytes.saturating_sub(bytes),
+            ..self
+        };
+        if !afterwards.is_full(false) {
+            return Ok(());
+        }
+        let size = |done_bytes| cluster::step::Transfer {
+            done_bytes,
+            total_bytes: 0,
+        };
+        Err(match bytes {
+            0 => "the node's disk is nearly full".to_owned(),
+            _ => format!(
+                "{} more would fill the node's disk, which has {} left",
+                size(bytes),
+                size(self.free_bytes)
+            ),
+        })
+    }
+
     /// Returns whether the node should remove what it can get again.
     pub(crate) fn is_tight(self) -> bool {
         self.is_below(TIGHT_DISK)

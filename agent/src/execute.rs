@@ -3,6 +3,7 @@
 
 mod api_socket;
 mod routes;
+mod sockets;
 mod volumes;
 
 use std::sync::Arc;
@@ -149,7 +150,8 @@ impl Tools {
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
             Action::RemoveNetwork(name) => of_net(net.remove_network(&network_id(&name)).await),
             Action::EnsureVolume(name, labels) => self.ensure_volume(name, labels).await,
-            Action::FindVolume(name) => self.find_volume(name).await,
+            Action::FindVolume { name, id } => self.find_volume(name, id).await,
+            Action::IdentifyVolume { name } => self.identify_volume(name).await,
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name).await,
             Action::CreateNetns(task, hostname, users) => {

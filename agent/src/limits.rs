@@ -245,3 +245,5 @@ pub const RECORDED_REPLICAS: usize = 2_000;
 pub const LISTEN_START_MS: u64 = 30_000;
 /// The time for which a port that was open is not checked again.
 pub const LISTENER_CACHE_MS: u64 = 15_000;
+/// The files of a mounted directory that are searched for sockets before a test of backups starts.
+pub(crate) const SEARCHED_FOR_SOCKETS: usize = 100_000;

@@ -25,6 +25,7 @@ struct Waiting {
     networks: BTreeSet<NetworkName>,
     volumes: BTreeSet<VolumeName>,
     found: Vec<cluster::FoundVolume>,
+    volume_ids: BTreeMap<VolumeName, String>,
     resync: bool,
     answers: bool,
     /// Further reports may join until then.
@@ -51,6 +52,7 @@ impl Outbox {
             waiting.statuses.extend(report.statuses);
             waiting.networks.extend(report.ended.networks);
             waiting.volumes.extend(report.ended.volumes);
+            waiting.volume_ids.extend(report.ended.volume_ids);
         });
     }
 
@@ -94,6 +96,7 @@ impl Outbox {
                         networks: waiting.networks.into_iter().collect(),
                         volumes: waiting.volumes.into_iter().collect(),
                         found: waiting.found,
+                        volume_ids: waiting.volume_ids.into_iter().collect(),
                     },
                     resync: waiting.resync,
                     ..Report::default()
@@ -149,9 +152,8 @@ mod tests {
         );
         // The outbox is empty now, so the next call waits for another report.
         let ended = RemovedResources {
-            found: Vec::new(),
             networks: vec![NetworkName("n".into())],
-            volumes: Vec::new(),
+            ..RemovedResources::default()
         };
         let report = Report {
             ended: ended.clone(),

@@ -2,13 +2,17 @@
 
 use cluster::Timestamp;
 use cluster::jobs::{Saved, Snapshot};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode,
+};
 use serde_json::Value;
 
 pub(crate) const COMPLETE: &str = "complete";
 const BEFORE_UPDATE: &str = "before-update";
 /// All that could mean something in a tag or a pattern.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'/');
+/// The same for a note, which is no pattern. A comma would end its tag.
+const ESCAPED_IN_NOTES: &AsciiSet = &CONTROLS.add(b',').add(b'%').add(b' ');
 
 /// Returns the name of a mount in a snapshot: `var_lib_mysql` for `/var/lib/mysql`.
 #[must_use]
@@ -17,7 +21,11 @@ pub fn name_of_mount(target: &str) -> String {
     escaped.to_string().replace('/', "_")
 }
 
-pub(crate) fn backup_arguments(labels: &Snapshot) -> Vec<String> {
+pub(crate) fn tag_of_note(note: &str) -> String {
+    utf8_percent_encode(note, ESCAPED_IN_NOTES).to_string()
+}
+
+pub(crate) fn tags(labels: &Snapshot) -> Vec<String> {
     let mount = |own: &Saved| match own.empty {
         Some((user, group, mode)) => format!(
             "mount={}:{user}:{group}:{mode:o}",
@@ -25,16 +33,20 @@ pub(crate) fn backup_arguments(labels: &Snapshot) -> Vec<String> {
         ),
         None => format!("mount={}", name_of_mount(&own.target)),
     };
-    let tags = (labels.mounts.iter().map(mount))
+    (labels.mounts.iter().map(mount))
         .chain((labels.revision > 0).then(|| format!("revision={}", labels.revision)))
         .chain(labels.is_before_update.then(|| BEFORE_UPDATE.to_owned()))
         .chain(labels.is_complete.then(|| COMPLETE.to_owned()))
-        .chain(labels.notes.iter().cloned());
+        .chain(labels.notes.iter().map(|note| tag_of_note(note)))
+        .collect()
+}
+
+pub(crate) fn backup_arguments(labels: &Snapshot) -> Vec<String> {
     // Paths differ between nodes, and a moved service must continue its series.
     let fixed = ["backup", "--group-by", "host", "--host", &labels.series].map(str::to_owned);
     fixed
         .into_iter()
-        .chain(tags.map(|tag| format!("--tag={tag}")))
+        .chain(tags(labels).into_iter().map(|tag| format!("--tag={tag}")))
         .collect()
 }
 
@@ -62,7 +74,9 @@ pub(crate) fn read(entry: &Value) -> Snapshot {
             None if tag == BEFORE_UPDATE => snapshot.is_before_update = true,
             Some(("revision", number)) => snapshot.revision = number.parse().unwrap_or_default(),
             Some(("mount", rest)) => snapshot.mounts.push(saved(rest)),
-            _ => snapshot.notes.push(tag.to_owned()),
+            _ => snapshot
+                .notes
+                .push(percent_decode_str(tag).decode_utf8_lossy().into_owned()),
         }
     }
     snapshot
@@ -97,7 +111,7 @@ mod tests {
                 mount("/var/lib/my_sql", None),
                 mount("/a,b/*:[ü] %5F", Some((999, 0, 0o1700))),
             ],
-            notes: vec!["image=1".to_owned()],
+            notes: vec!["image=1".to_owned(), "data=1-a:a, %2C".to_owned()],
             ..Snapshot::default()
         };
         let arguments = backup_arguments(&labels);

@@ -3,10 +3,13 @@
 //! A backup is a snapshot whose tags describe it (`labels`). It counts only once it has the tag `complete`, which it gets
 //! after everything is known to be in it. So no crash can leave a partial backup that looks like a good one.
 //!
-//! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete.
+//! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete and checked.
 
+mod catalog;
+mod files;
 mod labels;
 mod limits;
+mod maintenance;
 mod program;
 mod retention;
 mod view;
@@ -20,8 +23,9 @@ use serde_json::Value;
 
 pub use labels::name_of_mount;
 pub use limits::OLDEST_RESTIC;
+pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};
-pub use retention::{begins_day, expired};
+pub use retention::{begins_day, expired, leftovers};
 pub use view::{Source, View};
 
 /// The result of a call of `restic`.
@@ -49,8 +53,24 @@ pub struct Written {
     /// The bytes that the repository lacked, after compression.
     #[serde(rename = "data_added_packed")]
     pub sent_bytes: u64,
+    /// The number of files that were taken from the parent snapshot without being read.
+    #[serde(rename = "files_unmodified")]
+    pub reused_files: u64,
     /// The last complaint about a file, if one could not be read.
     pub unread: Option<String>,
+}
+
+/// The snapshot from which a new one takes the files that have not changed.
+#[derive(Clone, Copy, Debug)]
+pub enum Parent<'a> {
+    /// The last one of the series.
+    Latest,
+    /// One that was made from the same files.
+    Snapshot { id: &'a str },
+    /// One that was made from the originals of these files. Only sizes and modification times are compared.
+    IgnoringInodes { id: &'a str },
+    /// All files are read.
+    None,
 }
 
 impl Restic {
@@ -99,7 +119,7 @@ impl Restic {
         match numbers.ge(limits::OLDEST_RESTIC) {
             true => Ok(()),
             false => Err(Error::new(
-                "`restic` is too old; install 0.17 or later, or run `restic self-update`",
+                "`restic` is too old; install 0.17 or later, as docs/install.md describes",
             )),
         }
     }
@@ -124,26 +144,39 @@ impl Restic {
         Ok(all)
     }
 
-    /// Does the same before a backup, and creates a missing repository. The marker of its target must exist, or else an
-    /// unmounted disk would be filled in its place.
-    pub async fn list_or_create(&self, marker: &Repository) -> Result<Vec<Snapshot>> {
+    /// Returns all snapshots, or `None` if the repository does not exist. The marker of its target must exist, or else an
+    /// unmounted disk would be taken for an empty one.
+    pub async fn list_if_exists(&self, marker: &Repository) -> Result<Option<Vec<Snapshot>>> {
         match self.list().await {
-            Err(error) if error.is_missing() => {
-                Self {
-                    repository: marker.clone(),
-                    ..self.clone()
-                }
-                .check()
-                .await?;
-                self.create().await.map(|()| Vec::new())
-            }
-            listed => listed,
+            Err(error) if error.is_missing() => self.at(marker).check().await.map(|()| None),
+            listed => listed.map(Some),
         }
     }
 
-    /// Saves the files of a view. Files that have not changed since the last snapshot of the series are not read.
-    pub async fn save(&self, view: &View, labels: &Snapshot) -> Result<Written> {
+    /// Returns the access to another repository.
+    fn at(&self, repository: &Repository) -> Self {
+        Self {
+            repository: repository.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Saves the files of a view.
+    pub async fn save(
+        &self,
+        view: &View,
+        labels: &Snapshot,
+        parent: Parent<'_>,
+    ) -> Result<Written> {
         let mut args = labels::backup_arguments(labels);
+        match parent {
+            Parent::Latest => {}
+            Parent::Snapshot { id } => args.push(format!("--parent={id}")),
+            Parent::IgnoringInodes { id } => {
+                args.extend([format!("--parent={id}"), "--ignore-inode".to_owned()]);
+            }
+            Parent::None => args.push("--force".to_owned()),
+        }
         args.push("--".to_owned());
         args.extend(view.sources.iter().map(|own| own.name.clone()));
         let mut attempt = self.start(&args, Some(view)).await?.written().await;
@@ -164,12 +197,14 @@ impl Restic {
         self.start(&args, None).await
     }
 
-    /// Marks a snapshot as complete, and returns its new id.
+    /// Marks a snapshot as complete, adds notes to it, and returns its new id.
     ///
     /// `restic tag` exits with 0 even if it could not write. The caller removes older backups next, so this
     /// succeeds only if the repository lists the tagged snapshot.
-    pub async fn complete(&self, id: &str) -> Result<String> {
-        self.run_alone(&["tag", "--add", labels::COMPLETE, id])
+    pub async fn complete(&self, id: &str, notes: &[String]) -> Result<String> {
+        let mut tags = Vec::from_iter(notes.iter().map(|note| labels::tag_of_note(note)));
+        tags.push(labels::COMPLETE.to_owned());
+        self.run_alone(&["tag", "--add", &tags.join(","), id])
             .await?;
         let reply = self
             .run(&["snapshots", "--no-lock", "--tag", labels::COMPLETE])
@@ -217,12 +252,6 @@ impl Restic {
         }
     }
 
-    /// Begins to print one file of a snapshot.
-    pub async fn read(&self, id: &str, name: &str) -> Result<Running> {
-        self.start(&["dump", "--no-lock", id, &format!("/{name}")], None)
-            .await
-    }
-
     async fn run(&self, args: &[&str]) -> Result<Vec<Value>> {
         self.start(args, None).await?.finish().await
     }
@@ -242,3 +271,5 @@ impl Restic {
 
 /// The name of the file in the backup of a dump.
 pub const DUMP: &str = "dump";
+/// The name of the list of tracked files in the backup of a working directory. No mount gets such a name.
+pub const TRACKED_FILES: &str = "%tracked";

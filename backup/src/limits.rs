@@ -16,5 +16,11 @@ pub(crate) const LINE_BYTES: u64 = 32 << 20;
 pub(crate) const REPLIES: usize = 16;
 /// Snapshots on one command line.
 pub(crate) const FORGOTTEN_AT_ONCE: usize = 1_000;
+/// The newest backups that stay of a volume that its service no longer uses, and from before a service began to fail.
+pub(crate) const LAST_GOOD: usize = 3;
+/// A scheduled check reads one of so many parts of the data, and the next one on the next day.
+pub(crate) const CHECKED_PARTS: u64 = 30;
+/// Repositories in the catalog of a target.
+pub(crate) const REPOSITORIES: usize = 10_000;
 /// The newest backups before updates that stay, whatever `keep` says. A rollback may need them.
 pub(crate) const BEFORE_UPDATES: usize = 5;

@@ -17,9 +17,14 @@ use crate::limits::{LINE_BYTES, REPLIES};
 use crate::{Restic, Result, View, Written};
 
 const UNREAD_FILES: i32 = 3;
+/// The last complaint of a backup with that exit code. It is the only one if files have merely vanished.
+const UNREAD_SUMMARY: &str = "at least one source file could not be read";
 const NO_REPOSITORY: i32 = 10;
 const LOCKED: i32 = 11;
 const WRONG_KEY: i32 = 12;
+/// The last complaint of a check that has found damage.
+const CHECK_FAILED: &str = "Fatal: repository contains errors";
+const DAMAGED: &str = "the repository is damaged";
 
 /// A failed call.
 #[derive(Debug)]
@@ -46,6 +51,12 @@ impl Error {
     #[must_use]
     pub fn is_wrong_key(&self) -> bool {
         self.code == Some(WRONG_KEY)
+    }
+
+    /// Returns whether a check has found that data is missing or corrupt.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.text.starts_with(DAMAGED)
     }
 
     pub(crate) fn is_locked(&self) -> bool {
@@ -111,7 +122,10 @@ impl Restic {
         .env("RESTIC_PASSWORD", &self.repository.key)
         .env("RESTIC_CACHE_DIR", &self.cache)
         .env("RESTIC_PROGRESS_FPS", "2");
-        command.current_dir(view.map_or("/".as_ref(), |own| own.directory.as_path()));
+        // `repair packs` writes copies of the damaged files to its working directory.
+        let scratch = Some(self.cache.as_path()).filter(|cache| cache.is_dir());
+        let directory = view.map(|view| view.directory.as_path()).or(scratch);
+        command.current_dir(directory.unwrap_or("/".as_ref()));
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -184,7 +198,7 @@ impl Running {
                     text,
                 }),
             ) => Ok(Written {
-                unread: Some(text),
+                unread: Some(text).filter(|text| !text.ends_with(UNREAD_SUMMARY)),
                 ..written
             }),
             (_, failure) => {
@@ -193,7 +207,7 @@ impl Running {
         }
     }
 
-    async fn end(mut self) -> Result<(Vec<Value>, Option<Error>)> {
+    pub(crate) async fn end(mut self) -> Result<(Vec<Value>, Option<Error>)> {
         self.child.stdin = None;
         let (mut replies, mut text, restic) = (Vec::new(), String::new(), &self.restic);
         let answers = each_line(self.child.stdout.take(), |line| {
@@ -241,6 +255,10 @@ fn read_complaint(line: &str, restic: &Restic, text: &mut String) -> Result {
                 text: String::new(),
             });
         }
+        // Waiting does not make room.
+        if crate::is_out_of_space(reason) {
+            return Err(Error::new(reason.trim()));
+        }
         return match units::parse_duration(pause)
             .is_ok_and(|nanos| nanos / 1_000_000 >= restic.patience_ms)
         {
@@ -262,8 +280,18 @@ fn read_complaint(line: &str, restic: &Restic, text: &mut String) -> Result {
         .next()
         .unwrap_or_default()
         .trim();
-    // The first complaint is the cause, unless it was only a warning.
-    if text.is_empty() || first.starts_with("Fatal: ") && !text.starts_with("subprocess ssh") {
+    if first == CHECK_FAILED {
+        *text = format!("{DAMAGED} ({})", text.trim_end_matches(':'));
+        return Ok(());
+    }
+    // A file that was deleted during a backup is not missing from it.
+    let is_reading_files = reply["during"] == "scan" || reply["during"] == "archival";
+    if is_reading_files && first.ends_with("no such file or directory") {
+        return Ok(());
+    }
+    // The first complaint is the cause, unless it was only a warning. A restore ends with a mere count.
+    let is_cause = first.starts_with("Fatal: ") && !first.starts_with("Fatal: There were ");
+    if text.is_empty() || is_cause && !text.starts_with("subprocess ssh") {
         first.trim_start_matches("Fatal: ").clone_into(text);
     }
     Ok(())
@@ -303,3 +331,6 @@ impl Drop for Running {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,23 +1,44 @@
 //! Decides which backups are removed after a new one is complete.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::compose_spec::Keep;
-use cluster::jobs::Snapshot;
+use cluster::jobs::{Mark, Snapshot};
 
-use crate::limits::BEFORE_UPDATES;
+use crate::limits::{BEFORE_UPDATES, LAST_GOOD};
 
 /// Returns the snapshots among `old` that can go, now that `new` is complete. `old` begins with the oldest.
 ///
-/// Periods count only if they have a backup, so a long outage removes nothing by itself.
+/// Periods count only if they have a backup, so a long outage removes nothing by itself. Damaged backups do not count,
+/// and stay because parts of them may still be of use.
 #[must_use]
 pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'a Snapshot> {
     let own = || old.iter().rev().filter(|own| own.series == new.series);
     // The new one comes first, whatever its clock says.
-    let good = || std::iter::once(new).chain(own().filter(|own| own.is_complete));
-    let mut kept = BTreeSet::from_iter(good().take(keep.last as usize).map(|own| &own.id));
-    let before_updates = good().filter(|own| own.is_before_update);
-    kept.extend(before_updates.take(BEFORE_UPDATES).map(|own| &own.id));
+    let is_good = |snapshot: &&Snapshot| snapshot.is_complete && !snapshot.has(Mark::Damaged);
+    let good = || std::iter::once(new).chain(own().filter(is_good));
+    let mut kept = kept_by_policy(&Vec::from_iter(good()), keep);
+    // After a restore, the backups of the volume in between must not take the places of the restored volume's.
+    let continued = good().filter(|snapshot| snapshot.data_missing_from(new).is_empty());
+    kept.extend(kept_by_policy(&Vec::from_iter(continued), keep));
+    kept.extend(irreplaceable(good(), new));
+    let kept = BTreeSet::from_iter(
+        old.iter()
+            .filter(|snapshot| {
+                kept.contains(&snapshot.id) || snapshot.is_complete && snapshot.has(Mark::Damaged)
+            })
+            .flat_map(|snapshot| [snapshot.id.as_str(), snapshot.files_id()]),
+    );
+    own()
+        .filter(|snapshot| !kept.contains(snapshot.id.as_str()))
+        .collect()
+}
+
+/// Returns the ids of the backups that `keep` selects. `backups` begins with the newest.
+fn kept_by_policy<'a>(backups: &[&'a Snapshot], keep: Keep) -> BTreeSet<&'a String> {
+    let mut kept = Vec::from_iter(backups.iter().take(keep.last as usize));
+    let before_updates = backups.iter().filter(|backup| backup.is_before_update);
+    kept.extend(before_updates.take(BEFORE_UPDATES));
     for (count, period) in [
         (keep.hourly, "%F %H"),
         (keep.daily, "%F"),
@@ -26,13 +47,47 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
         (keep.yearly, "%Y"),
     ] {
         let mut seen = BTreeSet::new();
-        let newest = good().filter(|own| {
-            let at = jiff::Timestamp::from_millisecond(own.at.0.cast_signed()).unwrap_or_default();
+        let newest = backups.iter().filter(|backup| {
+            let at =
+                jiff::Timestamp::from_millisecond(backup.at.0.cast_signed()).unwrap_or_default();
             seen.insert(at.strftime(period).to_string())
         });
-        kept.extend(newest.take(count as usize).map(|own| &own.id));
+        kept.extend(newest.take(count as usize));
     }
-    own().filter(|own| !kept.contains(&own.id)).collect()
+    kept.into_iter().map(|backup| &backup.id).collect()
+}
+
+/// Returns the backups that `new` cannot stand in for: the last ones of each volume that it does not continue, and
+/// the last ones from before its service began to fail. `good` begins with the newest.
+fn irreplaceable<'a>(good: impl Iterator<Item = &'a Snapshot>, new: &Snapshot) -> Vec<&'a String> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut ids = Vec::new();
+    for snapshot in good {
+        let is_failing = snapshot.has(Mark::Failing);
+        let mut groups = Vec::from_iter(snapshot.data_missing_from(new).into_iter().map(Some));
+        if new.has(Mark::Failing) && !is_failing {
+            groups.push(None);
+        }
+        for group in groups {
+            // Backups of a failing service must not push out the others of an earlier volume either.
+            let count = counts.entry((group, is_failing)).or_default();
+            *count += 1;
+            if *count <= LAST_GOOD {
+                ids.push(&snapshot.id);
+            }
+        }
+    }
+    ids
+}
+
+/// Returns the snapshots of a series that are no part of a backup: first passes, and the remains of failures.
+#[must_use]
+pub fn leftovers<'a>(all: &'a [Snapshot], series: &str) -> Vec<&'a Snapshot> {
+    let complete = all.iter().filter(|snapshot| snapshot.is_complete);
+    let needed = BTreeSet::from_iter(complete.flat_map(|backup| [&*backup.id, backup.files_id()]));
+    all.iter()
+        .filter(|snapshot| snapshot.series == series && !needed.contains(&*snapshot.id))
+        .collect()
 }
 
 /// Returns whether `new` is the first backup of its day. Finding unused data reads the whole index, so only that one does it.
@@ -47,20 +102,48 @@ pub fn begins_day(old: &[Snapshot], new: &Snapshot) -> bool {
 #[cfg(test)]
 mod tests {
     use cluster::Timestamp;
+    use cluster::jobs::Saved;
 
     use super::*;
 
-    /// Reads a snapshot from its hour and flags: `p` for partial, `u` for before an update, `o` for another series.
+    /// Reads a snapshot from its hour and flags: `p` for partial, `u` for before an update, `o` for another series,
+    /// `f` for a failing service, `d` for damaged, and `A` or `B` for its volume. `B` was created in hour 10.
     fn snapshot(text: &str) -> Snapshot {
         let hours: f64 = text.trim_end_matches(char::is_alphabetic).parse().unwrap();
-        Snapshot {
+        let mut snapshot = Snapshot {
             id: text.to_owned(),
             at: Timestamp((hours * 3.6e6) as u64),
             series: text.contains('o').to_string(),
             is_complete: !text.contains('p'),
             is_before_update: text.contains('u'),
+            mounts: vec![Saved {
+                target: "/data".to_owned(),
+                empty: None,
+            }],
             ..Snapshot::default()
+        };
+        for flag in text.chars() {
+            match flag {
+                'f' => snapshot.mark(Mark::Failing),
+                'd' => snapshot.mark(Mark::Damaged),
+                'A' => snapshot.set_data_id("/data", "0-a"),
+                'B' => snapshot.set_data_id("/data", &format!("{:x}-b", 36_000_000)),
+                _ => {}
+            }
         }
+        snapshot
+    }
+
+    #[test]
+    fn the_files_of_a_dump_stay_as_long_as_the_dump() {
+        let mut all = ["1p", "2", "3p", "4", "5p"].map(snapshot);
+        all[1].set_files_id("1p");
+        all[3].set_files_id("3p");
+        let new = snapshot("6");
+        let ids = |found: Vec<&Snapshot>| Vec::from_iter(found.iter().map(|one| one.id.clone()));
+        let keep = serde_json::from_str(r#"{"last": 2}"#).unwrap();
+        assert_eq!(ids(expired(&all, &new, keep)), ["5p", "2", "1p"]);
+        assert_eq!(ids(leftovers(&all, &new.series)), ["5p"]);
     }
 
     #[test]
@@ -79,6 +162,15 @@ mod tests {
             (r#"{"last": 2}"#, "1 2p 3p", "4", "3p 2p"),
             (r#"{"daily": 1}"#, "1u 2 3o 4po", "5", "2"),
             (r#"{"last": 1}"#, "1u 2u 3u 4u 5u", "6u", "1u"),
+            (r#"{"last": 1}"#, "1A 2A 3A 4A 11B", "12B", "11B 1A"),
+            (r#"{"last": 1}"#, "1A 11B 12A", "13A", "12A 1A"),
+            (r#"{"last": 3}"#, "1A 2A 3A 11B 12B 13B", "14A", "1A"),
+            // Backups without ids belong to a volume if that is older.
+            (r#"{"last": 1}"#, "1 2", "3A", "2 1"),
+            (r#"{"last": 1}"#, "1 2 11", "12B", "11"),
+            (r#"{"last": 1}"#, "1 2 3 4 5f", "6f", "5f 1"),
+            (r#"{"last": 1}"#, "1A 2Af 3Af 4Af 5Af", "11B", "2Af"),
+            (r#"{"last": 2}"#, "1 2 3d", "4", "1"),
             // The clock was a year ahead.
             (r#"{"last": 2}"#, "1 9000", "2", "1"),
         ] {

@@ -40,6 +40,11 @@ impl Source {
         Ok((found, path.into()))
     }
 
+    /// Returns a descriptor that only names the source.
+    pub fn locate(&self) -> io::Result<OwnedFd> {
+        Ok(self.open()?.0)
+    }
+
     /// Returns the owner, mode and type of the source.
     pub fn metadata(&self) -> io::Result<fs::Metadata> {
         let (_held, path) = self.open()?;

@@ -283,15 +283,16 @@ impl Client {
             .data)
     }
 
-    /// Warns about what would keep the jobs and backups of a request from running at night.
-    pub(crate) async fn check_jobs(&mut self, put: &ApplyStack, output: &dyn Report) {
+    /// Warns about what would keep the jobs and backups of a request from running at night. Returns whether its targets
+    /// can be used.
+    pub(crate) async fn check_jobs(&mut self, put: &ApplyStack, output: &dyn Report) -> bool {
         let specs = put
             .spec
             .services
             .iter()
             .filter(|(name, spec)| put.selects(name) && spec.has_jobs());
         if specs.clone().next().is_none() {
-            return;
+            return true;
         }
         if self
             .site
@@ -301,16 +302,17 @@ impl Client {
             output.note("schedules continue after a reboot only with `orc engine install`");
         }
         let targets = BTreeSet::from_iter(specs.filter_map(|(_, spec)| Some(spec.backup()?.to)));
-        if !targets.is_empty() {
-            // The request itself is refused for a target that does not exist.
-            let problems = self
-                .call::<Vec<String>>(&Call::Check(targets), "cannot check the targets")
-                .await;
-            problems
-                .iter()
-                .flatten()
-                .for_each(|text| output.warning(text));
+        if targets.is_empty() {
+            return true;
         }
+        // The request itself is refused for a target that does not exist.
+        let problems = self
+            .call::<Vec<String>>(&Call::Check(targets), "cannot check the targets")
+            .await;
+        for text in problems.iter().flatten() {
+            output.warning(text);
+        }
+        problems.is_ok_and(|problems| problems.is_empty())
     }
 }
 

@@ -141,11 +141,33 @@ impl Client {
         at: Option<Timestamp>,
         node: NodeOptions,
     ) -> Outcome<(RecoveryReply, Timestamp)> {
-        let (doing, mut answer) = (format!("cannot read {}", target.location), Vec::new());
-        self.stream_call(&Call::FetchSite(target, at), &doing, |part| {
-            answer.extend(part)
-        })
-        .await?;
+        let location = target.location.clone();
+        self.restore_fetched(&Call::FetchSite(target, at), &location, node)
+            .await
+    }
+
+    /// Like [`Client::restore_site`], for a site that only tests the backups while its original keeps running.
+    pub async fn restore_drill(
+        &mut self,
+        target: Repository,
+        at: Option<Timestamp>,
+        node: NodeOptions,
+    ) -> Outcome<(RecoveryReply, Timestamp)> {
+        let location = target.location.clone();
+        self.restore_fetched(&Call::FetchDrill { target, at }, &location, node)
+            .await
+    }
+
+    async fn restore_fetched(
+        &mut self,
+        fetch: &Call,
+        location: &str,
+        node: NodeOptions,
+    ) -> Outcome<(RecoveryReply, Timestamp)> {
+        let doing = format!("cannot read {location}");
+        let mut answer = Vec::new();
+        self.stream_call(fetch, &doing, |part| answer.extend(part))
+            .await?;
         let mut parts = answer.splitn(3, |byte| *byte == b'\n');
         let mut line = || String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
         let (saved_at, key) = (Timestamp(line().parse().unwrap_or_default()), line());

@@ -92,6 +92,10 @@ pub const JOBS: usize = 2_000;
 pub const RUNS: usize = 20;
 /// Characters in the description of a result.
 pub const RUN_DETAIL_CHARS: usize = 600;
+/// A backup from further in the future has had a wrong clock, and does not count as the newest.
+pub const BACKUP_CLOCK_ERROR_MS: u64 = 86_400_000;
+/// The time limit for checking all repositories of a target.
+pub(crate) const TARGET_CHECK_MS: u64 = 20 * 3_600_000;
 /// Spans of used times that a job keeps apart.
 pub const USED_SPANS: usize = 16;
 /// The time before a run whose due times it replaces, even if the clock is set back to them.

@@ -140,6 +140,9 @@ pub struct RemovedResources {
     /// Volumes on the node's disk that its assignments lack.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found: Vec<crate::FoundVolume>,
+    /// The ids of assigned volumes for which the state has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_ids: Vec<(VolumeName, String)>,
 }
 
 impl NodeState {

@@ -189,7 +189,9 @@ impl State {
         self.tasks_of(key).filter(|task| must_start(service, task))
     }
 
-    fn service_progress(
+    /// Returns the progress of one service that should run.
+    #[must_use]
+    pub fn service_progress(
         &self,
         key: &ServiceKey,
         service: &Service,

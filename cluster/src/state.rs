@@ -42,6 +42,8 @@ pub struct State {
     pub networks: Table<NetworkName, Network>,
     /// Volumes.
     pub volumes: Table<VolumeName, Volume>,
+    /// The id that each node has reported for its copy of a volume.
+    pub(crate) volume_ids: Table<VolumeName, BTreeMap<NodeId, String>>,
     /// The homes of other mounts, by stack.
     pub homes: Table<StackName, Vec<crate::Home>>,
     /// Secrets and configs that users created by hand, by [`crate::FileKind::key`].
@@ -58,6 +60,8 @@ pub struct State {
     pub targets: Table<String, crate::jobs::Target>,
     /// The current or last rollback with data of each stack.
     pub rollbacks: Table<StackName, crate::jobs::Rollback>,
+    /// The default unless this state was restored from a backup.
+    pub restored_site: crate::jobs::RestoredSite,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -108,6 +112,8 @@ impl PartialEq for State {
             && self.jobs == other.jobs
             && self.targets == other.targets
             && self.rollbacks == other.rollbacks
+            && self.volume_ids == other.volume_ids
+            && self.restored_site == other.restored_site
     }
 }
 

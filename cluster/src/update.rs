@@ -62,6 +62,13 @@ impl ServiceSpec {
         self.compose.deploy.as_ref()?.update_config.as_ref()
     }
 
+    /// Returns `deploy.update_config.monitor` in milliseconds. As in Swarm, 0 means the default.
+    #[must_use]
+    pub fn monitor_ms(&self) -> Option<u64> {
+        let nanos = self.update_config()?.monitor?.as_nanos();
+        u64::try_from(nanos / 1_000_000).ok().filter(|ms| *ms > 0)
+    }
+
     /// Returns `deploy.rollback_config`.
     #[must_use]
     pub fn rollback_config(&self) -> Option<&UpdateConfig> {

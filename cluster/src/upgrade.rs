@@ -58,6 +58,11 @@ impl ClusterVersion {
     pub const DATA_ROLLBACK: Self = Self(0, 4);
     /// Managers of this release report a lost quorum.
     pub const QUORUM_ALERTS: Self = Self(0, 4);
+    /// Records the ids of volumes. A database in an anonymous volume waits for its node, and a container is replaced if
+    /// it refers to other volumes or networks.
+    pub const VOLUME_IDS: Self = Self(0, 4);
+    /// Adds the check of targets, `job stop`, restores from other repositories, and the return from a failed restore.
+    pub const CHECKED_BACKUPS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -143,7 +148,11 @@ impl crate::ServiceSpec {
             .image_id
             .as_deref()
             .is_some_and(crate::pinned::has_several);
+        let names_dump_mounts = self
+            .backup()
+            .is_some_and(|rule| !rule.dump_covers.is_empty());
         highest([
+            (names_dump_mounts, ClusterVersion::CHECKED_BACKUPS),
             (is_confined, ClusterVersion::BOUNDARIES),
             (has_several, ClusterVersion::PLATFORMS),
             (self.has_routes(), ClusterVersion::ROUTES),
@@ -151,6 +160,23 @@ impl crate::ServiceSpec {
             (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
             (self.follows_load(), ClusterVersion::LOAD),
         ])
+    }
+}
+
+impl crate::jobs::Action {
+    fn needed_version(&self) -> ClusterVersion {
+        match self {
+            Self::Start(_, crate::jobs::Cause::Restore(snapshot, _))
+                if snapshot.repository().is_some() =>
+            {
+                ClusterVersion::CHECKED_BACKUPS
+            }
+            Self::Cancel { .. }
+            | Self::Resume { .. }
+            | Self::Abort { .. }
+            | Self::Revert { .. } => ClusterVersion::CHECKED_BACKUPS,
+            _ => ClusterVersion::JOBS,
+        }
     }
 }
 
@@ -186,7 +212,7 @@ impl ChangeKind {
             Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
             Self::SetResource(ResourceAction::Routes(_)) => ClusterVersion::ROUTES,
-            Self::SetResource(ResourceAction::Jobs(_)) => ClusterVersion::JOBS,
+            Self::SetResource(ResourceAction::Jobs(action)) => action.needed_version(),
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(ResourceAction::Container(

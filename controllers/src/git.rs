@@ -18,6 +18,10 @@ pub(crate) fn follower(state: StateHandle, dirs: &Dirs) -> Follower {
 }
 
 pub(crate) async fn run(state: &StateHandle, follower: &Follower) {
+    // A state becomes a drill only together with a restart of the engine.
+    if state.read(State::is_drill).await.unwrap_or_default() {
+        return;
+    }
     tokio::join!(
         follower.fetch_commits(),
         drive(state, SyncController::default(), follower.clone())

@@ -100,6 +100,10 @@ impl Sources for Follower {
     async fn sync(&self, request: Request<SyncRequest>) -> Answer<Self::SyncStream> {
         let SyncRequest { name, retry_json } = request.into_inner();
         let retry = from_json(&retry_json, "the options of a sync")?;
+        if self.0.sources.read(State::is_drill).await? {
+            let reason = "this machine runs a restore drill, which follows no repository";
+            return Err(Status::failed_precondition(reason));
+        }
         let (follower, (sender, views)) = (self.clone(), mpsc::channel(1));
         let checked = self.0.remotes.check(&name).await;
         checked.map_err(|failure| status_of(failure, "sync", &name))?;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <data_dir>/volumes/<name>/
-//!   volume.json  name and labels; written last, so that incomplete volumes do not count
+//!   volume.json  name, id and labels; written last, so that incomplete volumes do not count
 //!   _data        the content, which containers mount
 //!   filling      exists while content is copied from an image
 //! ```
@@ -20,17 +20,21 @@ use crate::{Error, Result, limits};
 mod checkout;
 pub mod device;
 mod fill;
+mod identity;
+mod mirror;
 mod receive;
 mod replace;
 mod send;
 mod unpack;
 mod walk;
 
-pub use checkout::{Checkout, has_written_files};
+pub use checkout::{Checkout, TRACKED, has_written_files, merge_tracked};
 pub use device::VolumeDevice;
 pub use fill::copy_up;
+pub use identity::directory_id;
+pub use mirror::{Mirror, Permit};
 pub use receive::Incoming;
-pub use replace::{Kept, Receipt, Replacement};
+pub use replace::{Kept, Receipt, Replacement, Reversal, create_empty};
 pub use send::{Sender, export};
 
 /// All named volumes of an engine. Cheap to clone.
@@ -48,6 +52,9 @@ pub struct Volume {
     /// The id of the move that brought it here, or 0.
     #[serde(default)]
     pub last_move: u64,
+    /// `None` until [`Volumes::identify`] has seen a volume from 0.3, or from another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// The directory to mount.
     #[serde(skip)]
     pub path: PathBuf,
@@ -106,6 +113,7 @@ impl Volumes {
             name: name.to_owned(),
             labels: labels.clone(),
             last_move: 0,
+            id: Some(identity::new_id()?),
             path: data,
         };
         let text = serde_json::to_vec(&volume).map_err(|e| Error::malformed(METADATA, e))?;
@@ -193,6 +201,12 @@ impl Volumes {
                 !device::is_mounted(&volume.path).unwrap_or(true) && volume.has_files()
             })
             .collect()
+    }
+
+    /// Returns the directory of all volumes.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.dir
     }
 
     /// Creates a directory that [`Volumes::open`] removes after a crash.

@@ -64,7 +64,8 @@ impl WholeState {
     }
 
     /// Replaces the state with a backup. This machine becomes its only manager. Returns the new epoch.
-    pub async fn restore(&self, backup: Backup, machine: Candidate) -> Result<u64, Status> {
+    pub async fn restore(&self, mut backup: Backup, machine: Candidate) -> Result<u64, Status> {
+        self.begin_series(&mut backup.state);
         for content in backup.blobs {
             self.blobs.store_copy(content).await?;
         }
@@ -80,8 +81,18 @@ impl WholeState {
         for content in blobs {
             self.blobs.store_copy(content).await?;
         }
+        self.begin_series(&mut state);
         state.leave_machine(self.clock.now());
         self.replace(state).await
+    }
+
+    /// The original may still be running, so retention on this site must leave its backups alone. Nodes of 0.3 may
+    /// rejoin an older state, and could not read the new series.
+    fn begin_series(&self, state: &mut State) {
+        let can_record = state.cluster_version >= cluster::ClusterVersion::CHECKED_BACKUPS;
+        if can_record && !state.targets.is_empty() {
+            state.begin_series(self.number ^ self.clock.now().0);
+        }
     }
 
     async fn replace(&self, state: State) -> Result<(), Status> {

@@ -120,8 +120,9 @@ describe! {
             Notify(notify::Command), Route(route::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
     }
     backup::Command {
-        [Restore, Run, Verify] => Changes;
-        [Dump, Ls] => Reads;
+        [Check, Restore, Rm, Run, Verify] => Changes;
+        [Extract] => Local;
+        [Dump, Files, Ls] => Reads;
         groups: Target(backup::target::Command);
     }
     backup::target::Command {
@@ -129,7 +130,7 @@ describe! {
         [Ls] => Reads;
     }
     job::Command {
-        [Run] => Changes;
+        [Run, Stop] => Changes;
         [History, Logs, Ls] => Reads;
     }
     cluster::Command {

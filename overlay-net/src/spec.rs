@@ -255,6 +255,8 @@ pub struct DnsView {
     pub encrypted: Vec<NetworkId>,
     /// Additional names that only this namespace can resolve, with the names that they refer to.
     pub aliases: BTreeMap<String, String>,
+    /// A name, and another one that it refers to in this namespace while it has no addresses itself. Both are in lower case.
+    pub fallback: Option<(String, String)>,
     /// The group whose names take precedence; see [`Names::group`].
     pub group: Option<String>,
     /// DNS servers for all other names. If empty, the resolvers of the host are used.

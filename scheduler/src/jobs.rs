@@ -17,6 +17,9 @@ pub struct Timetable(BTreeMap<Schedule, (Timestamp, Timestamp)>);
 impl Timetable {
     /// Returns the actions that are due, and when to decide again if the state stays the same.
     pub fn decide(&mut self, state: &State, now: Timestamp) -> (Vec<Action>, Option<Timestamp>) {
+        if state.is_drill() {
+            return (Vec::new(), None);
+        }
         let mut known = std::mem::take(&mut self.0);
         known.retain(|_, (latest, next)| (*latest..*next).contains(&now));
         let mut actions = Vec::new();
@@ -101,6 +104,15 @@ pub fn check_restore(
                 volume.spec.name
             ));
         }
+        let mut binds = service.spec.binds();
+        if let Some((mount, _)) = binds.find(|(mount, kind)| {
+            state.is_drill() && *kind == cluster::PathKind::Shared && !mount.read_only
+        }) {
+            return Err(format!(
+                "a drill does not restore `{}`, because production may share its files",
+                mount.target
+            ));
+        }
         if home == Some(node) {
             continue;
         }
@@ -143,6 +155,34 @@ pub fn check_restore(
         }
     }
     Ok(())
+}
+
+/// Returns the nodes that could run the whole copy of a stack, and have none of its data. The emptiest comes first.
+#[must_use]
+pub fn nodes_for_copy(state: &State, stack: &cluster::StackName) -> Vec<NodeId> {
+    let round = Round::new(state, Timestamp::default());
+    let services = Vec::from_iter(state.services_of_revision(stack));
+    let fits = |node: &cluster::Node| {
+        services.iter().all(|(key, service)| {
+            let spec = &service.spec;
+            let is_saved =
+                |mount: &cluster::compose_spec::Mount| !mount.read_only && spec.backup().is_some();
+            // The copy mounts the other paths of the host as they are.
+            let needs_paths = spec
+                .binds()
+                .any(|(mount, kind)| kind == cluster::PathKind::Data && !is_saved(mount));
+            let has_data = spec.backup().is_some() && state.node_with_data(key) == Some(node.id);
+            !needs_paths
+                && !spec.needs_project_files()
+                && !has_data
+                && why_unfit(&round, spec, node).is_none()
+        })
+    };
+    let nodes = state.nodes_by_load().iter().map(|(_, node)| *node);
+    nodes
+        .filter(|node| state.is_up(*node) && !state.is_full(*node))
+        .filter(|node| state.nodes.get(node).is_some_and(fits))
+        .collect()
 }
 
 fn why_unfit(

@@ -33,7 +33,7 @@ mod wait;
 
 pub use decide::{Decision, decide, decide_all, decide_touched};
 pub use images::{Images, emulator_need};
-pub use jobs::{Timetable, check_restore};
+pub use jobs::{Timetable, check_restore, nodes_for_copy};
 pub use outlook::outlook;
 pub use place::{plan_volume_move, rebalance};
 pub use plan::{Plan, Step, StepKind, dry_run, simulate, simulated_reports};

@@ -28,6 +28,8 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     for (key, service) in state.services() {
         let spec = &service.spec;
         if spec.is_global() || spec.one_off.is_some() {
+            let ways = ways_without_volume(&round, &key, service);
+            outlook.ways.extend(ways.map(|ways| (key, ways)));
             continue;
         }
         let pins = data_pins(&round, &key, service);
@@ -56,7 +58,8 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
         let own = slots.filter_map(|slot| slot_pin(&round, &key, service, slot));
         let mut lost = Vec::from_iter(pins.into_iter().chain(own));
         lost.retain(|pin| round.is_lost(pin.node) && service.started_slots().next().is_some());
-        if let Some(ways) = ways(&round, &key, service, &lost) {
+        let ways = ways(&round, &key, service, &lost);
+        if let Some(ways) = ways.or_else(|| ways_without_volume(&round, &key, service)) {
             outlook.ways.insert(key, ways);
         }
     }
@@ -109,12 +112,56 @@ impl Cause {
                 None => "loses all its data, because no backup has succeeded yet".to_owned(),
             },
             Self::Volume(_) => "waits for its volume".to_owned(),
+            Self::Anonymous(name) if is_database(state, name) => "waits for its volume".to_owned(),
             Self::Anonymous(_) => "starts without its anonymous volumes".to_owned(),
             Self::Home(place) => format!("waits for its files in `{place}`"),
             Self::Paths => "waits for the files that it mounts".to_owned(),
             Self::Container(name) | Self::Service(name) => format!("waits for `{name}`"),
         }
     }
+}
+
+fn is_database(state: &State, name: &cluster::VolumeName) -> bool {
+    let volume = state.volumes.get(name);
+    volume.is_some_and(|volume| state.holds_anonymous_database(volume))
+}
+
+/// Returns the choices for a service whose node is up, but lacks one of its volumes.
+fn ways_without_volume(
+    round: &Round<'_>,
+    key: &ServiceKey,
+    service: &Service,
+) -> Option<Vec<String>> {
+    let (task, volume) = round
+        .state
+        .tasks_of(key)
+        .find_map(|task| Some((task, task.volumes().find(|name| task.lacks_volume(name))?)))?;
+    let ServiceKey {
+        stack,
+        service: name,
+    } = key;
+    let (place, node_flag) = match round.state.cluster {
+        Some(_) => {
+            let node = round.name_of(task.node);
+            (format!(" on {node}"), format!(" --node {node}"))
+        }
+        None => Default::default(),
+    };
+    let restore = match service.spec.backup() {
+        Some(_) => format!("`orc -p {stack} backup restore {name}`"),
+        None => format!(
+            "`orc -p {stack} stop {name}`, `orc volume import {volume} BACKUP.tar{node_flag}`, and `orc -p {stack} start {name}`"
+        ),
+    };
+    Some(vec![
+        format!(
+            "to keep the data: mount the disk with the volume{place}; the service returns by itself"
+        ),
+        format!("to use a backup: {restore}"),
+        format!(
+            "to start empty, or on another volume with that name: `orc volume forget {volume}`"
+        ),
+    ])
 }
 
 /// Returns the choices for a service whose data is on a lost node.
@@ -126,6 +173,9 @@ fn ways(
 ) -> Option<Vec<String>> {
     let places = BTreeSet::from_iter(pins.iter().filter_map(|pin| match &pin.cause {
         Cause::Volume(name) => Some(Place::Volume(name.clone())),
+        Cause::Anonymous(name) if is_database(round.state, name) => {
+            Some(Place::Volume(name.clone()))
+        }
         Cause::Home(place) => Some(place.clone()),
         _ => None,
     }));
@@ -177,8 +227,11 @@ fn ways(
     };
     let empty = (!places.is_empty()).then(|| format!("to start empty: {}", all(&forget)));
     Some(
-        [wait, format!("to use a backup: {restore}")]
+        // The lost nodes of a drill are production.
+        Some(wait)
+            .filter(|_| !round.state.is_drill())
             .into_iter()
+            .chain([format!("to use a backup: {restore}")])
             .chain(empty)
             .collect(),
     )

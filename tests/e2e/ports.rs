@@ -194,8 +194,9 @@ fn why_names_a_server_that_listens_only_on_localhost() {
     machine.run("up -d").ok();
     let pid = machine.container("web")["Pid"].as_u64().expect("it runs");
     let listen = |address: &'static str| {
-        machine.inside(pid, || {
-            std::net::TcpListener::bind(address).expect("it is free")
+        // A process that another scenario has just forked may hold a closed listener for a moment.
+        crate::support::eventually_some("the port is free", || {
+            machine.inside(pid, || std::net::TcpListener::bind(address).ok())
         })
     };
     let (_other, own) = (listen("127.0.0.1:81"), listen("127.0.0.1:80"));

@@ -238,6 +238,17 @@ impl World {
             !self.has(Sabotage::MovesWithoutCopy),
             host_of(moving.to.0),
         );
+        for name in volumes {
+            let files = self.agents[host_of(moving.from.0)]
+                .machine
+                .volumes
+                .get(&name.0)
+                .cloned();
+            self.agents[to]
+                .machine
+                .volumes
+                .extend(files.map(|files| (name.0.clone(), files)));
+        }
         for path in volumes
             .iter()
             .filter(|_| copies)

@@ -47,13 +47,23 @@ pub(crate) struct Container {
     ready_at: Timestamp,
 }
 
+/// A volume on the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VolumeFiles {
+    /// The id that orc sees.
+    pub(crate) id: String,
+    /// The same for the checks. It stays with the data, whatever orc does.
+    pub(crate) origin: u64,
+    pub(crate) rows: Vec<u64>,
+}
+
 /// The state of a machine. It survives the agent.
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) containers: BTreeMap<TaskId, Container>,
     pub(crate) namespaces: BTreeMap<TaskId, Vec<IpAddr>>,
     pub(crate) bridges: BTreeSet<String>,
-    pub(crate) volumes: BTreeSet<String>,
+    pub(crate) volumes: BTreeMap<String, VolumeFiles>,
     /// The content of mounted directories.
     pub(crate) markers: BTreeMap<PathBuf, u64>,
     pub(crate) records: BTreeMap<TaskId, Record>,
@@ -160,8 +170,17 @@ impl Machine {
                 Outcome::Done
             }
             Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
-                self.volumes.insert(name.clone());
+                let origin = rng.next();
+                self.volumes.entry(name.clone()).or_insert(VolumeFiles {
+                    id: format!("0-{origin:x}"),
+                    origin,
+                    rows: Vec::new(),
+                });
                 Outcome::Path(volume_path(name))
+            }
+            Action::FindVolume { name, id } => return Some(self.find_volume(name, id.as_ref())),
+            Action::IdentifyVolume { name } => {
+                Outcome::VolumeId(self.volumes.get(name).map(|volume| volume.id.clone()))
             }
             Action::RemoveVolume(name) => {
                 self.volumes.remove(name);
@@ -193,6 +212,18 @@ impl Machine {
             _ => return self.perform_on_container(id, action, now, rng),
         };
         Some(Ok(outcome))
+    }
+
+    fn find_volume(&self, name: &str, id: Option<&String>) -> Result<Outcome, Failure> {
+        match self.volumes.get(name) {
+            Some(volume) if id.is_none_or(|id| *id == volume.id) => {
+                Ok(Outcome::Path(volume_path(name)))
+            }
+            _ => Err(Failure {
+                message: cluster::VolumeName(name.to_owned()).missing_message(),
+                kind: FailureKind::Transient,
+            }),
+        }
     }
 
     fn perform_on_container(

@@ -7,6 +7,7 @@
 #![allow(clippy::print_stdout, reason = "the test runner captures the output")]
 
 mod agents;
+mod backups;
 mod check;
 mod data;
 mod faults;

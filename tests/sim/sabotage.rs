@@ -61,6 +61,12 @@ pub(crate) enum Sabotage {
     ForgottenLoads,
     /// A restore that lost its node counts as if it had changed nothing.
     CertainVerdicts,
+    /// Backups do not say which volume they have.
+    BackupsWithoutIds,
+    /// A restored site writes the series of its original.
+    SharedSeries,
+    /// A node answers the order to put the previous data back without doing it.
+    IgnoredReverts,
 }
 
 pub(crate) fn corrupt_request(kind: &mut ChangeKind, state: &State, sabotage: Option<Sabotage>) {

@@ -136,8 +136,10 @@ pub enum Action {
     EnsureVolume(String, BTreeMap<String, String>),
     /// Creates a volume from these parts of a bundle unless it exists. Results in [`Outcome::Path`].
     CopyBundle(String, Vec<String>),
-    /// Finds a volume that must exist. Results in [`Outcome::Path`].
-    FindVolume(String),
+    /// Finds a volume that must exist, with this id if there is one. Results in [`Outcome::Path`].
+    FindVolume { name: String, id: Option<String> },
+    /// Reads the id of a volume. Results in [`Outcome::VolumeId`].
+    IdentifyVolume { name: String },
     /// Updates the tracked files of mounts. Results in [`Outcome::Saved`].
     CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
@@ -214,6 +216,8 @@ pub enum Outcome {
     Blob(Vec<u8>),
     /// The path of the created object.
     Path(PathBuf),
+    /// The id of a volume, or `None` if it does not exist.
+    VolumeId(Option<String>),
     /// The new paths of files that containers had written, and a commit has replaced.
     Saved(Vec<PathBuf>),
     /// The container was created with the socket of orc.
@@ -276,7 +280,8 @@ impl fmt::Display for Action {
             Action::RemoveNetwork(name) => write!(f, "remove network {name}"),
             Action::EnsureVolume(name, _) => write!(f, "ensure volume {name}"),
             Action::CopyBundle(name, _) => write!(f, "copy a bundle to volume {name}"),
-            Action::FindVolume(name) => write!(f, "find volume {name}"),
+            Action::FindVolume { name, .. } => write!(f, "find volume {name}"),
+            Action::IdentifyVolume { name } => write!(f, "identify volume {name}"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
             Action::CreateNetns(task, ..) => write!(f, "create netns {task}"),

@@ -194,9 +194,15 @@ impl AgentCore {
             }
             self.touched.networks.insert(name);
         }
-        for name in delta.volumes.into_keys() {
+        for (name, volume) in delta.volumes {
+            // A user may have given up a volume that had vanished.
+            if volume.is_some_and(|volume| volume.expected() == Some(cluster::ExpectedVolume::New))
+            {
+                self.volume(&name).invalidate();
+            }
             // A move or an import may have brought it back since its removal.
             self.volume(&name).doubt_absence();
+            self.identified.remove(&name);
             self.touched.volumes.insert(name);
         }
     }
@@ -258,6 +264,7 @@ impl AgentCore {
         for volume in self.volumes.values_mut() {
             volume.report_again();
         }
+        self.touched.volumes.append(&mut self.identified);
     }
 
     fn done(&mut self, id: ActionId, result: Result<Outcome, Failure>, now: Timestamp) {
@@ -265,7 +272,13 @@ impl AgentCore {
             return;
         };
         match owner {
-            Owner::Lane(task) => self.update_task(task, |local| local.done(id, result, now)),
+            Owner::Lane(task) => {
+                if matches!(result, Ok(Outcome::Path(_))) {
+                    self.check_volumes_again(task);
+                }
+                self.update_task(task, |local| local.done(id, result, now));
+            }
+            Owner::VolumeId(name) => self.report_volume_id(name, result.ok()),
             Owner::Watch(task) => self.update_task(task, |local| local.exited(id, result, now)),
             Owner::Probe(task) => self.update_task(task, |local| local.probed(id, result, now)),
             Owner::Network(name, spec) => {
@@ -290,6 +303,7 @@ impl AgentCore {
                 self.touched.networks.insert(name);
             }
             Owner::Volume(name) => {
+                self.identify_again(name.clone());
                 if let Some(shared) = self.volumes.get_mut(&name) {
                     let path = result.map(|outcome| match outcome {
                         Outcome::Path(path) => Some(path),

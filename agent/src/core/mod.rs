@@ -86,6 +86,8 @@ pub struct AgentCore {
     /// The last state of each task for those that share with it. Empty if no task shares anything.
     sharing_states: BTreeMap<TaskId, SharingState>,
     shutdown: Option<shutdown::Shutdown>,
+    /// The volumes whose id was read since the manager asked for it.
+    identified: BTreeSet<VolumeName>,
     /// Removed networks and volumes that were not reported yet.
     removed: RemovedResources,
     owners: BTreeMap<ActionId, Owner>,
@@ -114,6 +116,7 @@ enum Owner {
     /// With the spec that the network will have.
     Network(NetworkName, Option<NetworkSpec>),
     Volume(VolumeName),
+    VolumeId(VolumeName),
     Endpoints,
 }
 
@@ -152,6 +155,7 @@ impl AgentCore {
             sharing_tasks: BTreeSet::new(),
             sharing_states: BTreeMap::new(),
             shutdown: None,
+            identified: BTreeSet::new(),
             removed: RemovedResources::default(),
             owners: BTreeMap::new(),
             actions: 0,

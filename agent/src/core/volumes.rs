@@ -2,12 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{Task, Timestamp, VolumeName};
+use cluster::{ExpectedVolume, Task, TaskId, Timestamp, Volume, VolumeName};
 
-use super::action::{Action, Output};
+use super::action::{Action, Outcome, Output};
 use super::shared::{Operation, Step};
 use super::task::{Files, LocalTask};
 use super::{AgentCore, Key, Owner};
+
+/// Returns the action that looks for a volume, if it has had data on this node and so must not be created.
+pub(super) fn find_if_expected(volume: &Volume) -> Option<Action> {
+    let id = match volume.expected() {
+        Some(ExpectedVolume::Exactly { id }) => Some(id),
+        Some(ExpectedVolume::Existing) => None,
+        _ if volume.tracking.is_restored && volume.spec.compose.driver_opts.is_empty() => None,
+        _ => return None,
+    };
+    let name = volume.spec.name.0.clone();
+    Some(Action::FindVolume { name, id })
+}
 
 impl AgentCore {
     pub(super) fn reconcile_volume(
@@ -26,9 +38,18 @@ impl AgentCore {
             |local: &LocalTask| !local.is_gone() && local.kept_volumes().contains(name);
         // Stored assignments may be about an earlier copy of the volume.
         let may_remove = removing && self.synced && !self.tasks.values().any(is_mounted);
-        let must_exist = assigned.is_some_and(|volume| {
-            volume.tracking.is_restored && volume.spec.compose.driver_opts.is_empty()
-        });
+        let find = assigned.and_then(find_if_expected);
+        let labels = assigned.map(Volume::declared_labels).unwrap_or_default();
+        let is_id_wanted = matches!(
+            assigned.and_then(Volume::expected),
+            Some(ExpectedVolume::New | ExpectedVolume::Existing)
+        );
+        if is_id_wanted && self.synced && self.identified.insert(name.clone()) {
+            let action = Action::IdentifyVolume {
+                name: name.0.clone(),
+            };
+            self.begin(Owner::VolumeId(name.clone()), action, outputs);
+        }
         let Some(shared) = self.volumes.get_mut(name) else {
             return;
         };
@@ -50,12 +71,10 @@ impl AgentCore {
                 self.removed.volumes.push(name.clone());
             }
             Step::Do(operation) => {
-                let labels = assigned
-                    .map(|volume| volume.spec.compose.labels.clone())
-                    .unwrap_or_default();
                 let action = match operation {
-                    Operation::Create if must_exist => Action::FindVolume(name.0.clone()),
-                    Operation::Create => Action::EnsureVolume(name.0.clone(), labels),
+                    Operation::Create => {
+                        find.unwrap_or_else(|| Action::EnsureVolume(name.0.clone(), labels))
+                    }
                     Operation::Remove => Action::RemoveVolume(name.0.clone()),
                 };
                 let id = self.begin(Owner::Volume(name.clone()), action, outputs);
@@ -68,6 +87,42 @@ impl AgentCore {
         let shared = self.volumes.get(name);
         if !is_assigned && shared.is_some_and(|shared| shared.is_unused()) {
             self.volumes.remove(name);
+        }
+    }
+
+    /// Reads the id of a volume again if the manager still wants it, because the volume may exist now.
+    pub(super) fn identify_again(&mut self, name: VolumeName) {
+        if self.identified.remove(&name) {
+            self.touched.volumes.insert(name);
+        }
+    }
+
+    /// Handles a task that may have just created an anonymous volume, or found one that was missing.
+    pub(super) fn check_volumes_again(&mut self, task: TaskId) {
+        let Some(local) = self.tasks.get(&task) else {
+            return;
+        };
+        for name in local.used_resources().1 {
+            if let Some(shared) = self
+                .volumes
+                .get_mut(&name)
+                .filter(|shared| shared.problem().is_some())
+            {
+                shared.invalidate();
+                self.touched.volumes.insert(name);
+            }
+        }
+        for name in local.kept_volumes() {
+            self.identify_again(name);
+        }
+    }
+
+    pub(super) fn report_volume_id(&mut self, name: VolumeName, outcome: Option<Outcome>) {
+        // The volume may have been removed or replaced since the action began.
+        if let Some(Outcome::VolumeId(Some(id))) = outcome
+            && self.identified.contains(&name)
+        {
+            self.removed.volume_ids.push((name, id));
         }
     }
 

@@ -46,6 +46,10 @@ impl Tools {
         {
             config.user = None;
         }
+        if Origin::from_labels(&config.labels).is_ok_and(|origin| origin.service.stack.is_copy()) {
+            let masks = tokio::task::block_in_place(|| super::sockets::masks(&config.mounts));
+            config.mounts.extend(masks);
+        }
         let outcome = match config.api_sockets.is_empty() {
             true => Outcome::Done,
             false => Outcome::HasApiSocket,

@@ -53,17 +53,29 @@ impl Tools {
             .await
     }
 
-    pub(super) async fn find_volume(&self, name: String) -> ActionResult {
-        let message = format!(
-            "volume `{name}` has left this node since the backup; `orc volume forget {name}` starts without its data"
-        );
-        let found = self.on_disk(move |volumes| volumes.get(&name)).await?;
-        found
-            .map(|volume| Outcome::Path(volume.path))
-            .ok_or(Failure {
-                message,
-                kind: FailureKind::Transient,
-            })
+    pub(super) async fn find_volume(&self, name: String, id: Option<String>) -> ActionResult {
+        let missing = VolumeName(name.clone()).missing_message();
+        let wanted_id = id.clone();
+        let found = self
+            .on_disk(move |volumes| volumes.identify(&name, wanted_id.as_deref()))
+            .await?;
+        let directory = self.volumes.path().display();
+        let cause = match found {
+            Some(volume) if id.is_none() || volume.id == id => {
+                return Ok(Outcome::Path(volume.path));
+            }
+            Some(_) => format!("{directory} has another volume with that name"),
+            None => format!("it is not in {directory}"),
+        };
+        Err(Failure {
+            message: format!("{missing}: {cause}{}", cluster::MISSING_VOLUME_ADVICE),
+            kind: FailureKind::Transient,
+        })
+    }
+
+    pub(super) async fn identify_volume(&self, name: String) -> ActionResult {
+        let found = self.on_disk(move |volumes| volumes.identify(&name, None));
+        Ok(Outcome::VolumeId(found.await?.and_then(|volume| volume.id)))
     }
 
     pub(super) async fn remove_volume(&self, name: String) -> ActionResult {

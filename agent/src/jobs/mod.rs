@@ -5,9 +5,14 @@
 //!   output, output.1   the newest output of the run
 //!   began-<service>    exists once a command has begun, so that no restart of the engine repeats it
 //!   switch-<service>   tells whether restored data is in its place
+//!   reversal-<service> says how to put the previous data back
+//!   revert-<service>   tells whether that is done
+//! <data_dir>/path-ids/<id>        the id that a restored directory of the host has inherited from its backup
 //! ```
 
 mod command;
+mod data;
+mod freeze;
 mod output;
 mod restore;
 mod save;
@@ -123,10 +128,11 @@ impl NodeService {
 /// Returns the name by which a repeated order finds its step, or `None` if it can simply be done again.
 fn name_of(step: &Step) -> Option<String> {
     Some(match step {
-        Step::Check(_) | Step::Cancel | Step::DropOutput => return None,
+        Step::Check(_) | Step::CheckRoom { .. } | Step::Cancel | Step::DropOutput => return None,
         Step::KeepOutput(_) | Step::Exec(..) | Step::Save(_) => String::new(),
         Step::Fetch(fetch) => format!("fetch {}", fetch.service),
         Step::Switch(service) => format!("switch {service}"),
+        Step::Revert { service } => format!("revert {service}"),
         Step::Load(service, ..) => format!("load {service}"),
     })
 }
@@ -146,6 +152,12 @@ impl Work {
     async fn dispatch(&self, step: Step) -> Done {
         match step {
             Step::Check(repository) => self.restic(repository, "").check().await?,
+            Step::CheckRoom { repository, bytes } => {
+                let space = crate::Space::of(self.node.volumes.path());
+                space.check_room(bytes).map_err(failed)?;
+                self.restic(repository, "").check().await?;
+            }
+            Step::Revert { service } => return self.revert(&service).await,
             Step::KeepOutput(task) => self.keep_output(task).await?,
             Step::Cancel => self.end_run(|run| run.id == self.run).await?,
             Step::DropOutput => {

@@ -1,42 +1,62 @@
-//! Restores a backup beside the data of a service, and puts it in its place once the service has stopped.
+//! Restores a backup beside the data of a service, puts it in its place once the service has stopped, and puts the
+//! previous data back if the restore fails afterwards.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::fs;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
-use cluster::jobs::{Fetch, Location};
-use images::volume::{Kept, Receipt};
+use api::convert::{from_json, to_json};
+use backup::Restic;
+use cluster::jobs::{Fetch, Location, Saved, VERIFY};
+use images::volume::{Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, merge_tracked};
 use tokio::task::block_in_place;
 
-use super::{Done, Work, failed, save};
+use super::{Done, Work, data, failed};
+use crate::Space;
+
+/// Held while files are moved. A cancelled step goes on until it has moved them all, and a repeated one must wait for that.
+static MOVING: Mutex<()> = Mutex::new(());
+
+/// Returns the id of a replacement that begins now, and the end of the names of the files that it replaces.
+fn replacement_names(word: &str) -> (String, String) {
+    let now = jiff::Timestamp::now();
+    let time = now.strftime("%Y%m%d-%H%M%S");
+    (now.as_nanosecond().to_string(), format!("-{word}-{time}"))
+}
 
 impl Work {
     pub(super) async fn fetch(&self, order: Fetch) -> Done<()> {
-        if self.switched(&order.service).is_some() {
+        if self.moved(&format!("switch-{}", order.service)).is_some() {
             return Ok(());
         }
-        let restic = self.restic(order.repository, "fetching");
-        let now = jiff::Timestamp::now();
-        let suffix = now.strftime("-before-%Y%m%d-%H%M%S").to_string();
-        let mut new = self
-            .node
-            .volumes
-            .replacement(&now.as_nanosecond().to_string());
+        let restic = self.restic(order.repository.clone(), "fetching");
+        let (id, suffix) = replacement_names("before");
+        let mut new = self.node.volumes.replacement(&id);
+        let mut directories = Vec::new();
         for (saved, place) in &order.destinations {
             let name = backup::name_of_mount(&saved.target);
-            let directory = block_in_place(|| match place {
+            directories.push(block_in_place(|| match place {
                 Location::Volume(volume, inner) => new.add_volume(&volume.0, inner, &name, &suffix),
                 Location::Host(path) => new.add_path(Path::new(path), &name, &suffix),
-            })?;
-            let Some((user, group, mode)) = saved.empty else {
-                restic.restore(&order.snapshot, &name, &directory).await?;
-                continue;
-            };
-            let path = directory.join(name);
-            fs::create_dir(&path)?;
-            chown(&path, Some(user), Some(group))?;
-            fs::set_permissions(path, Permissions::from_mode(mode))?;
+            })?);
         }
+        self.check_room(&new, &directories, order.bytes).await?;
+        for ((saved, place), directory) in order.destinations.iter().zip(directories) {
+            let name = backup::name_of_mount(&saved.target);
+            match saved {
+                Saved {
+                    empty: Some(owner), ..
+                } => create_empty(&directory.join(&name), Some(*owner))?,
+                _ => restic.restore(&order.snapshot, &name, &directory).await?,
+            }
+            match (order.data_ids.get(&saved.target), place) {
+                (None, _) => {}
+                (Some(id), Location::Volume(volume, _)) => new.set_id(&volume.0, id),
+                (Some(id), Location::Host(_)) => self.inherit_id(&directory.join(name), id)?,
+            }
+        }
+        self.fetch_tracked_files(&order, &restic, &mut new, &suffix)
+            .await?;
         block_in_place(|| new.sync())?;
         if let Some(run) = self
             .node
@@ -49,9 +69,73 @@ impl Work {
         Ok(())
     }
 
+    /// Refuses to fill a disk under running services. The size is an estimate, so a user can stop them and try anyway.
+    async fn check_room(
+        &self,
+        new: &Replacement,
+        directories: &[std::path::PathBuf],
+        bytes: u64,
+    ) -> Done<()> {
+        let advice = match self.job.name == VERIFY {
+            true => "free some space, or add a node with room",
+            false if self.is_in_use(new).await? => {
+                "free some space; if the files are sparse, you can stop the service to skip this check"
+            }
+            false => return Ok(()),
+        };
+        for directory in directories {
+            let room = Space::of(directory).check_room(bytes);
+            room.map_err(|reason| failed(format!("cannot fetch the backup: {reason}; {advice}")))?;
+        }
+        Ok(())
+    }
+
+    /// Restores the record of which files in a working directory had come from a commit.
+    async fn fetch_tracked_files(
+        &self,
+        order: &Fetch,
+        restic: &Restic,
+        new: &mut Replacement,
+        suffix: &str,
+    ) -> Done<()> {
+        let checkouts = Vec::from_iter(
+            order
+                .destinations
+                .iter()
+                .filter_map(|destination| match destination {
+                    (Saved { empty: None, .. }, Location::Volume(volume, path)) => {
+                        Some((volume, path.as_str()))
+                    }
+                    _ => None,
+                })
+                .filter(|(_, path)| Path::new(path).starts_with(cluster::Bundle::ROOT)),
+        );
+        let Some((name, _)) = checkouts.first() else {
+            return Ok(());
+        };
+        let volume = self.node.volumes.get(&name.0)?;
+        let Some(volume) = volume.filter(|volume| volume.path.join(TRACKED).is_file()) else {
+            return Ok(());
+        };
+        let directory = new.add_volume(&name.0, TRACKED, backup::TRACKED_FILES, suffix)?;
+        let list = directory.join(backup::TRACKED_FILES);
+        // Backups of 0.3 and of other stacks have no such list.
+        let restored = restic
+            .restore(&order.snapshot, backup::TRACKED_FILES, &directory)
+            .await;
+        if restored.is_err() {
+            fs::write(&list, "{}")?;
+        }
+        let paths = Vec::from_iter(checkouts.iter().map(|(_, path)| *path));
+        Ok(block_in_place(|| {
+            merge_tracked(&volume.path, &list, &paths)
+        })?)
+    }
+
     /// Returns the new places of the old files, one in a line: the names of volumes, and absolute paths.
     pub(super) async fn switch(&self, service: &str) -> Done {
-        if let Some(kept) = self.switched(service) {
+        let receipt = format!("switch-{service}");
+        if let Some(kept) = self.moved(&receipt) {
             return Ok(kept);
         }
         let new = self
@@ -61,26 +145,50 @@ impl Work {
             .and_then(|run| run.fetched.remove(service));
         let new =
             new.ok_or_else(|| failed("the engine of its node has restarted meanwhile; try again"))?;
-        let all = self.node.runtime.list().await?;
-        let places = Vec::from_iter(new.places());
-        if !save::writers(&all, &places).is_empty() {
+        let reversal = self.create_directory()?.join(format!("reversal-{service}"));
+        block_in_place(|| host_ops::file::replace(&reversal, &to_json(&new.reversal())))?;
+        self.move_files(new, &receipt).await
+    }
+
+    /// Undoes [`Work::switch`]. Returns the new places of the restored files in the same form.
+    pub(super) async fn revert(&self, service: &str) -> Done {
+        let receipt = format!("revert-{service}");
+        if let Some(rejected) = self.moved(&receipt) {
+            return Ok(rejected);
+        }
+        let json = fs::read(self.directory().join(format!("reversal-{service}")))?;
+        let reversal: Reversal = from_json(&json, "the record of the restore")?;
+        let (id, suffix) = replacement_names("rejected");
+        let back = block_in_place(|| self.node.volumes.reverse(&id, reversal, &suffix))?;
+        self.move_files(back, &receipt).await
+    }
+
+    async fn is_in_use(&self, replacement: &Replacement) -> Done<bool> {
+        let places = Vec::from_iter(replacement.places());
+        Ok(!data::writers(&self.node.runtime.list().await?, &places).is_empty())
+    }
+
+    async fn move_files(&self, replacement: Replacement, receipt: &str) -> Done {
+        if self.is_in_use(&replacement).await? {
             return Err(failed("a container still uses the data; see `orc ps`"));
         }
-        let receipt = self.create_directory()?.join(format!("switch-{service}"));
         block_in_place(|| {
-            host_ops::file::replace(&receipt, &api::convert::to_json(&new.receipt()))
+            let _moving = MOVING.lock().unwrap_or_else(PoisonError::into_inner);
+            let file = self.create_directory()?.join(receipt);
+            host_ops::file::replace(&file, &to_json(&replacement.receipt()))?;
+            Done::Ok(replacement.switch()?)
         })?;
-        block_in_place(|| new.switch())?;
-        self.switched(service)
+        self.moved(receipt)
             .ok_or_else(|| failed("another program has changed the data meanwhile"))
     }
 
-    /// Returns the result of the switch if it is done. An engine finishes one that a crash has interrupted.
-    fn switched(&self, service: &str) -> Option<String> {
-        let json = fs::read(self.directory().join(format!("switch-{service}"))).ok()?;
-        let kept = api::convert::from_json::<Receipt>(&json, "the receipt")
-            .ok()?
-            .kept()?;
+    /// Returns the result of a replacement if it is done. An engine finishes one that a crash has interrupted.
+    fn moved(&self, receipt: &str) -> Option<String> {
+        let kept = block_in_place(|| {
+            let _moving = MOVING.lock().unwrap_or_else(PoisonError::into_inner);
+            let json = fs::read(self.directory().join(receipt)).ok()?;
+            from_json::<Receipt>(&json, "the receipt").ok()?.kept()
+        })?;
         let text = |kept| match kept {
             Kept::Volume(name) => name,
             Kept::Path(path) => path.display().to_string(),

@@ -1,185 +1,175 @@
-//! Saves the data of a container: its writable mounts at one instant, or its dump.
+//! Backs up the data of a container: it uploads the data, checks the repository, and then removes old backups.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
-
-use backup::{Restic, Source, View, Written};
+use backup::{Parent, ReadData, Restic, View, Written};
+use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Save, Saved, Snapshot};
+use cluster::jobs::{Mark, Save, Snapshot};
 use cluster::step::Transfer;
-use cluster::{Timestamp, age};
-use runtime::{ContainerConfig, Found, FoundState, MountSource};
 use tokio::task::block_in_place;
 
-use super::{Done, Work, failed};
+use super::data::Data;
+use super::{Done, Failure, Work, failed};
+
+/// The snapshots of one attempt, which do not count yet.
+#[derive(Default)]
+pub(super) struct Upload {
+    /// The snapshot that becomes the backup.
+    pub(super) main: Written,
+    /// The files beside a dump.
+    pub(super) files: Option<Written>,
+    /// The bytes that earlier passes have sent.
+    pub(super) earlier_bytes: u64,
+    /// An earlier pass that is of no further use.
+    pub(super) superseded: Option<String>,
+    /// The end of the summary.
+    pub(super) note: String,
+}
+
+impl Upload {
+    /// Returns a complaint about a file that could not be read.
+    fn unread(&self) -> Option<&str> {
+        let mut snapshots = self.files.iter().chain([&self.main]);
+        snapshots.find_map(|written| written.unread.as_deref())
+    }
+}
+
+/// A backup that counts.
+struct Completed {
+    backup: Snapshot,
+    upload: Upload,
+    /// What is wrong with older backups in the repository.
+    damage: Option<backup::Error>,
+}
 
 impl Work {
     pub(super) async fn save(&self, order: &Save) -> Done {
-        let (view, mounts) = self.view(order).await?;
+        let mut data = self.data_of(order).await?;
         let restic = self.restic(order.repository.clone(), "saving");
         self.show("opening the repository".to_owned());
-        let old = restic.list_or_create(&order.marker).await?;
-        let mut labels = Snapshot {
-            mounts,
-            ..order.labels.clone()
-        };
-        let (mut first, mut pause) = (None, String::new());
-        let written = match &order.consistency {
-            Consistency::Freeze(ms) if !self.writers(&view).await?.is_empty() => {
-                block_in_place(|| view.sync())?;
-                let began = SystemTime::now();
-                // Files may vanish during this pass. It only makes the next one short.
-                first = Some(restic.save(&view, &labels).await?);
-                let (written, time) = self
-                    .save_frozen(order, &view, &labels, (began, *ms))
-                    .await?;
-                pause = format!(", paused for {:.1}s", time.as_secs_f64());
-                written
-            }
-            Consistency::Dump { dump, .. } => self.save_dump(order, &restic, &labels, dump).await?,
-            _ => self.save_once(order, &restic, &view, &labels).await?,
-        };
-        if let Some(reason) = written.unread {
-            return Err(failed(format!("a file cannot be read: {reason}")));
+        let listed = restic.list_if_exists(&order.marker).await?;
+        if let Some(path) = &order.path
+            && (listed.is_none() || !order.has_backups)
+        {
+            restic.add_to_catalog(&order.marker, path).await?;
         }
-        self.show("removing old backups".to_owned());
-        (labels.id, labels.at) = (
-            restic.complete(&written.id).await?,
-            Timestamp(api::now_ms()),
-        );
-        let expired = backup::expired(&old, &labels, order.keep)
-            .into_iter()
-            .map(|own| own.id.as_str());
-        let ids = Vec::from_iter(expired.chain(first.iter().map(|own| own.id.as_str())));
-        let prunes = backup::begins_day(&old, &labels);
-        let note = restic
-            .forget(&ids, prunes)
+        if listed.is_none() {
+            restic.create().await?;
+        }
+        let old = listed.unwrap_or_default();
+        let last = old.iter().rfind(|snapshot| snapshot.is_complete);
+        if order.is_health_unknown && last.is_some_and(|last| last.has(Mark::Failing)) {
+            data.labels.mark(Mark::Failing);
+        }
+        let series = &data.labels.series;
+        let completed = match self
+            .attempt(order, &restic, &data, parent(&old, series))
             .await
-            .err()
-            .map(|error| format!("; old backups stay: {error}"));
-        let size = |done_bytes| Transfer {
-            done_bytes,
-            total_bytes: 0,
+        {
+            Err(Failure(_, reason)) if backup::is_out_of_space(&reason) => {
+                self.show("removing unused data from the full target".to_owned());
+                if let Err(error) = restic.free_space(series).await {
+                    return Err(failed(format!(
+                        "{reason}; cannot remove unused data: {error}"
+                    )));
+                }
+                self.attempt(order, &restic, &data, Parent::Latest).await?
+            }
+            result => result?,
         };
-        let sent = written.sent_bytes + first.as_ref().map_or(0, |own| own.sent_bytes);
-        Ok(format!(
-            "{} saved, {} sent{pause}{}",
-            size(written.bytes),
-            size(sent),
-            note.unwrap_or_default()
-        ))
-    }
-
-    /// Returns the data of the container, and its description for the backup.
-    async fn view(&self, order: &Save) -> Done<(View, Vec<Saved>)> {
-        let (all, id) = (self.node.runtime.list().await?, order.task.to_string());
-        let own = all.iter().find(|own| own.config.id == id);
-        let own = own.ok_or_else(|| failed("its container was removed"))?;
-        let is_dump = matches!(order.consistency, Consistency::Dump { .. });
-        let (mut sources, mut mounts) = (Vec::new(), Vec::new());
-        for (target, root, inner) in written_mounts(&own.config) {
-            let is_at = |path: &String| Path::new(path) == Path::new(target);
-            if order.skipped.iter().any(is_at)
-                || is_dump && !order.database.as_ref().is_none_or(is_at)
-            {
-                continue;
-            }
-            let source = Source {
-                name: backup::name_of_mount(target),
-                root,
-                inner,
-            };
-            let found = source
-                .metadata()
-                .map_err(|error| failed(format!("cannot open `{target}`: {error}")))?;
-            if found.is_dir() || found.is_file() && !is_dump {
-                let empty = is_dump.then(|| (found.uid(), found.gid(), found.mode() & 0o7777));
-                mounts.push(Saved {
-                    target: target.trim_end_matches('/').to_owned(),
-                    empty,
-                });
-                sources.push(source);
-            }
+        if let Some(damage) = &completed.damage {
+            return Err(failed(format!(
+                "{damage}; the new backup was uploaded again in full, but older ones may not restore; put the missing files back, or run `orc backup check --repair`"
+            )));
         }
-        let directory = self.node.data_dir.join("jobs");
-        match sources.is_empty() {
-            true => Err(failed("the service has no writable volume or path")),
-            false => Ok((View { directory, sources }, mounts)),
+        if old.iter().any(backup::is_damage_record) {
+            return Err(failed(
+                "a check has found damage in the repository, which the new backup may share, so no old backups were removed; run `orc backup check --repair`, and back up again",
+            ));
         }
+        if order.has_backups && last.is_none() {
+            return Err(failed(format!(
+                "a new backup was saved, but all earlier ones have disappeared from {}; unless you have deleted them, check what removes files there",
+                order.repository.location
+            )));
+        }
+        Ok(self.remove_expired(order, &restic, &old, &completed).await)
     }
 
-    async fn writers(&self, view: &View) -> Done<BTreeMap<String, u32>> {
-        let places = Vec::from_iter(view.sources.iter().map(|own| own.root.join(&own.inner)));
-        Ok(writers(&self.node.runtime.list().await?, &places))
-    }
-
-    /// Saves files that nothing writes to, or whose changes do not matter.
-    async fn save_once(
+    /// Uploads the data, and marks it as complete once the repository is known to have all of it.
+    async fn attempt(
         &self,
         order: &Save,
         restic: &Restic,
-        view: &View,
-        labels: &Snapshot,
-    ) -> Done<Written> {
-        block_in_place(|| view.sync())?;
-        let written = restic.save(view, labels).await?;
-        match order.consistency == Consistency::Live || self.writers(view).await?.is_empty() {
-            true => Ok(written),
-            false => Err(failed("a container has started on the data meanwhile")),
+        data: &Data,
+        parent: Parent<'_>,
+    ) -> Done<Completed> {
+        let mut upload = self.upload(order, restic, data, parent).await?;
+        self.show("checking the repository".to_owned());
+        let damage = match restic.verify(ReadData::Nothing).await {
+            Err(error) if error.is_damaged() => Some(error),
+            result => result.map(|()| None)?,
+        };
+        if damage.is_some() || upload.unread().is_some_and(backup::is_parent_damaged) {
+            // restic does not upload data that its index lists, even if the files with that data are gone.
+            restic.repair_index().await?;
+            let all = restic.list().await?;
+            let leftovers = backup::leftovers(&all, &data.labels.series);
+            let ids = Vec::from_iter(leftovers.iter().map(|snapshot| &*snapshot.id));
+            restic.forget(&ids, false).await?;
+            upload = self.upload(order, restic, data, Parent::None).await?;
         }
+        if let Some(reason) = upload.unread() {
+            return Err(failed(format!("a file cannot be read: {reason}")));
+        }
+        let mut backup = data.labels.clone();
+        if let Some(files) = &upload.files {
+            backup.set_files_id(&files.id);
+        }
+        let new_notes = &backup.notes[data.labels.notes.len()..];
+        backup.id = restic.complete(&upload.main.id, new_notes).await?;
+        backup.at = Timestamp(api::now_ms());
+        Ok(Completed {
+            backup,
+            upload,
+            damage,
+        })
     }
 
-    /// Saves the changes since a first pass while all writers stand still. Also returns how long they did.
-    async fn save_frozen(
+    async fn upload(
         &self,
         order: &Save,
-        view: &View,
-        labels: &Snapshot,
-        (began, ms): (SystemTime, u64),
-    ) -> Done<(Written, Duration)> {
-        let (runtime, limit, mut frozen) =
-            (&self.node.runtime, Duration::from_millis(ms), Vec::new());
-        block_in_place(|| view.sync())?;
-        let writers = self.writers(view).await?;
-        for id in writers.keys() {
-            let own = runtime.prepare_freeze(id).await?;
-            // A container that a user has paused stays so.
-            frozen.extend((!runtime.is_paused(id)).then_some(own));
-        }
-        self.show("pausing".to_owned());
-        let start = Instant::now();
-        let pass = async {
-            for own in &mut frozen {
-                own.begin(limit).await?;
+        restic: &Restic,
+        data: &Data,
+        parent: Parent<'_>,
+    ) -> Done<Upload> {
+        let Data { view, labels } = data;
+        let mut upload = Upload::default();
+        match &order.consistency {
+            Consistency::Freeze(limit_ms) if !self.writers(view).await?.is_empty() => {
+                upload = self.upload_frozen(restic, data, parent, *limit_ms).await?;
             }
-            block_in_place(|| view.sync().and_then(|()| view.distrust_since(began)))?;
-            Ok::<_, super::Failure>(
-                self.restic(order.repository.clone(), "paused, saving")
-                    .save(view, labels)
-                    .await?,
-            )
-        };
-        let late = |_| {
-            failed(format!(
-                "the pause has reached its limit of {}; raise `max_pause`, or use a dump",
-                age(ms / 1_000)
-            ))
-        };
-        let written = tokio::time::timeout(limit, pass).await.map_err(late)??;
-        let has_held = frozen.iter().all(runtime::Frozen::has_held);
-        drop(frozen);
-        let time = start.elapsed();
-        match has_held && self.writers(view).await? == writers {
-            true => Ok((written, time)),
-            false => Err(failed(
-                "a container on the data has started or stopped during the pause",
-            )),
+            Consistency::Dump { dump, .. } => {
+                upload.main = self.upload_dump(order, restic, labels, dump).await?;
+                // The files come second, so that they include those that the dump refers to.
+                if !view.sources.is_empty() {
+                    let labels = Snapshot {
+                        series: labels.series.clone(),
+                        ..Snapshot::default()
+                    };
+                    upload.files = Some(upload_files(restic, view, &labels, parent).await?);
+                }
+            }
+            consistency => {
+                upload.main = upload_files(restic, view, labels, parent).await?;
+                if *consistency != Consistency::Live && !self.writers(view).await?.is_empty() {
+                    return Err(failed("a container has started on the data meanwhile"));
+                }
+            }
         }
+        Ok(upload)
     }
 
-    async fn save_dump(
+    async fn upload_dump(
         &self,
         order: &Save,
         restic: &Restic,
@@ -199,54 +189,66 @@ impl Work {
         };
         Ok(tokio::try_join!(feed, async { Ok(saving.written().await?) })?.1)
     }
+
+    /// Applies the retention policy, and returns the summary of the run. A failure only leaves more backups.
+    async fn remove_expired(
+        &self,
+        order: &Save,
+        restic: &Restic,
+        old: &[Snapshot],
+        completed: &Completed,
+    ) -> String {
+        self.show("removing old backups".to_owned());
+        let Completed { backup, upload, .. } = completed;
+        let expired = backup::expired(old, backup, order.keep);
+        let expired = expired.iter().map(|snapshot| snapshot.id.as_str());
+        let ids = Vec::from_iter(expired.chain(upload.superseded.as_deref()));
+        let mut note = upload.note.clone();
+        if let Err(error) = restic.forget(&ids, backup::begins_day(old, backup)).await {
+            note += &format!("; old backups stay: {error}");
+        }
+        let volume_was_replaced = old
+            .iter()
+            .rfind(|snapshot| snapshot.is_complete)
+            .is_some_and(|last| !last.data_missing_from(backup).is_empty());
+        if volume_was_replaced {
+            note += "; the last backups of an earlier volume are kept";
+        }
+        if backup.is_dump() && backup.mounts.iter().all(|mount| mount.empty.is_none()) {
+            note +=
+                "; all mounts were saved as files too, because `covers` names no mounted directory";
+        }
+        if backup.has(Mark::Failing) {
+            note += "; the service is failing, so its last backups from before are kept";
+        }
+        let snapshots = || upload.files.iter().chain([&upload.main]);
+        let size = |done_bytes| Transfer {
+            done_bytes,
+            total_bytes: 0,
+        };
+        let saved = snapshots().map(|written| written.bytes).sum();
+        let sent: u64 = snapshots().map(|written| written.sent_bytes).sum();
+        let sent = sent + upload.earlier_bytes;
+        format!("{} saved, {} sent{note}", size(saved), size(sent))
+    }
 }
 
-/// Returns the mounts that a container can write to: the path in it, a path of the host, and a path below that.
-fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&str, PathBuf, PathBuf)> {
-    let mounts = config.mounts.iter().filter(|mount| !mount.read_only);
-    mounts.filter_map(|mount| {
-        let (root, inner) = match &mount.source {
-            MountSource::Bind { path, .. } => (path, ""),
-            MountSource::Volume {
-                path,
-                subpath,
-                device: None,
-                ..
-            } => (path, subpath.as_deref().unwrap_or_default()),
-            _ => return None,
-        };
-        Some((
-            mount.target.as_str(),
-            root.clone(),
-            inner.trim_matches('/').into(),
-        ))
+/// Returns the newest snapshot that was made from the live files, which restic compares by inode and change time.
+fn parent<'a>(snapshots: &'a [Snapshot], series: &str) -> Parent<'a> {
+    let newest = snapshots.iter().rfind(|snapshot| {
+        snapshot.series == series && !snapshot.is_dump() && !snapshot.has(Mark::Staged)
+    });
+    newest.map_or(Parent::Latest, |snapshot| Parent::Snapshot {
+        id: &snapshot.id,
     })
 }
 
-/// Returns the running containers that can write to one of these places, with the pids of their main processes.
-pub(super) fn writers(all: &[Found], places: &[PathBuf]) -> BTreeMap<String, u32> {
-    let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
-    let places = Vec::from_iter(places.iter().cloned().map(real));
-    let writes = |config: &ContainerConfig| {
-        let mut own = written_mounts(config).map(|(_, root, inner)| real(root.join(inner)));
-        own.any(|own| {
-            places
-                .iter()
-                .any(|place| own.starts_with(place) || place.starts_with(&own))
-        })
-    };
-    let borrows = |config: &ContainerConfig| {
-        let mut lenders = config.volumes_from.iter().filter(|own| !own.read_only);
-        lenders.any(|own| {
-            all.iter()
-                .any(|other| other.config.id == own.container && writes(&other.config))
-        })
-    };
-    let running = all.iter().filter_map(|own| match own.state {
-        FoundState::Running(started) if writes(&own.config) || borrows(&own.config) => {
-            Some((own.config.id.clone(), started.pid))
-        }
-        _ => None,
-    });
-    running.collect()
+async fn upload_files(
+    restic: &Restic,
+    view: &View,
+    labels: &Snapshot,
+    parent: Parent<'_>,
+) -> Done<Written> {
+    block_in_place(|| view.sync())?;
+    Ok(restic.save(view, labels, parent).await?)
 }

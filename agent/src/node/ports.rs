@@ -29,7 +29,17 @@ impl NodeService {
         let ports = pid
             .into_iter()
             .flat_map(|pid| overlay_net::listening_ports(pid).1);
+        let containers = self.runtime.list().await.unwrap_or_default();
+        let container = containers
+            .into_iter()
+            .filter(|found| found.config.id == request.task);
+        let mounts = container.flat_map(|found| found.config.mounts);
+        let mounted_images = mounts.filter_map(|mount| match mount.source {
+            runtime::MountSource::Image { image, .. } => Some((mount.target, image)),
+            _ => None,
+        });
         Ok(Response::new(InspectReply {
+            mounted_images: mounted_images.collect(),
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),
         }))

@@ -204,7 +204,7 @@ pub struct TaskRequest {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InspectReply {
     /// cluster::TaskStatus
     #[prost(bytes = "vec", tag = "1")]
@@ -212,6 +212,12 @@ pub struct InspectReply {
     /// the TCP ports on which the container listens only for itself
     #[prost(uint32, repeated, tag = "2")]
     pub loopback_ports: ::prost::alloc::vec::Vec<u32>,
+    /// the id of each mounted image, by its path in the container
+    #[prost(map = "string, string", tag = "3")]
+    pub mounted_images: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {

@@ -130,7 +130,18 @@ impl Explanation {
 
     /// Adds the user's choices to a replica that waits for a lost node.
     pub fn add_ways(&mut self, ways: &[String]) {
-        if self.is_blocked_at("placed") {
+        let lacks_volume = self.blocker().is_some_and(|stage| {
+            stage.text.contains(cluster::MISSING_VOLUME_ADVICE) && !ways.is_empty()
+        });
+        if lacks_volume {
+            for stage in &mut self.stages {
+                stage.text = stage.text.replace(cluster::MISSING_VOLUME_ADVICE, "");
+            }
+            let stages = ways
+                .iter()
+                .map(|way| super::stage("next", StageState::Waiting, way));
+            self.stages.extend(stages);
+        } else if self.is_blocked_at("placed") {
             self.stages.retain(|stage| stage.stage != "image");
             for stage in self.stages.iter_mut().filter(|_| !ways.is_empty()) {
                 stage.text = stage.text.replace("; `orc why` shows how to go on", "");

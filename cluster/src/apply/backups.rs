@@ -1,15 +1,14 @@
-//! The parts of backups that change the state: targets, updates that wait for a backup, restores, and the copies for tests.
+//! The parts of backups that change the state: targets, updates that wait for a backup, and the copies for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use compose_spec::Consistency;
 
-use crate::apply::decision::service_mut;
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{BACKUP, Cause, JobKey, Location, Snapshot, Target, WaitingUpdate};
+use crate::jobs::{BACKUP, JobKey, Snapshot, Target, WaitingUpdate};
 use crate::{
-    ApplyStack, Event, FoundVolume, Home, NodeId, Refusal, RevisionOrigin, RunState, Service,
-    ServiceKey, StackName, State, StopOptions, Timestamp, Version, VolumeName, limits,
+    ApplyStack, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey, StackName, State,
+    StopOptions, Timestamp, Version, limits,
 };
 
 impl State {
@@ -136,6 +135,22 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Notes where a backup job has just saved its data, and makes the target's copy of the state follow.
+    pub(super) fn record_backup(&mut self, key: &JobKey) {
+        let Some(crate::jobs::Work::Backup(rule)) = self.state.work_of(key) else {
+            return;
+        };
+        if let Some(of_state) = self.state.jobs.get_mut(&JobKey::of_target(&rule.to)) {
+            of_state.is_outdated = true;
+        }
+        let location = self.state.repository_location(&key.service);
+        if self.state.cluster_version >= crate::ClusterVersion::CHECKED_BACKUPS
+            && let Some(job) = self.state.jobs.get_mut(key)
+        {
+            job.saved_to = location;
+        }
+    }
+
     /// Returns the update that a request begins, if its stack has a backup that may have to come first.
     pub(super) fn update_of_request(&self, request: &ApplyStack) -> Option<WaitingUpdate> {
         let (state, stack) = (&*self.state, &request.spec.name);
@@ -168,8 +183,8 @@ impl Step<'_> {
             let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
             let task = self.state.task_with_data(&key.service);
             let is_dump = matches!(rule.consistency, Consistency::Dump { .. });
-            let is_possible =
-                task.is_ok_and(|task| task.has_run() && (task.is_alive() || !is_dump));
+            let is_possible = !self.state.is_drill()
+                && task.is_ok_and(|task| task.has_run() && (task.is_alive() || !is_dump));
             let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
                 continue;
             };
@@ -198,106 +213,6 @@ impl Step<'_> {
             self.touch_services_of(&key.service.stack);
             self.touch_stack(&key.service.stack);
         }
-    }
-
-    fn restore_of(
-        &mut self,
-        key: &JobKey,
-        number: u64,
-    ) -> Result<(Snapshot, NodeId, Vec<Location>), Refusal> {
-        let Cause::Restore(snapshot, node) = self.running(key, number)?.cause.clone() else {
-            return Err(conflict(format!("job `{key}` is not a restore")));
-        };
-        let found = self
-            .state
-            .destinations(&key.service, &snapshot)
-            .map_err(conflict)?;
-        Ok((
-            *snapshot,
-            node,
-            found.into_iter().map(|(_, place)| place).collect(),
-        ))
-    }
-
-    /// Stops the services on the data of a restore. While a dump is loaded, their dependents must not write either.
-    pub(super) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
-        let (snapshot, _, places) = self.restore_of(key, number)?;
-        let mut held = self.state.users_of_data(&key.service, &places);
-        let mut next = Vec::from_iter(held.iter().filter(|_| snapshot.is_dump()).cloned());
-        while let Some(own) = next.pop() {
-            let dependents = self.state.dependents(&own).map(|(key, _)| key.clone());
-            next.extend(dependents.filter(|key| held.insert(key.clone())));
-        }
-        // A finished migration must not run again, and a one-off ends by itself.
-        held.retain(|key| {
-            let runs = |own: &Service| {
-                own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
-            };
-            let tasks = Vec::from_iter(self.state.tasks_of(key));
-            let is_done = !tasks.is_empty() && tasks.iter().all(|task| task.has_completed());
-            self.state.service(key).is_some_and(runs) && !is_done
-        });
-        for service in &held {
-            self.set_service_run(service, RunState::Stopped(StopOptions::default()));
-        }
-        self.running(key, number)?.stopped.extend(held);
-        Ok(())
-    }
-
-    /// Makes the node of a restore the home of the data. An old node keeps its copy.
-    pub(super) fn switch_to_restored(
-        &mut self,
-        key: &JobKey,
-        number: u64,
-        kept: &[VolumeName],
-    ) -> Result<(), Refusal> {
-        let (snapshot, node, places) = self.restore_of(key, number)?;
-        self.running(key, number)?.has_switched = true;
-        let (old, users) = (
-            self.state.node_with_data(&key.service),
-            self.state.users_of_data(&key.service, &places),
-        );
-        let found = |name: &VolumeName| FoundVolume {
-            name: name.clone(),
-            last_move: 0,
-        };
-        kept.iter()
-            .for_each(|name| self.add_found(node, &found(name)));
-        for place in &places {
-            let Location::Volume(name, _) = place else {
-                continue;
-            };
-            self.add_found(node, &found(name));
-            let members = BTreeSet::from_iter(self.state.nodes.keys().copied());
-            self.change_volume(name, |volume| {
-                if volume.spec.has_one_home() {
-                    volume.further_nodes.extend(volume.node.replace(node));
-                    volume
-                        .further_nodes
-                        .retain(|other| *other != node && members.contains(other));
-                } else {
-                    volume.add_node(node);
-                }
-                volume.tracking.is_restored = false;
-            });
-        }
-        for user in users.iter().filter(|_| old != Some(node)) {
-            let left = self.state.homes_outside(user, &places);
-            let moves = |home: &&mut Home| {
-                home.service == user.service && Some(home.node) == old && !left.contains(home)
-            };
-            let homes = self.state.homes.get_mut(&user.stack).into_iter().flatten();
-            homes.filter(moves).for_each(|home| home.node = node);
-            if let Some(service) = service_mut(self.state, user).filter(|own| own.home.is_some()) {
-                service.home = Some(node);
-            }
-            self.move_home(user, node);
-            self.touch_service(user);
-        }
-        if snapshot.is_dump() {
-            self.start_again(&key.service);
-        }
-        Ok(())
     }
 
     pub(super) fn start_again(&mut self, key: &ServiceKey) {

@@ -140,14 +140,19 @@ impl Step<'_> {
         let mut is_known = false;
         if let Place::Volume(name) = place {
             self.refuse_moving(name)?;
+            if self.give_up_missing_volume(name) {
+                return Ok(());
+            }
             let volume = self.volume(name)?;
-            if volume.tracking.owner.is_some() {
+            if volume.tracking.owner.is_some() && !self.state.holds_anonymous_database(volume) {
                 return Err(conflict_with_hint(
                     format!("volume `{name}` is anonymous"),
                     "the label `orc.per-node` lets its service run anywhere",
                 ));
             }
             is_known = true;
+            // Nodes that still have the volume report its id again.
+            self.state.volume_ids.remove(name);
             self.change_volume(name, |volume| {
                 volume.further_nodes.extend(volume.node.take());
                 volume.tracking.is_restored = false;

@@ -4,63 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{Action, BACKUP, Cause, Job, JobKey, MARK, RESTORE, Run, Verdict, Work};
+use crate::jobs::{Action, Cause, Job, JobKey, MARK, Run, Verdict, Work};
 use crate::{Event, OneOff, Refusal, RunState, Service, ServiceKey, ServiceSpec, TaskId, limits};
-
-impl crate::State {
-    /// Returns why a run cannot begin now, although nothing has failed.
-    pub(crate) fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
-        let stack = &key.service.stack;
-        let runs = |key: &JobKey| self.jobs.get(key).is_some_and(|own| own.running.is_some());
-        let other_runs = |name| runs(&JobKey::new(&key.service, name));
-        let is_stopped = self
-            .service(&key.service)
-            .is_some_and(|own| own.run != RunState::Started);
-        let verifies = |(key, job): (&JobKey, &Job)| {
-            job.running.is_some() && matches!(self.work_of(key), Some(Work::Verify(_)))
-        };
-        Some(
-            match work {
-                _ if runs(key) => "its previous run has not ended",
-                Work::Command(_) if is_stopped && *cause != Cause::Command => {
-                    "the service is stopped"
-                }
-                Work::Backup(rule)
-                    if is_stopped
-                        && matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
-                        && matches!(cause, Cause::Due(_)) =>
-                {
-                    "the service is stopped"
-                }
-                Work::Command(job)
-                    if !job.is_exec && self.awaited_backup(&key.service).is_some() =>
-                {
-                    "its new version waits for a backup"
-                }
-                Work::Command(_) | Work::Backup(_)
-                    if self.is_being_restored(&key.service) || self.is_rolling_back(stack) =>
-                {
-                    "its data is being restored"
-                }
-                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
-                Work::Verify(_)
-                    if self.stacks.contains_key(&stack.copy())
-                        || self.jobs_of(stack).any(verifies) =>
-                {
-                    "another test of the stack has not ended"
-                }
-                _ => return None,
-            }
-            .to_owned(),
-        )
-    }
-
-    pub(super) fn is_being_restored(&self, service: &ServiceKey) -> bool {
-        let job = self.jobs.get(&JobKey::new(service, RESTORE));
-        let run = job.and_then(|own| own.running.as_ref());
-        run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
-    }
-}
 
 impl Step<'_> {
     pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
@@ -93,6 +38,18 @@ impl Step<'_> {
                 self.set_run(&services, &crate::RunAction::Stop(Default::default()))?
             }
             Action::Target(name, target) => self.set_target(name, target)?,
+            Action::Cancel { job, number } => self.running(&job, number)?.is_cancelled = true,
+            Action::Resume { job, number } => self.resume_after_restore(&job, number)?,
+            Action::Abort {
+                job,
+                number,
+                reason,
+            } => self.abort_restore(&job, number, &reason)?,
+            Action::Revert {
+                job,
+                number,
+                rejected,
+            } => self.revert_restore(&job, number, &rejected)?,
         }
         self.events.insert(Event::Jobs);
         Ok(())
@@ -161,6 +118,9 @@ impl Step<'_> {
             let message = "a restore needs a backup".to_owned();
             return Err(conflict_with_hint(message, "use `orc backup restore`"));
         }
+        if let Cause::Restore(snapshot, _) = &cause {
+            self.state.check_restore_source(&key.service, snapshot)?;
+        }
         let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);
         let job = self.job(key)?;
         match (&cause, &obstacle) {
@@ -186,6 +146,8 @@ impl Step<'_> {
             has_switched: false,
             end: None,
             detail: String::new(),
+            is_cancelled: false,
+            restore: Default::default(),
         };
         if let Some(detail) = obstacle {
             job.record(Run {
@@ -241,7 +203,7 @@ impl Step<'_> {
         }
     }
 
-    fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
+    pub(super) fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
         let Some(job) = self.state.jobs.get_mut(key) else {
             return;
         };
@@ -261,13 +223,8 @@ impl Step<'_> {
             ..run
         };
         job.record(run.clone());
-        if let Some(Work::Backup(rule)) = self
-            .state
-            .work_of(key)
-            .filter(|_| verdict == Verdict::Succeeded)
-            && let Some(of_state) = self.state.jobs.get_mut(&JobKey::of_target(&rule.to))
-        {
-            of_state.is_outdated = true;
+        if verdict == Verdict::Succeeded {
+            self.record_backup(key);
         }
         self.release_update(key, is_awaited);
         self.clean_up_after(key, &run);
@@ -283,6 +240,7 @@ impl Step<'_> {
             );
             if let Some(job) = self.state.jobs.get_mut(&key) {
                 (job.has_begun, job.is_outdated) = (false, false);
+                job.saved_to = None;
             }
         }
         for stack in Vec::from_iter(self.state.rollbacks.keys().cloned()) {
@@ -306,6 +264,7 @@ impl Step<'_> {
             );
         }
         self.record_rollback_restore(key, run);
+        self.clean_up_restore(key, run);
         let has_switched = match self.state.cluster_version >= crate::ClusterVersion::DATA_ROLLBACK
         {
             true => run.may_have_switched(),
@@ -315,6 +274,8 @@ impl Step<'_> {
             && has_switched
             && run.verdict() != Some(Verdict::Succeeded);
         match has_no_dump {
+            // The services were started already, and a user may have stopped them since.
+            _ if run.restore.phase == crate::jobs::RestorePhase::Starting => {}
             // Its clients would take the empty database for the real one, and so would the next backup.
             true => self.set_service_run(&key.service, RunState::Stopped(Default::default())),
             false => run

@@ -15,9 +15,9 @@ impl Step<'_> {
         let known = state.volumes.get(name);
         let known = known.filter(|_| state.cluster_version >= ClusterVersion::LOST_NODES);
         let lost = known.and_then(|volume| match volume.spec.is_working_directory() {
-            false => volume
-                .node
-                .filter(|home| *home != node && volume.holds_up(*home) && !state.is_up(*home)),
+            false => volume.node.filter(|home| {
+                *home != node && state.waits_for(volume, *home) && !state.is_up(*home)
+            }),
             // Each node has its own working directory, so an archive for one of them replaces no other.
             true if volume.is_on(node) => None,
             true => {
@@ -36,14 +36,19 @@ impl Step<'_> {
         };
         self.add_found(node, &found);
         self.change_volume(name, |volume| volume.add_node(node));
-        let Some(lost) = lost else { return };
-        self.switch_node(name, lost, node);
-        // A node that has left reports its copy if it joins again.
-        let is_member = self.state.nodes.contains_key(&lost);
-        self.change_volume(name, |volume| {
-            volume.further_nodes.extend(is_member.then_some(lost));
-            volume.tracking.is_restored = false;
-        });
+        if let Some(lost) = lost {
+            self.switch_node(name, lost, node);
+            // A node that has left reports its copy if it joins again.
+            let is_member = self.state.nodes.contains_key(&lost);
+            self.change_volume(name, |volume| {
+                volume.further_nodes.extend(is_member.then_some(lost));
+                volume.tracking.is_restored = false;
+            });
+        }
+        // The node gives an imported volume a new id. A test of backups adds its volume before that exists.
+        if self.state.volume_id(name, node).is_some() {
+            self.expect_new_data(name, node);
+        }
     }
 
     /// Returns the volumes that have their data on a node, with their services, or `None` if there are none.
@@ -58,7 +63,7 @@ impl Step<'_> {
             }
         };
         let volumes = self.state.volumes.iter();
-        let here = volumes.filter(|(_, volume)| volume.holds_up(node));
+        let here = volumes.filter(|(_, volume)| self.state.waits_for(volume, node));
         let list: Vec<_> = here
             .map(|(name, _)| format!("volume `{name}`{}", users(name)))
             .collect();
@@ -90,7 +95,11 @@ impl Step<'_> {
             leaving || !lose_volumes && self.state.cluster_version >= ClusterVersion::LOST_NODES;
         let volumes = self.state.volumes.iter().filter(|_| !waits);
         let volumes: Vec<_> = volumes
-            .filter(|(_, volume)| volume.holds_up(id))
+            .filter(|(_, volume)| {
+                // An anonymous volume may turn out to hold a database when its stack is started again.
+                let has_ids = self.state.cluster_version >= ClusterVersion::VOLUME_IDS;
+                volume.holds_up(id) || has_ids && volume.node == Some(id)
+            })
             .map(|(name, _)| name.clone())
             .collect();
         if let Some(list) = self.volumes_on(id).filter(|_| !waits && !lose_volumes) {

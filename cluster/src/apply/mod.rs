@@ -27,6 +27,7 @@ mod one_off;
 mod replica;
 mod report;
 mod resource;
+mod restore;
 mod restricted;
 mod rollback;
 mod rollout;
@@ -42,6 +43,7 @@ mod touch;
 mod trust;
 mod update;
 mod volume;
+mod volume_ids;
 mod volume_move;
 mod writers;
 

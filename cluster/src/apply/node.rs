@@ -110,6 +110,15 @@ impl Step<'_> {
             if !has_tracked {
                 self.start_tracking();
             }
+            if version >= crate::ClusterVersion::VOLUME_IDS {
+                // The nodes learn that they should report the ids of existing volumes.
+                for name in Vec::from_iter(self.state.volumes.keys().cloned()) {
+                    self.touch_volume(&name);
+                }
+                for target in Vec::from_iter(self.state.targets.keys().cloned()) {
+                    self.sync_jobs(&crate::jobs::JobKey::of_target(&target).service);
+                }
+            }
             self.events.insert(Event::Membership);
         }
         Ok(())

@@ -135,6 +135,10 @@ impl Step<'_> {
         for network in &ended.networks {
             self.remove_network_from_node(node, network);
         }
+        // These come before the removals, which may be newer.
+        for (name, id) in ended.volume_ids.iter().take(limits::REPORTED_VOLUMES) {
+            self.record_volume_id(name, node, id);
+        }
         for volume in &ended.volumes {
             self.remove_volume_data(node, volume);
         }

@@ -125,6 +125,8 @@ impl Step<'_> {
         let existing = existing.ok_or_else(|| Refusal::NotFound {
             object: format!("stack `{stack}`"),
         })?;
+        // The data must go where the containers of the old revision will look for it.
+        self.keep_places(&mut plan.request);
         let mut running = Vec::new();
         for (name, service) in &existing.services {
             let key = ServiceKey::new(stack, name);
@@ -148,6 +150,18 @@ impl Step<'_> {
             &running,
             &RunAction::Stop(plan.request.stop_options.clone()),
         )?;
+
+        // Otherwise the stack would stay stopped until they end by themselves.
+        let jobs = self.state.jobs_of(stack).map(|(key, _)| key.clone());
+        for key in Vec::from_iter(jobs) {
+            if matches!(
+                self.state.work_of(&key),
+                Some(crate::jobs::Work::Command(_))
+            ) {
+                let reason = "it was stopped for a rollback with data".to_owned();
+                self.finish_run(&key, Verdict::Failed, reason);
+            }
+        }
 
         // Whatever an earlier failure has left stopped is this rollback's responsibility now.
         let earlier = self.state.rollbacks.remove(stack);

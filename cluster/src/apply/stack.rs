@@ -1,10 +1,12 @@
 //! `orc up`: applies a spec to the state.
 
 mod existing;
+mod redirected;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub(super) use self::redirected::former_key;
 use crate::apply::Step;
 use crate::{
     ApplyStack, Former, NetworkName, Refusal, RunState, Service, ServiceKey, ServiceSpec, Stack,
@@ -17,6 +19,7 @@ impl Step<'_> {
             self.state.resolve_files(spec)?;
         }
         self.keep_places(&mut request);
+        self.recreate_redirected(&mut request);
         super::conflict::check_stack(self.state, &request)?;
         self.check_homes(&request)?;
         let name = request.spec.name.clone();
@@ -219,6 +222,7 @@ impl Step<'_> {
     /// Declares the networks of the file, and those of services that the request does not change. Other networks are
     /// removed once their last task is gone.
     pub(super) fn apply_networks(&mut self, request: &ApplyStack) -> bool {
+        let keeps_both = self.state.cluster_version >= crate::ClusterVersion::VOLUME_IDS;
         let name = &request.spec.name;
         let Some(stack) = self.state.stacks.get_mut(name) else {
             return false;
@@ -232,7 +236,8 @@ impl Step<'_> {
         for (key, spec) in &stack.networks {
             if used.contains(&spec.name) && !networks.values().any(|other| other.name == spec.name)
             {
-                networks.insert(key.clone(), spec.clone());
+                let is_taken = keeps_both && networks.contains_key(key);
+                networks.insert(former_key(key, &spec.name.0, is_taken), spec.clone());
             }
         }
         let mut changed = stack.networks != networks;

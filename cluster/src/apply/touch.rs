@@ -104,6 +104,7 @@ impl Step<'_> {
     }
 
     pub(super) fn touch_volume(&mut self, name: &VolumeName) {
+        self.prune_volume_ids(name);
         self.state.touched.volumes.insert(name.clone());
         if let Some(volume) = self.state.volumes.get(name) {
             self.state.touched.nodes.extend(volume.node);

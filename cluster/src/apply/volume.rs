@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::apply::stack::former_key;
 use crate::apply::{Step, conflict_with_hint};
 use crate::{
     ApplyStack, DataAction, FoundVolume, NodeId, Place, Refusal, Service, ServiceKey, SlotOwner,
@@ -28,6 +29,7 @@ impl Step<'_> {
 
     pub(super) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
+        let keeps_both = self.state.cluster_version >= crate::ClusterVersion::VOLUME_IDS;
         let Some(stack) = self.state.stacks.get_mut(name) else {
             return false;
         };
@@ -39,7 +41,8 @@ impl Step<'_> {
         let mut volumes = request.spec.volumes.clone();
         for (key, spec) in &stack.volumes {
             if used.contains(&spec.name) && !volumes.values().any(|other| other.name == spec.name) {
-                volumes.insert(key.clone(), spec.clone());
+                let is_taken = keeps_both && volumes.contains_key(key);
+                volumes.insert(former_key(key, &spec.name.0, is_taken), spec.clone());
             }
         }
         let mut changed = stack.volumes != volumes;
@@ -317,6 +320,7 @@ impl Step<'_> {
         let tracks_data = self.state.tracks_data();
         let names = self.state.volumes.keys().filter(|_| tracks_data);
         for name in names.cloned().collect::<Vec<_>>() {
+            self.state.volume_ids.remove(&name);
             self.change_volume(&name, |volume| {
                 let tracking = &mut volume.tracking;
                 tracking.is_restored = volume.node.is_some() && !volume.removing;

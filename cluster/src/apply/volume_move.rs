@@ -106,6 +106,7 @@ impl Step<'_> {
 
     /// Makes the copy of a volume on one node take the place of that on another.
     pub(super) fn switch_node(&mut self, name: &VolumeName, from: NodeId, to: NodeId) {
+        let id = self.state.volume_id(name, from).map(str::to_owned);
         self.change_volume(name, |volume| {
             if volume.node.take_if(|node| *node == from).is_some()
                 || volume.further_nodes.remove(&from)
@@ -113,6 +114,9 @@ impl Step<'_> {
                 volume.add_node(to);
             }
         });
+        if id.is_some() {
+            self.set_volume_id(name, to, id.as_deref());
+        }
         let whole = Place::Volume(name.clone());
         let moves = |home: &Home| home.node == from && whole.contains(&home.place);
         for (_, homes) in self.state.homes.select_mut(|homes| homes.iter().any(moves)) {

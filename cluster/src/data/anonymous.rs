@@ -119,6 +119,32 @@ impl State {
         volumes.find_map(|(_, volume)| (!volume.is_per_node(&service.spec)).then_some(volume))
     }
 
+    /// Returns whether an anonymous volume has the files of a well-known database. Its slot then waits for a lost node.
+    #[must_use]
+    pub fn holds_anonymous_database(&self, volume: &Volume) -> bool {
+        let owner = volume.tracking.owner.as_ref();
+        let owner = owner.filter(|_| self.cluster_version >= crate::ClusterVersion::VOLUME_IDS);
+        let Some((owner, service)) =
+            owner.and_then(|owner| Some((owner, self.service(&owner.service)?)))
+        else {
+            return false;
+        };
+        // The name has only a hash of the path.
+        let declared = service.spec.compose.volumes.iter();
+        let declared = declared.map(|mount| mount.target.clone());
+        let mut targets = declared.chain(service.spec.database_paths());
+        !volume.is_per_node(&service.spec)
+            && targets.any(|target| {
+                let name = anonymous_name(&owner.service, owner.slot, owner.generation, &target);
+                name == volume.spec.name.0 && service.spec.is_database_path(&target)
+            })
+    }
+
+    /// Returns whether services would wait for a node because of a volume.
+    pub(crate) fn waits_for(&self, volume: &Volume, node: NodeId) -> bool {
+        volume.holds_up(node) || volume.node == Some(node) && self.holds_anonymous_database(volume)
+    }
+
     /// Returns the generation of the anonymous volumes for a new task.
     pub(crate) fn volume_generation(
         &self,

@@ -4,12 +4,14 @@
 
 mod anonymous;
 mod home;
+pub(crate) mod identity;
 mod paths;
 mod volume;
 mod writers;
 
 pub use anonymous::{SlotOwner, anonymous_name};
 pub use home::{Home, Place, hidden_homes};
+pub use identity::{ExpectedVolume, MISSING_VOLUME_ADVICE};
 pub use paths::PathKind;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};
 

@@ -48,6 +48,14 @@ impl ServiceSpec {
         if labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true")) {
             return None;
         }
+        let mut mounts = self.shared_mounts();
+        mounts.find(|mount| self.is_database_path(&mount.target))
+    }
+
+    /// Returns whether a mount at this path in the container has the files of a well-known database.
+    #[must_use]
+    pub fn is_database_path(&self, target: &str) -> bool {
+        let target = std::path::Path::new(target);
         let image = self.compose.image.as_deref().unwrap_or_default();
         let name = image
             .split('@')
@@ -59,15 +67,33 @@ impl ServiceSpec {
             .environment
             .get("PGDATA")
             .and_then(Option::as_deref);
-        let mut mounts = self.shared_mounts();
-        mounts.find(|mount| {
-            let target = std::path::Path::new(&mount.target);
-            DIRECTORIES
-                .split(' ')
-                .any(|known| target.starts_with(known))
-                || chosen.is_some_and(|data| std::path::Path::new(data).starts_with(target))
-                || target == "/data" && name.is_some_and(|name| lists(IMAGES, name))
-        })
+        DIRECTORIES
+            .split(' ')
+            .any(|known| target.starts_with(known))
+            || chosen.is_some_and(|data| std::path::Path::new(data).starts_with(target))
+            || target == "/data" && name.is_some_and(|name| lists(IMAGES, name))
+    }
+
+    /// Returns the usual paths of such mounts, including those that only an image may declare.
+    pub(crate) fn database_paths(&self) -> Vec<String> {
+        let known = DIRECTORIES.split(' ');
+        let known = known.flat_map(|path| [path.to_owned(), format!("{path}/data")]);
+        let chosen = self
+            .compose
+            .environment
+            .get("PGDATA")
+            .and_then(Option::as_deref);
+        let chosen = chosen
+            .into_iter()
+            .flat_map(|path| std::path::Path::new(path).ancestors());
+        let chosen = chosen
+            .map(|path| path.to_string_lossy().into_owned())
+            .filter(|path| path.len() > 1);
+        known
+            .chain(chosen)
+            .chain(["/data".to_owned()])
+            .filter(|path| self.is_database_path(path))
+            .collect()
     }
 
     /// Returns the warning for a user who scales the service beyond one replica, if they all write the same files.

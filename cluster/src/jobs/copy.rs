@@ -8,8 +8,8 @@ use compose_spec::{Mount, MountKind, VolumeOptions};
 
 use super::{Destination, Location, Snapshot};
 use crate::{
-    ApplyStack, Attachment, NetworkName, NetworkSpec, PathKind, RunState, ServiceKey, ServiceSpec,
-    StackName, State, VolumeName, VolumeSpec,
+    ApplyStack, Attachment, ClusterVersion, NetworkName, NetworkSpec, NodeId, PathKind, RunState,
+    ServiceKey, ServiceSpec, StackName, State, VolumeName, VolumeSpec,
 };
 
 /// The name of a project has no capital letters, so no file can take the copy's name.
@@ -48,21 +48,26 @@ impl Snapshot {
 }
 
 impl State {
-    /// Returns the request for the copy of a stack with these backups, by service.
-    pub(crate) fn copy_of(
+    /// Returns the restored mounts that a service of the copy gets at their saved paths. Those whose path has changed
+    /// reach it as shared mounts.
+    fn mounts_in_copy(&self, key: &ServiceKey, snapshot: &Snapshot) -> Vec<Destination> {
+        let mut mounts = snapshot.in_copy(key);
+        if self.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
+            mounts.retain(|(saved, _)| {
+                let at_saved_path = self.location_now(key, &saved.target);
+                at_saved_path.is_some()
+                    && at_saved_path == self.destination_of(key, snapshot, saved)
+            });
+        }
+        mounts
+    }
+
+    /// Returns the real place of each restored mount, and its place in the copy. Other services may share it.
+    fn moved_places(
         &self,
         stack: &StackName,
         backups: &BTreeMap<String, Snapshot>,
-    ) -> ApplyStack {
-        let mut request = ApplyStack::empty(&stack.copy());
-        let network = NetworkSpec {
-            name: NetworkName(format!("{}_default", stack.copy())),
-            compose: compose_spec::Network {
-                internal: true,
-                ..Default::default()
-            },
-        };
-        // The real place of each restored mount, and its place in the copy. Other services may share it.
+    ) -> Vec<(Location, Location)> {
         let mut moved = Vec::new();
         for (name, snapshot) in backups {
             let key = ServiceKey::new(stack, name);
@@ -72,6 +77,25 @@ impl State {
             };
             moved.extend(snapshot.in_copy(&key).into_iter().filter_map(find));
         }
+        moved
+    }
+
+    /// Returns the request for the copy of a stack with these backups, by service.
+    pub(crate) fn copy_of(
+        &self,
+        stack: &StackName,
+        backups: &BTreeMap<String, Snapshot>,
+    ) -> ApplyStack {
+        let is_current_cluster = self.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
+        let mut request = ApplyStack::empty(&stack.copy());
+        let network = NetworkSpec {
+            name: NetworkName(format!("{}_default", stack.copy())),
+            compose: compose_spec::Network {
+                internal: true,
+                ..Default::default()
+            },
+        };
+        let moved = self.moved_places(stack, backups);
         let services = self
             .stacks
             .get(stack)
@@ -85,16 +109,20 @@ impl State {
             {
                 continue;
             }
-            let mut spec = cut_off(&service.spec, &network.name);
+            let mut spec = cut_off(&service.spec, &network.name, is_current_cluster);
             let own = backups
                 .get(name)
-                .map(|own| own.in_copy(&ServiceKey::new(stack, name)));
+                .map(|own| self.mounts_in_copy(&ServiceKey::new(stack, name), own));
             move_mounts(
                 &mut spec,
                 &request.spec.name,
                 own.unwrap_or_default(),
                 &moved,
             );
+            if is_current_cluster && spec.binds().next().is_none() {
+                // Its files are in volumes now, so it need not run where the project is.
+                spec.relative_paths = false;
+            }
             for (key, name) in &spec.volumes {
                 let (name, compose) = (name.clone(), Default::default());
                 request
@@ -105,13 +133,27 @@ impl State {
             request.spec.services.insert(name.clone(), Arc::new(spec));
         }
         request.spec.networks.insert("default".to_owned(), network);
-        request.origin = self.stacks.get(stack).and_then(|own| own.origin);
+        request.origin = self.node_with_project(stack);
         request
+    }
+
+    /// Returns the node with the files of a stack's project. After a restore, that is not where `up` ran.
+    fn node_with_project(&self, name: &StackName) -> Option<NodeId> {
+        let stack = self.stacks.get(name)?;
+        let with_files = stack
+            .services
+            .values()
+            .filter(|service| service.spec.needs_project_files());
+        let mut homes = with_files.filter_map(|service| service.home);
+        homes
+            .next()
+            .filter(|_| self.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
+            .or(stack.origin)
     }
 }
 
 /// Returns a spec for one replica in a network, without anything else that leads out of its container.
-fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
+fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> ServiceSpec {
     let mut spec = real.clone();
     let own = &mut spec.compose;
     let is_inside =
@@ -132,11 +174,17 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
     let mode = real.is_job().then(|| "replicated-job".to_owned());
     let mut deploy = own.deploy.take().unwrap_or_default();
     deploy.labels.retain(|name, _| name.starts_with("orc."));
+    // The limits protect the real services. Reservations and devices would compete with them.
+    deploy.resources.take_if(|_| !keeps_limits);
+    if let Some(resources) = &mut deploy.resources {
+        resources.reservations = None;
+    }
     // The constraints say which nodes may get the secrets.
     own.deploy = Some(Box::new(compose_spec::Deploy {
         mode,
         labels: deploy.labels,
         placement: deploy.placement,
+        resources: deploy.resources,
         ..Default::default()
     }));
     let aliases = real

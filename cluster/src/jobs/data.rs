@@ -65,10 +65,10 @@ impl Snapshot {
         self.id.get(..8).unwrap_or(&self.id)
     }
 
-    /// Returns whether it holds the output of a command, instead of files.
+    /// Returns whether it holds the output of a command.
     #[must_use]
     pub fn is_dump(&self) -> bool {
-        self.mounts.iter().any(|mount| mount.empty.is_some())
+        self.mounts.iter().any(|mount| mount.empty.is_some()) || self.has(super::Mark::Dump)
     }
 }
 
@@ -92,7 +92,8 @@ impl Location {
 
 impl ServiceSpec {
     /// Returns the location of a named volume or a path, if it can hold lasting files.
-    pub(crate) fn location_of(&self, mount: &Mount) -> Option<Location> {
+    #[must_use]
+    pub fn location_of(&self, mount: &Mount) -> Option<Location> {
         let source = mount.source.as_ref()?;
         match (mount.kind, self.path_kind(mount)) {
             (MountKind::Volume, _) => {
@@ -193,51 +194,6 @@ impl State {
         }
     }
 
-    /// Returns where the mounts of a backup belong today. A mount within another one needs no place of its own.
-    ///
-    /// # Errors
-    /// The service no longer has one of the mounts.
-    pub fn destinations(
-        &self,
-        key: &ServiceKey,
-        snapshot: &Snapshot,
-    ) -> Result<Vec<Destination>, String> {
-        let service = self.service(key).ok_or("the service was removed")?;
-        let anonymous = self.slot_volumes(key, service, 1);
-        let find = |saved: &Saved| {
-            let mut mounts = service.spec.compose.volumes.iter();
-            let declared = mounts.find(|mount| *Path::new(&mount.target) == saved.target);
-            let unnamed = anonymous.iter().find_map(|(owner, volume)| {
-                let name = &volume.spec.name;
-                (name.0 == anonymous_name(key, 1, owner.generation, &saved.target))
-                    .then(|| Location::Volume(name.clone(), String::new()))
-            });
-            let found = declared
-                .and_then(|mount| service.spec.location_of(mount))
-                .or(unnamed);
-            found
-                .map(|location| (saved.clone(), location))
-                .ok_or_else(|| {
-                    format!(
-                        "the backup has `{}`, where `{}` mounts no data now",
-                        saved.target, key.service
-                    )
-                })
-        };
-        let all: Vec<Destination> = snapshot.mounts.iter().map(find).collect::<Result<_, _>>()?;
-        let is_covered = |index: usize, inner: &Location| {
-            let mut others = all.iter().enumerate();
-            others.any(|(other, (_, outer))| {
-                outer.way_to(inner).is_some() && (outer != inner || other < index)
-            })
-        };
-        let own = all
-            .iter()
-            .enumerate()
-            .filter(|(index, (_, own))| !is_covered(*index, own));
-        Ok(own.map(|(_, destination)| destination.clone()).collect())
-    }
-
     /// Returns the node that has the data of a service, even if it is lost.
     #[must_use]
     pub fn node_with_data(&self, key: &ServiceKey) -> Option<NodeId> {
@@ -294,25 +250,6 @@ impl State {
                 .as_ref()?
                 .began_at,
         )
-    }
-
-    /// Returns the path of a service's repository in its target. A restricted source has a directory of its own, so that
-    /// it cannot reach the backups of an earlier stack by taking its name.
-    #[must_use]
-    pub fn repository_of(&self, key: &ServiceKey) -> String {
-        match self
-            .owner_of(&key.stack)
-            .filter(|(_, source, _)| source.settings.restricted)
-        {
-            Some((_, source, _)) => format!("sources/{}/{key}", source.first_name),
-            None => format!("stacks/{key}"),
-        }
-    }
-
-    /// Returns the name under which this cluster or machine writes backups. A restored one keeps it.
-    #[must_use]
-    pub fn series(&self) -> String {
-        format!("orc-{:08x}", self.salt)
     }
 
     /// Returns a service, and all others that mount one of these places on its node.

@@ -3,9 +3,15 @@
 //! The specs declare them. The state has a record for each, with the due times that are used up and the last runs.
 
 mod copy;
+mod coverage;
 mod data;
+mod destinations;
+mod notes;
+mod obstacles;
 mod orders;
 mod rollback;
+mod run;
+mod site;
 mod times;
 mod view;
 
@@ -16,12 +22,16 @@ use compose_spec::{Backup, Schedule};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
+pub use self::coverage::DumpScope;
 pub use self::data::{Destination, Location, Saved, Snapshot};
-pub use self::orders::{Call, Fetch, Order, Repository, Save, Step};
+pub use self::notes::{Mark, data_id};
+pub use self::orders::{Call, Fetch, Order, Repository, Save, SavedFile, Step};
 pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
+pub use self::run::{Cause, RestorePhase, RestoreProgress, Run, Verdict};
+pub use self::site::{RepositoryName, RestoredSite};
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
-use crate::{NodeId, ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
+use crate::{ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
 
 /// The extension of a spec whose `x-jobs` and `x-backup` count. They meant nothing to earlier releases. In the container of
 /// a run, it holds the name of the job.
@@ -34,6 +44,8 @@ pub const RESTORE: &str = "restore";
 pub const VERIFY: &str = "verify";
 /// The job of a target that saves the state and the built images.
 const STATE: &str = "state";
+/// The job of a target that checks its repositories.
+const CHECK: &str = "check";
 
 /// A job. Prints as `stack/service/name`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,6 +79,9 @@ pub struct Job {
     pub is_outdated: bool,
     /// The update that waits for this backup.
     pub update: Option<WaitingUpdate>,
+    /// The [`State::repository_location`] of the last backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_to: Option<String>,
 }
 
 /// An update that waits for a backup with `before_update`.
@@ -78,58 +93,6 @@ pub struct WaitingUpdate {
     pub services: BTreeSet<String>,
     /// Whether the backup has failed. The next one ends the wait, if it succeeds.
     pub has_failed: bool,
-}
-
-/// One run of a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Run {
-    /// Counts the runs of the job, from 1.
-    pub number: u64,
-    /// The reason for the run.
-    pub cause: Cause,
-    /// When it began.
-    pub began_at: Timestamp,
-    /// The container that does the work, or whose data is saved, with its node. It is chosen once.
-    pub place: Option<(TaskId, NodeId)>,
-    /// The services that a restore has stopped. They start again when the run ends, however that happens.
-    pub stopped: BTreeSet<ServiceKey>,
-    /// Whether the restored data is in its place.
-    pub has_switched: bool,
-    /// The result, and when it was known.
-    pub end: Option<(Verdict, Timestamp)>,
-    /// The result in words. It quotes no output of a container.
-    pub detail: String,
-}
-
-/// The reason for a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Cause {
-    /// This time of the schedule has come.
-    Due(Timestamp),
-    /// A user has asked for it.
-    Command,
-    /// An update waits for this backup.
-    Update,
-    /// A service has a newer backup than the state.
-    Backup,
-    /// A user has asked for this backup on this node.
-    Restore(Box<Snapshot>, NodeId),
-}
-
-/// The result of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    /// The work is done.
-    Succeeded,
-    /// The work is not done, or only in part.
-    Failed,
-    /// The run did not start, for a harmless reason.
-    Skipped,
-    /// The node or its engine was lost during the run.
-    Unknown,
 }
 
 /// The place that backups go to.
@@ -163,6 +126,22 @@ pub enum Action {
     Stop(Vec<ServiceKey>),
     /// Adds, replaces or removes a target.
     Target(String, Option<Target>),
+    /// Asks the leader to stop a run.
+    Cancel { job: JobKey, number: u64 },
+    /// Starts the services of a restore on the restored data.
+    Resume { job: JobKey, number: u64 },
+    /// Stops them again, because the restore has failed.
+    Abort {
+        job: JobKey,
+        number: u64,
+        reason: String,
+    },
+    /// Records that the previous data is back, and that the restored data is in these volumes.
+    Revert {
+        job: JobKey,
+        number: u64,
+        rejected: Vec<crate::VolumeName>,
+    },
 }
 
 /// The work of a job.
@@ -178,6 +157,8 @@ pub enum Work {
     Verify(Backup),
     /// Saves the state in a target.
     State,
+    /// Checks the repositories in a target.
+    Check,
 }
 
 impl Work {
@@ -189,6 +170,7 @@ impl Work {
             Self::Verify(rule) => rule.verify.clone(),
             // Backups of services start it, too.
             Self::State => Some(Schedule::utc("17 3 * * *")),
+            Self::Check => Some(Schedule::utc("47 4 * * *")),
         }
     }
 
@@ -199,6 +181,7 @@ impl Work {
             Self::Command(job) => job.timeout_ms,
             Self::Backup(rule) | Self::Restore(rule) | Self::Verify(rule) => rule.timeout_ms,
             Self::State => crate::limits::STATE_BACKUP_MS,
+            Self::Check => crate::limits::TARGET_CHECK_MS,
         }
     }
 }
@@ -215,6 +198,12 @@ impl JobKey {
     #[must_use]
     pub fn of_target(target: &str) -> Self {
         Self::new(&ServiceKey::new(&StackName::standalone(), target), STATE)
+    }
+
+    /// Returns the job that checks the repositories in a target.
+    #[must_use]
+    pub fn check_of_target(target: &str) -> Self {
+        Self::new(&Self::of_target(target).service, CHECK)
     }
 
     /// Returns the name that commands take within the stack: `web/report`.
@@ -237,25 +226,6 @@ impl fmt::Display for JobKey {
             true => f.write_str(&self.short()),
             false => write!(f, "{}/{}", self.service, self.name),
         }
-    }
-}
-
-impl Run {
-    /// Returns the result, once the run has ended.
-    #[must_use]
-    pub fn verdict(&self) -> Option<Verdict> {
-        self.end.map(|(verdict, _)| verdict)
-    }
-
-    /// Returns whether a restore has replaced the data, or lost its node while that may have been happening.
-    pub(crate) fn may_have_switched(&self) -> bool {
-        self.has_switched || self.verdict() == Some(Verdict::Unknown)
-    }
-
-    /// Returns the name under which nodes know the run. Numbers alone begin again after `down`.
-    #[must_use]
-    pub fn id(&self) -> String {
-        format!("{}-{}", self.began_at.0, self.number)
     }
 }
 
@@ -300,11 +270,14 @@ impl State {
     /// Returns the jobs that a service or a target declares, by name.
     pub(crate) fn declared_jobs(&self, key: &ServiceKey) -> BTreeMap<String, Work> {
         if key.stack.is_standalone() {
-            let target = self.targets.get(&key.service);
-            return target
-                .map(|_| (STATE.to_owned(), Work::State))
-                .into_iter()
-                .collect();
+            let mut all = BTreeMap::new();
+            if self.targets.contains_key(&key.service) {
+                all.insert(STATE.to_owned(), Work::State);
+                if self.cluster_version >= crate::ClusterVersion::CHECKED_BACKUPS {
+                    all.insert(CHECK.to_owned(), Work::Check);
+                }
+            }
+            return all;
         }
         let service = self
             .service(key)

@@ -7,7 +7,7 @@ use compose_spec::{Consistency, Keep};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Destination, JobKey, Snapshot};
+use super::{Destination, JobKey, RepositoryName, Snapshot};
 use crate::{ServiceKey, TaskId, Timestamp};
 
 /// The address and the keys of a target, or of one repository in it.
@@ -84,6 +84,10 @@ pub enum Step {
     Fetch(Box<Fetch>),
     /// Puts the fetched data of a service in its place, and keeps what it replaces.
     Switch(String),
+    /// Puts that data back, and keeps the restored data instead.
+    Revert { service: String },
+    /// Checks that the node can open a repository, and has room for a copy of this size.
+    CheckRoom { repository: Repository, bytes: u64 },
     /// Passes the dump in a backup to a command in a service's container.
     Load(String, TaskId, Vec<String>, Repository, String),
 }
@@ -95,8 +99,20 @@ pub struct Save {
     pub task: TaskId,
     /// The paths in it whose mounts hold no data.
     pub skipped: BTreeSet<String>,
-    /// The only path that a dump stands for, if that is known.
+    /// The only path that a dump stands for, if that is known. It counts only without `dump_scope`.
     pub database: Option<String>,
+    /// `None` while a node of 0.3 might have to restore the backup, which cannot have files beside a dump then.
+    #[serde(default)]
+    pub dump_scope: Option<super::DumpScope>,
+    /// Whether the service is stopped or starting, so that it counts as failing if it did in the last backup.
+    #[serde(default)]
+    pub is_health_unknown: bool,
+    /// The path of the repository, for the catalog of the target.
+    #[serde(default)]
+    pub path: Option<String>,
+    /// Whether this site has already saved a backup in the repository.
+    #[serde(default)]
+    pub has_backups: bool,
     /// The repository of the service.
     pub repository: Repository,
     /// The [`Repository::marker`] of its target.
@@ -116,10 +132,16 @@ pub struct Fetch {
     pub service: String,
     /// Its repository.
     pub repository: Repository,
-    /// The id of the backup.
+    /// The id of the snapshot with the files.
     pub snapshot: String,
     /// The mounts to restore.
     pub destinations: Vec<Destination>,
+    /// The ids that the restored data gets, by the path of its mount.
+    #[serde(default)]
+    pub data_ids: BTreeMap<String, String>,
+    /// The disk space that the restored data needs.
+    #[serde(default)]
+    pub bytes: u64,
 }
 
 /// A request of a user that needs the leader, usually for the keys of a target.
@@ -136,6 +158,34 @@ pub enum Call {
     FetchSite(Repository, Option<Timestamp>),
     /// Reads the dump in a service's backup.
     Dump(ServiceKey, String),
+    /// Like `FetchSite`, for a site that only tests the backups.
+    FetchDrill {
+        target: Repository,
+        at: Option<Timestamp>,
+    },
+    /// Lists the repositories in a target.
+    Catalog { target: String },
+    /// Like `List`, for any repository.
+    ListRepository { repository: RepositoryName },
+    /// Reads a file or a directory by its path in the container, or else the dump. A directory comes as a tar archive.
+    Read {
+        repository: RepositoryName,
+        snapshot: Box<Snapshot>,
+        path: Option<String>,
+    },
+    /// Lists the files at or below a path in the container. Each part of the answer is one [`SavedFile`].
+    ListFiles {
+        repository: RepositoryName,
+        snapshot: Box<Snapshot>,
+        path: String,
+    },
+    /// Removes backups, and frees their space.
+    Remove {
+        repository: RepositoryName,
+        ids: Vec<String>,
+    },
+    /// Repairs the damaged repositories in a target. The answer lists their names.
+    Repair { target: String },
     /// Begins a rollback with data.
     RollBack { plan: Box<super::RollbackPlan> },
     /// Answers with the status of a stack's rollback as soon as it differs from the known one.
@@ -143,4 +193,22 @@ pub enum Call {
         stack: crate::StackName,
         known: Box<super::RollbackStatus>,
     },
+}
+
+/// A file, directory or link in a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SavedFile {
+    /// The path in the container.
+    pub path: String,
+    /// `file`, `dir`, `symlink` and so on.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The size in bytes.
+    pub size: u64,
+    /// The mode as `ls -l` prints it.
+    pub permissions: String,
+    /// The time of the last modification, in the format of RFC 3339.
+    pub mtime: String,
 }

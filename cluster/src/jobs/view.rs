@@ -45,6 +45,12 @@ pub struct JobView {
     /// The volumes and paths that a backup covers, as listings name them.
     #[serde(default)]
     pub saves: Vec<String>,
+    /// The repository of a backup job; `None` from a leader of 0.3.
+    #[serde(default)]
+    pub repository: Option<super::RepositoryName>,
+    /// Where the last backup is, if the job now writes somewhere else.
+    #[serde(default)]
+    pub moved_from: Option<String>,
 }
 
 impl Job {
@@ -121,7 +127,7 @@ impl JobView {
 }
 
 impl Overview {
-    /// Returns the jobs of a stack, and those that save the state in its targets.
+    /// Returns the jobs of a stack, and those of its targets.
     pub fn of<'a>(&'a self, stack: &'a StackName) -> impl Iterator<Item = &'a JobView> {
         let is_own = move |view: &&JobView| view.key.service.stack == *stack;
         let own = self.jobs.iter().filter(is_own);
@@ -153,6 +159,12 @@ impl State {
             .or(only.copied())
     }
 
+    /// Returns where the last backup of a job is, if its location or its directory in the target has changed since.
+    pub(crate) fn former_repository<'a>(&self, key: &JobKey, job: &'a Job) -> Option<&'a str> {
+        let saved_to = job.saved_to.as_deref()?;
+        (self.repository_location(&key.service)? != saved_to).then_some(saved_to)
+    }
+
     /// Returns all jobs and targets.
     #[must_use]
     pub fn jobs_overview(&self, now: Timestamp) -> Overview {
@@ -168,15 +180,18 @@ impl State {
                 (Some(Work::Backup(_)), Some(service)) => self.saved_places(&key.service, service),
                 _ => Vec::new(),
             };
+            let is_backup = matches!(work, Some(Work::Backup(_)));
             let target = work.and_then(|work| match work {
                 Work::Command(_) => None,
                 Work::Backup(rule) | Work::Restore(rule) | Work::Verify(rule) => Some(rule.to),
-                Work::State => Some(key.service.service.clone()),
+                Work::State | Work::Check => Some(key.service.service.clone()),
             });
             JobView {
                 key: key.clone(),
                 job: job.clone(),
-                next: job.next(now),
+                next: job.next(now).filter(|_| !self.is_drill()),
+                repository: self.repository_name(&key.service).filter(|_| is_backup),
+                moved_from: self.former_repository(key, job).map(str::to_owned),
                 home: target.as_ref().and_then(|_| home(&key.service)),
                 target,
                 can_start,

@@ -1,9 +1,9 @@
 //! The problems of jobs, backups and rollbacks with data.
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::StackName;
 use crate::jobs::{Cause, Job, JobKey, RollbackStatus, Verdict};
 use crate::limits::HARMLESS_FAILURE_MS;
+use crate::{RevisionOrigin, ServiceKey, StackName, State};
 
 impl Survey {
     /// Checks the last run of a job.
@@ -23,6 +23,9 @@ impl Survey {
         );
         let stack = &key.service.stack;
         let hint = match run.place {
+            _ if *key == JobKey::check_of_target(&key.service.service) => {
+                "fix the target, and run `orc backup check`".to_owned()
+            }
             _ if stack.is_standalone() => "check the target, and run `orc backup run`".to_owned(),
             Some(_) => format!("see `orc -p {stack} job logs {}`", key.short()),
             None => format!("see `orc -p {stack} job history {}`", key.short()),
@@ -44,6 +47,61 @@ impl Survey {
             message,
         );
         self.add(problem.hint(hint).only_warn_if(has_left_data_alone));
+    }
+
+    /// Checks for services whose backups have ended or moved without a failure that would show it.
+    pub(super) fn check_backups(&mut self, state: &State) {
+        if let Some(since) = state.restored_site.drill_since {
+            let message = "this is a restore drill, which writes no backups, runs no jobs, follows no repository, orders no certificates and sends no notifications".to_owned();
+            let problem = Problem::new(Kind::RestoreDrill, Subject::Cluster, since, message);
+            return self.add(
+                problem.hint("for a real recovery, restore on an empty machine without `--drill`"),
+            );
+        }
+        for (key, job) in &state.jobs {
+            if let Some((former, run)) = state
+                .former_repository(key, job)
+                .zip(job.last_success.as_ref())
+            {
+                let ServiceKey { stack, service } = &key.service;
+                let message = format!(
+                    "service {} has had no backup since its repository changed; the last one went to {former}",
+                    key.service
+                );
+                let subject = Subject::Service {
+                    key: key.service.clone(),
+                };
+                let problem = Problem::new(Kind::BackupMissing, subject, run.began_at, message);
+                self.add(problem.hint(format!("run `orc -p {stack} backup run {service}`")));
+            }
+        }
+        for (stack, history) in &state.histories {
+            let mut revisions = history.revisions.iter().rev();
+            let rollback = revisions.next().filter(|newest| {
+                newest.note.origin == RevisionOrigin::Rollback && history.removed_at.is_none()
+            });
+            let intended =
+                revisions.find(|revision| revision.note.origin != RevisionOrigin::Rollback);
+            let Some((rollback, intended)) = rollback.zip(intended) else {
+                continue;
+            };
+            for (name, spec, _) in history.services(intended) {
+                let key = ServiceKey::new(stack, name);
+                let now = state.service(&key).filter(|service| !service.removing);
+                if spec.backup().is_some() && now.is_some_and(|now| now.spec.backup().is_none()) {
+                    let message = format!(
+                        "service {key} has no backups any more, because a rollback restored a revision without `x-backup`"
+                    );
+                    let problem = Problem::new(
+                        Kind::BackupMissing,
+                        Subject::Service { key },
+                        rollback.at,
+                        message,
+                    );
+                    self.add(problem.hint("deploy a file with `x-backup`"));
+                }
+            }
+        }
     }
 
     /// Checks whether a rollback with data is in progress or has failed.

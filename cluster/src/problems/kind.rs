@@ -38,6 +38,8 @@ pub enum Kind {
     CertificateFailing,
     CertificateExpired,
     JobFailed,
+    BackupMissing,
+    RestoreDrill,
     SourceUnreachable,
     SyncFailed,
     /// A problem that the leader of an earlier release reported as plain text.
@@ -72,6 +74,8 @@ impl Kind {
             | Self::ServicePaused
             | Self::UpdateStalled
             | Self::RollbackRunning
+            | Self::BackupMissing
+            | Self::RestoreDrill
             | Self::Other => Severity::Warning,
             _ => Severity::Error,
         }
@@ -100,11 +104,12 @@ impl Kind {
             Self::RouteBroken => ("route_broken", "route_recovered", 60, "Route {} is no longer broken"),
             Self::CertificateFailing | Self::CertificateExpired => ("certificate_failing", "certificate_issued", 0, "{} has a new certificate"),
             Self::JobFailed => ("job_failed", "job_recovered", 0, "Job {} has succeeded again"),
+            Self::BackupMissing => ("backup_missing", "backup_resumed", 0, "Service {} no longer lacks its backups"),
             Self::SourceUnreachable => ("source_unreachable", "source_reachable", 30, "Source {} can be fetched again"),
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
-            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::CertificateMissing => return None,
+            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::CertificateMissing | Self::RestoreDrill => return None,
             // The events about the service or the commit report the effects of these.
             Self::ImageMissing | Self::SyncFailed | Self::Other => return None,
         };

@@ -52,6 +52,7 @@ impl Survey {
         for (key, job) in &state.jobs {
             self.check_job(key, job);
         }
+        self.check_backups(state);
         for (stack, rollback) in &state.rollbacks {
             self.check_rollback(stack, &rollback.status);
         }

@@ -128,6 +128,8 @@ enum Key {
     Job(crate::jobs::JobKey),
     Target(String),
     Rollback(StackName),
+    VolumeIds(VolumeName),
+    RestoredSite,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -112,6 +112,10 @@ impl Reader {
                     .unrecorded()
                     .insert(name, from_slice(value)?)
             }
+            Key::VolumeIds(name) => {
+                (state.volume_ids.unrecorded()).insert(name, from_slice(value)?);
+            }
+            Key::RestoredSite => state.restored_site = from_slice(value)?,
             Key::Routing => state.routing = from_slice(value)?,
             Key::Certificate(host) => {
                 _ = (state.certificates.unrecorded()).insert(host, from_slice(value)?)

@@ -55,6 +55,9 @@ impl KnownRows {
         writer.write_table(&mut state.stores, Key::Store);
         writer.write_table(&mut state.networks, Key::Network);
         writer.write_table(&mut state.volumes, Key::Volume);
+        writer.write_table(&mut state.volume_ids, Key::VolumeIds);
+        let site = Some(&state.restored_site).filter(|site| !crate::is_default(*site));
+        writer.write(&Key::RestoredSite, site, Vec::new());
         writer.write_table(&mut state.files, Key::File);
         writer.write_table(&mut state.homes, Key::Homes);
         state

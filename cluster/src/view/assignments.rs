@@ -91,7 +91,7 @@ impl State {
         let is_assigned = is_discarded
             || volume.is_on(node)
             || volume.spec.is_remote() && self.tasks_on(node).any(uses);
-        is_assigned.then(|| Volume {
+        let mut assigned = is_assigned.then(|| Volume {
             spec: volume.spec.clone(),
             stack: volume.stack.clone(),
             further_nodes: volume
@@ -107,7 +107,9 @@ impl State {
                 ..Tracking::default()
             },
             ..*volume
-        })
+        })?;
+        self.add_expectation(volume, node, &mut assigned);
+        Some(assigned)
     }
 
     /// Returns the services that the node cannot reach, but whose ports it publishes, because every node of a cluster
@@ -157,6 +159,7 @@ impl State {
     /// same address, and the other nodes send packets to only one of them.
     pub(crate) fn task_endpoint(&self, task: &Task) -> TaskEndpoint {
         let mut endpoint = task_endpoint(task);
+        endpoint.is_withheld = self.is_loading_dump(&task.service);
         if self.cluster.is_some() {
             let node = self.nodes.get(&task.node);
             let is_down = !self.is_up(task.node);
@@ -241,6 +244,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
         running: task.is_serving(),
         ready: task.is_ready(),
         is_doubted: false,
+        is_withheld: false,
     }
 }
 

@@ -173,6 +173,9 @@ pub struct TaskEndpoint {
     /// Whether it would be ready if its node had not missed heartbeats.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_doubted: bool,
+    /// Whether names, ports and routes must not lead to it, because it is loading a dump.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_withheld: bool,
 }
 
 /// A stack as users see it.

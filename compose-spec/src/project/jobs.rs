@@ -53,6 +53,8 @@ pub struct Backup {
     pub keep: Keep,
     /// The way to a copy that the program can open.
     pub consistency: Consistency,
+    /// The paths in the container whose mounts a dump stands for; empty if the file does not say.
+    pub dump_covers: Vec<String>,
     /// Whether updates of the stack wait for a backup.
     pub before_update: bool,
     /// The times at which a copy of the stack is restored as a test.
@@ -169,6 +171,7 @@ impl Service {
             schedule: schedule.ok_or_else(|| rule.key("schedule").error(missing()))?,
             keep: keep(&rule.key("keep"))?,
             consistency: consistency(&rule)?,
+            dump_covers: dump_covers(&rule.key("consistency").key("covers"))?,
             before_update: (rule.key("before_update")).or(false, FLAG, |text| text.parse().ok())?,
             verify: Schedule::read(&rule, "verify")?,
             timeout_ms: duration(&rule.key("timeout"), 6 * HOUR_MS, "168h")?,
@@ -249,12 +252,25 @@ fn keep(place: &Place<'_>) -> Result<Keep, RuleError> {
     }
 }
 
+fn dump_covers(place: &Place<'_>) -> Result<Vec<String>, RuleError> {
+    let read_path = |item: &Place<'_>| {
+        item.read("an absolute path in the container", |text| {
+            text.starts_with('/').then(|| text.to_owned())
+        })
+    };
+    match place.value {
+        None => Ok(Vec::new()),
+        Some(Value::Array(_)) => place.items(limits::JOBS)?.iter().map(read_path).collect(),
+        Some(_) => Ok(vec![read_path(place)?]),
+    }
+}
+
 fn consistency(rule: &Place<'_>) -> Result<Consistency, RuleError> {
     let (place, pause) = (rule.key("consistency"), rule.key("max_pause"));
     let freeze = Consistency::Freeze(duration(&pause, 30_000, "10m")?);
     let found = match place.value {
         Some(Value::Object(_)) => {
-            place.allow(&["dump", "load"])?;
+            place.allow(&["dump", "load", "covers"])?;
             Consistency::Dump {
                 dump: command(&place.key("dump"))?,
                 load: match place.key("load") {
@@ -339,6 +355,10 @@ mod tests {
             (
                 ", consistency: live, max_pause: 1s}",
                 "needs `consistency: freeze`",
+            ),
+            (
+                ", consistency: {dump: a, covers: [data]}}",
+                "must be an absolute path",
             ),
             (", verify: soon}", "x-backup.verify` must be"),
             ("}, x-jobs: {backup: {}}", "a job of `x-backup`"),

@@ -1,36 +1,23 @@
 //! Answers users: lists jobs, follows runs, and does what needs the keys of a target.
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use api::control::{FollowRunRequest, JobsAnswer, JobsCall, ListJobsRequest, RunProgress};
 use api::convert::{from_json, to_json};
 use api::now;
-use cluster::jobs::{Action, Call, JobKey, Repository, RollbackStep, Step, Target};
-use cluster::{ChangeKind, ClusterVersion, State};
+use cluster::ChangeKind;
+use cluster::jobs::{Call, JobKey, RepositoryName, RollbackStep, Snapshot};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
 
-use super::core::brief_order;
-use super::limits::{QUEUE, TARGET_BYTES};
-use super::{Jobs, refuse, site};
+use super::limits::QUEUE;
+use super::{Jobs, fetch, refuse};
 use crate::drive;
 
 type Answer<T> = Result<Response<T>, Status>;
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
-/// The variables that a target can have, beside those that begin with `AWS_`. Others would let `restic` run programs.
-const VARIABLES: [&str; 6] = [
-    "RESTIC_CACERT",
-    "RESTIC_COMPRESSION",
-    "RESTIC_PACK_SIZE",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
-];
 
 /// Streams what `work` sends, followed by its error. The work ends when the caller disconnects.
 fn stream<T: Send + 'static, F>(
@@ -148,9 +135,37 @@ impl Jobs {
             Call::Check(names) => to_json(&self.check_targets(names).await?),
             Call::List(service) => to_json(&self.backups(&service).await?),
             Call::FetchSite(target, at) => {
-                check_settings(&target).map_err(refuse)?;
-                return self.fetch_site(&target, at, &parts).await;
+                return self.fetch_site(&target, at, false, &parts).await;
             }
+            Call::FetchDrill { target, at } => {
+                return self.fetch_site(&target, at, true, &parts).await;
+            }
+            Call::Catalog { target } => to_json(&self.catalog(&target).await?),
+            Call::ListRepository { repository } => to_json(&self.backups_in(repository).await?),
+            Call::Read {
+                repository,
+                snapshot,
+                path,
+            } => {
+                return self
+                    .read(&repository, &snapshot, path.as_deref(), &parts)
+                    .await;
+            }
+            Call::ListFiles {
+                repository,
+                snapshot,
+                path,
+            } => {
+                let restic = self.restic(self.open(&repository).await?.1);
+                return restic
+                    .list_files(&snapshot, &path, &parts)
+                    .await
+                    .map_err(refuse);
+            }
+            Call::Remove { repository, ids } => {
+                return self.remove_backups(&repository, &ids).await;
+            }
+            Call::Repair { target } => to_json(&self.repair(&target).await?),
             Call::RollBack { plan } => {
                 let stack = plan.request.spec.name.clone();
                 return self
@@ -170,8 +185,8 @@ impl Jobs {
                 to_json(&changed.await?)
             }
             Call::Dump(service, id) => {
-                let restic = self.restic(self.repository(&service).await?.1);
-                return site::read_file(&restic, &id, backup::DUMP, &parts).await;
+                let restic = self.restic(self.repository(&service, None).await?.1);
+                return fetch::read_file(&restic, &id, backup::DUMP, &parts).await;
             }
         };
         for part in json.chunks(api::limits::CHUNK_BYTES) {
@@ -181,160 +196,18 @@ impl Jobs {
         Ok(())
     }
 
-    /// Sends a new key before anything depends on it.
-    async fn add_target(
+    async fn read(
         &self,
-        name: String,
-        mut target: Repository,
-        answer: &mpsc::Sender<Vec<u8>>,
+        repository: &RepositoryName,
+        snapshot: &Snapshot,
+        path: Option<&str>,
+        parts: &mpsc::Sender<Vec<u8>>,
     ) -> Result<(), Status> {
-        check_settings(&target).map_err(refuse)?;
-        let (own, location) = (name.clone(), target.location.clone());
-        let allowed = self
-            .context
-            .state
-            .read(move |state| state.check_target(&own))
-            .await?;
-        allowed.map_err(|refusal| api::refusal::to_status(&refusal))?;
-        if target.key.is_empty() {
-            target.key = self
-                .target(&name)
-                .await
-                .map(|old| old.key)
-                .unwrap_or_default();
-        }
-        let new_key = target.key.is_empty().then(manager::Backup::new_key);
-        target.key = new_key.clone().unwrap_or(target.key);
-        let marker = self.restic(target.marker());
-        let opened = match marker.check().await {
-            Err(error) if error.is_missing() => {
-                if location.starts_with('/') && !std::path::Path::new(&location).is_dir() {
-                    return Err(refuse(format!(
-                        "the directory {location} does not exist; create it, or mount its disk"
-                    )));
-                }
-                if let Some(key) = new_key.clone() {
-                    answer
-                        .send(key.into_bytes())
-                        .await
-                        .map_err(|_| refuse("the caller has gone"))?;
-                }
-                marker.create().await
-            }
-            checked => checked,
+        let restic = self.restic(self.open(repository).await?.1);
+        let reading = match path {
+            Some(path) => restic.read_path(snapshot, path).await,
+            None => restic.read(&snapshot.id, backup::DUMP).await,
         };
-        opened.map_err(|error| match error.is_wrong_key() && new_key.is_some() {
-            true => refuse(format!(
-                "{location} has backups already; give their key with `--key`"
-            )),
-            false => refuse(error),
-        })?;
-        let mut client = self.context.client().await?;
-        let store = async {
-            let digest = client.put_blob(&to_json(&target)).await?;
-            client
-                .change_jobs(Action::Target(
-                    name.clone(),
-                    Some(Target { location, digest }),
-                ))
-                .await
-        };
-        store.await.map_err(|failure| refuse(failure.in_one_line()))
-    }
-
-    /// Returns the problems that nodes have with targets.
-    async fn check_targets(&self, names: BTreeSet<String>) -> Result<Vec<String>, Status> {
-        let nodes = |state: &State| {
-            let up = state
-                .nodes
-                .values()
-                .filter(|node| state.is_up(node.id) && node.release() >= ClusterVersion::JOBS);
-            let name = |node: &cluster::Node| {
-                state
-                    .cluster
-                    .as_ref()
-                    .map_or("this machine", |_| node.name())
-                    .to_owned()
-            };
-            Vec::from_iter(up.map(|node| (node.id, name(node))))
-        };
-        let (nodes, mut checks) = (self.context.state.read(nodes).await?, JoinSet::new());
-        for name in names {
-            let marker = self.target(&name).await?.marker();
-            for (node, shown) in nodes.clone() {
-                let (this, name, step) = (self.clone(), name.clone(), Step::Check(marker.clone()));
-                checks.spawn(async move {
-                    let order = brief_order(&JobKey::of_target(&name), String::new(), step);
-                    let reason = this.ask(node, &order).await.err()?.reason;
-                    Some(format!("{shown} cannot use target `{name}`: {reason}"))
-                });
-            }
-        }
-        Ok(Vec::from_iter(BTreeSet::from_iter(
-            checks.join_all().await.into_iter().flatten(),
-        )))
-    }
-}
-
-fn check_settings(target: &Repository) -> Result<(), String> {
-    let (location, mut names) = (&target.location, target.variables.keys());
-    if !["/", "s3:", "sftp:"]
-        .iter()
-        .any(|start| location.starts_with(start))
-        || location.contains(char::is_control)
-    {
-        let forms = "an absolute path, `s3:https://HOST/BUCKET` or `sftp:USER@HOST:/PATH`";
-        return Err(format!("`{}` is not {forms}", location.escape_debug()));
-    }
-    if location.starts_with("s3:") && location.contains('@') {
-        return Err(
-            "readers see the location, so put the keys of the server into `--env-file`".to_owned(),
-        );
-    }
-    if let Some(name) =
-        names.find(|name| !name.starts_with("AWS_") && !VARIABLES.contains(&name.as_str()))
-    {
-        return Err(format!(
-            "a target cannot have the variable `{name}`; it takes `AWS_*`, `{}`",
-            VARIABLES.join("`, `")
-        ));
-    }
-    match to_json(target).len() > TARGET_BYTES {
-        true => Err(format!(
-            "the settings of a target can have {TARGET_BYTES} bytes"
-        )),
-        false => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_target_cannot_make_restic_run_a_program() {
-        for (location, variable, is_valid) in [
-            ("/mnt/backups", "RESTIC_COMPRESSION", true),
-            ("s3:https://s3.example.org/b", "AWS_ACCESS_KEY_ID", true),
-            ("sftp:a@b:/c", "NO_PROXY", true),
-            ("backups", "NO_PROXY", false),
-            ("rclone:a:b", "NO_PROXY", false),
-            ("s3:https://a:b@s3.example.org/b", "NO_PROXY", false),
-            ("/mnt/a\nb", "NO_PROXY", false),
-            ("/mnt/backups", "RESTIC_PASSWORD_COMMAND", false),
-            ("/mnt/backups", "LD_PRELOAD", false),
-        ] {
-            let variables = [(variable.to_owned(), String::new())].into();
-            let target = Repository {
-                location: location.to_owned(),
-                variables,
-                ..Repository::default()
-            };
-            assert_eq!(
-                check_settings(&target).is_ok(),
-                is_valid,
-                "{location} {variable}"
-            );
-        }
+        fetch::send_output(reading.map_err(refuse)?, parts).await
     }
 }

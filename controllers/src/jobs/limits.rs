@@ -12,5 +12,17 @@ pub(crate) const NODE_GRACE_MS: u64 = 1_000;
 pub(crate) const TARGET_BYTES: usize = 16 << 10;
 /// Parts of an answer that wait for a slow caller.
 pub(crate) const QUEUE: usize = 4;
-/// A backup from further in the future has had a wrong clock, and does not count as the newest.
-pub(crate) const CLOCK_ERROR_MS: u64 = 86_400_000;
+/// How long a service may crash or be unable to start on restored data before the restore fails.
+pub(crate) const FAILING_START_MS: u64 = 30_000;
+/// That time grows by a minute for each gigabyte, which a database may need for its recovery.
+pub(crate) const RECOVERED_BYTES_PER_MS: u64 = 16_000;
+/// A container that has crashed within this time counts as failing in a backup.
+pub(crate) const RECENT_CRASH_MS: u64 = 10_000;
+/// The disk space that a loaded dump is expected to need, in multiples of its size.
+pub(crate) const DUMP_GROWTH: u64 = 3;
+/// The nodes that a test of backups asks for room, before it uses those of the data.
+pub(crate) const NODES_ASKED_FOR_ROOM: usize = 3;
+/// How long a container must run on restored data, unless its service sets `update_config.monitor`.
+pub(crate) const STEADY_RUN_MS: u64 = 5_000;
+/// The longest such time, which leaves room for a slow start within [`SERVICES_WAIT_MS`].
+pub(crate) const LONGEST_STEADY_RUN_MS: u64 = 120_000;

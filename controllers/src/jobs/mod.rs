@@ -6,9 +6,12 @@
 
 mod calls;
 pub mod core;
+mod fetch;
 mod limits;
+mod maintenance;
 mod repositories;
 mod site;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,6 +23,9 @@ use cluster::{NodeId, VolumeName};
 use manager::WholeState;
 use tokio::sync::watch;
 use tonic::{Code, Status};
+
+/// The retention policy that nodes apply, for the simulator.
+pub use backup::expired;
 
 use self::core::{Effect, JobController, Reply, RunError};
 use crate::Context;
@@ -60,13 +66,15 @@ impl Executor<JobController> for Jobs {
                 sent => sent?,
             },
             Effect::Ask { node, order } => self.ask(node, &order).await,
-            Effect::OpenRepository { service } => match self.repository(&service).await {
-                Ok((target, repository)) => Ok(Reply::Opened {
-                    repository,
-                    marker: target.marker(),
-                }),
-                Err(status) => Err(status.into()),
-            },
+            Effect::OpenRepository { service, other } => {
+                match self.repository(&service, other).await {
+                    Ok((target, repository)) => Ok(Reply::Opened {
+                        repository,
+                        marker: target.marker(),
+                    }),
+                    Err(status) => Err(status.into()),
+                }
+            }
             Effect::BreakLocks { repository } => {
                 match self.restic(repository).break_locks().await {
                     Ok(()) => Ok(Reply::DONE),
@@ -74,6 +82,13 @@ impl Executor<JobController> for Jobs {
                 }
             }
             Effect::FindNewestBackup { service } => self.newest_backup(&service).await,
+            Effect::CheckTarget {
+                job,
+                reads_all_data,
+            } => self
+                .check_repositories(&job, reads_all_data)
+                .await
+                .map(|summary| Reply::Done { summary }),
             Effect::SaveSite { job } => self
                 .save_site(&job)
                 .await
@@ -155,7 +170,7 @@ fn decode_reply(step: &Step, text: String) -> Reply {
         false => Location::Volume(VolumeName(line.to_owned()), String::new()),
     };
     match step {
-        Step::Switch(_) => Reply::Switched {
+        Step::Switch(_) | Step::Revert { .. } => Reply::Switched {
             kept: text.lines().map(location).collect(),
         },
         _ => Reply::Done { summary: text },

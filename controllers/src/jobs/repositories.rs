@@ -1,12 +1,13 @@
 //! Opens backup targets, and lists the backups in them.
 
+use std::collections::BTreeSet;
+
 use backup::Restic;
-use cluster::jobs::{Repository, Snapshot};
+use cluster::jobs::{Mark, Repository, RepositoryName, Snapshot};
 use cluster::{ServiceKey, State};
 use tonic::Status;
 
 use super::core::Reply;
-use super::limits::CLOCK_ERROR_MS;
 use super::{Jobs, Outcome, refuse};
 
 impl Jobs {
@@ -29,53 +30,99 @@ impl Jobs {
         api::convert::from_json(&state.blob(&target.digest).await?, "the target")
     }
 
-    /// Returns the target of a service, and its repository there.
+    async fn repository_name(&self, service: &ServiceKey) -> Result<RepositoryName, Status> {
+        let key = service.clone();
+        let found = self
+            .context
+            .state
+            .read(move |state| state.repository_name(&key));
+        found
+            .await?
+            .ok_or_else(|| refuse(format!("{} has no `x-backup`", service.describe())))
+    }
+
+    /// Returns the target of a service and its repository there, or those with another name.
     pub(super) async fn repository(
         &self,
         service: &ServiceKey,
+        other: Option<RepositoryName>,
     ) -> Result<(Repository, Repository), Status> {
-        let key = service.clone();
-        let find = move |state: &State| {
-            Some((
-                state.service(&key)?.spec.backup()?.to,
-                state.repository_of(&key),
-            ))
-        };
-        let found = self.context.state.read(find).await?;
-        let (name, path) =
-            found.ok_or_else(|| refuse(format!("{} has no `x-backup`", service.describe())))?;
-        let target = self.target(&name).await?;
-        let repository = target.below(&path);
+        match other {
+            Some(name) => self.open(&name).await,
+            None => self.open(&self.repository_name(service).await?).await,
+        }
+    }
+
+    /// Returns a target, and a repository in it.
+    pub(super) async fn open(
+        &self,
+        name: &RepositoryName,
+    ) -> Result<(Repository, Repository), Status> {
+        if name.service().is_none() {
+            let path = name.path.escape_debug();
+            return Err(refuse(format!("`{path}` is not a repository of backups")));
+        }
+        let target = self.target(&name.target).await?;
+        let repository = target.below(&name.path);
         Ok((target, repository))
     }
 
-    /// Returns the complete backups of a service, the oldest first. Those from other clusters or from a wrong clock come
-    /// before all others, so that the last one is the best choice for a restore.
+    /// Returns the repositories in a target, including those of services that no longer exist. Some may be missing.
+    pub(super) async fn catalog(&self, target: &str) -> Result<BTreeSet<RepositoryName>, Status> {
+        let restic = self.restic(self.target(target).await?);
+        let mut paths = restic.catalog().await.map_err(refuse)?;
+        let name = target.to_owned();
+        // Release 0.3 has added nothing to the catalog, but histories outlive their stacks.
+        let known = self.context.state.read(move |state| {
+            let mut paths = Vec::new();
+            for (stack, history) in &state.histories {
+                let services = history
+                    .revisions
+                    .iter()
+                    .flat_map(|revision| history.services(revision));
+                let saved = services
+                    .filter(|(_, spec, _)| spec.backup().is_some_and(|rule| rule.to == name));
+                paths
+                    .extend(saved.map(|(service, ..)| {
+                        state.repository_of(&ServiceKey::new(stack, service))
+                    }));
+            }
+            paths
+        });
+        paths.extend(known.await?);
+        let names = paths.iter().map(|path| RepositoryName::new(target, path));
+        Ok(names.filter(|name| name.service().is_some()).collect())
+    }
+
     pub(super) async fn backups(&self, service: &ServiceKey) -> Result<Vec<Snapshot>, Status> {
-        let (target, repository) = self.repository(service).await?;
-        let listed = match self.restic(repository).list().await {
-            Err(error) if error.is_missing() => self
-                .restic(target.marker())
-                .check()
-                .await
-                .map(|()| Vec::new()),
-            listed => listed,
+        self.backups_in(self.repository_name(service).await?).await
+    }
+
+    /// Returns the backups in a repository. The last one is the best choice for a restore.
+    pub(super) async fn backups_in(&self, name: RepositoryName) -> Result<Vec<Snapshot>, Status> {
+        let (target, repository) = self.open(&name).await?;
+        let listed = self
+            .restic(repository)
+            .list_if_exists(&target.marker())
+            .await;
+        let snapshots = listed.map_err(refuse)?.unwrap_or_default();
+        let rank = move |state: &State| {
+            let service = name.service();
+            let writer = service.filter(|key| state.repository_name(key).as_ref() == Some(&name));
+            state.rank_backups(writer.as_ref(), &snapshots, api::now())
         };
-        let mut snapshots = listed.map_err(refuse)?;
-        let series = self.context.state.read(State::series).await?;
-        snapshots.retain(|snapshot| snapshot.is_complete);
-        snapshots.sort_by_key(|snapshot| (snapshot.series == series, is_past(snapshot)));
-        Ok(snapshots)
+        self.context.state.read(rank).await
     }
 
     pub(super) async fn newest_backup(&self, service: &ServiceKey) -> Outcome {
         match self.backups(service).await?.pop() {
+            Some(snapshot) if snapshot.has(Mark::Damaged) => Err(format!(
+                "`{}` has only damaged backups; run `orc backup run`",
+                service.service
+            )
+            .into()),
             Some(snapshot) => Ok(Reply::Found { snapshot }),
             None => Err(format!("`{}` has no backup yet", service.service).into()),
         }
     }
-}
-
-pub(super) fn is_past(snapshot: &Snapshot) -> bool {
-    snapshot.at <= api::now().plus_ms(CLOCK_ERROR_MS)
 }

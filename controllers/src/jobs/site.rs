@@ -1,37 +1,32 @@
-//! Saves the state and the images without a registry in a target, and fetches them for an empty machine.
+//! Saves the state and the images without a registry in a target.
 //!
 //! Each image has a snapshot of its own, so it is sent once. The snapshot of a state names those that it needs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use api::node::ImageBytes;
 use api::now;
-use backup::{Restic, Source, View};
+use backup::{Parent, ReadData, Restic, Source, View};
 use client::Client;
 use client::failure::Failure;
 use cluster::compose_spec::Keep;
-use cluster::jobs::{JobKey, Repository, Snapshot};
-use cluster::{NodeId, State, Timestamp, stable_hash};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use cluster::jobs::{JobKey, Mark, Snapshot};
+use cluster::{NodeId, State, stable_hash};
+use tokio::io::AsyncWriteExt;
 
-use super::limits::QUEUE;
-use super::{Jobs, Outcome, refuse};
+use super::{Jobs, Outcome};
 
 /// The file with the key of a backup of the state in its first line, followed by that backup.
-const STATE: &str = "state";
-const IMAGE: &str = "image.tar";
+pub(super) const STATE: &str = "state";
+pub(super) const IMAGE: &str = "image.tar";
 /// The beginning of the note that names an image, in its own snapshot and in those of states.
-const IMAGE_NOTE: &str = "image=";
+pub(super) const IMAGE_NOTE: &str = "image=";
 
-fn is_state(snapshot: &Snapshot) -> bool {
+pub(super) fn is_state(snapshot: &Snapshot) -> bool {
     snapshot.notes.iter().any(|note| note == STATE)
 }
 
-fn has_stacks(state: &State) -> bool {
+pub(super) fn has_stacks(state: &State) -> bool {
     state.stacks.keys().any(|own| !own.is_standalone())
 }
 
@@ -47,12 +42,13 @@ impl Jobs {
             self.restic(target.site()),
             self.data_dir.join("jobs").join(format!("site.{name}")),
         );
-        let (states, images): (Vec<_>, Vec<_>) = restic
-            .list_or_create(&target.marker())
-            .await?
-            .into_iter()
-            .partition(is_state);
-        let wanted = |state: &State| (state.series(), scheduler::Images::of(state).running());
+        let snapshots = restic.list_if_exists(&target.marker()).await?;
+        if snapshots.is_none() {
+            restic.create().await?;
+        }
+        let (states, images): (Vec<_>, Vec<_>) =
+            snapshots.into_iter().flatten().partition(is_state);
+        let wanted = |state: &State| (state.own_series(), scheduler::Images::of(state).running());
         let (series, running) = self.context.state.read(wanted).await?;
         let spool = Spool::create(&directory)
             .map_err(|error| format!("cannot create `{}`: {error}", directory.display()))?;
@@ -75,9 +71,9 @@ impl Jobs {
                 "{IMAGE_NOTE}{:016x}",
                 stable_hash(format!("{} {names:?}", found.id).bytes())
             );
-            let is_saved = images
-                .iter()
-                .any(|own| own.series == series && own.notes.contains(&note));
+            let is_saved = images.iter().any(|own| {
+                own.series == series && own.notes.contains(&note) && !own.has(Mark::Damaged)
+            });
             if found.digests.is_empty() && notes.insert(note.clone()) && !is_saved {
                 self.show(job, format!("saving image {}", names[0]));
                 spool.download(&mut client, names).await?;
@@ -88,7 +84,8 @@ impl Jobs {
         let last = states
             .iter()
             .rfind(|own| own.series == series && !missing.is_empty());
-        notes.extend(last.into_iter().flat_map(|own| own.notes.clone()));
+        let earlier_notes = last.into_iter().flat_map(|own| own.notes.clone());
+        notes.extend(earlier_notes.filter(|note| note.starts_with(IMAGE_NOTE)));
         self.show(job, "saving the state".to_owned());
         spool.write_state(self.whole.backup().await?)?;
         let new = labels(notes.into_iter().collect());
@@ -145,6 +142,9 @@ async fn forget_old(
         own.series == new.series && !own.notes.iter().any(|note| needed.contains(note))
     }));
     let ids = Vec::from_iter(expired.iter().map(|own| own.id.as_str()));
+    if !ids.is_empty() {
+        restic.verify(ReadData::Nothing).await?;
+    }
     restic.forget(&ids, backup::begins_day(states, new)).await
 }
 
@@ -158,10 +158,8 @@ impl<'a> Spool<'a> {
     }
 
     fn write_state(&self, backup: manager::Backup) -> Result<(), String> {
-        let written = tokio::task::block_in_place(|| {
-            let (key, file) = backup.encrypt();
-            std::fs::write(self.0.join(STATE), [key.as_bytes(), b"\n", &file].concat())
-        });
+        let written =
+            tokio::task::block_in_place(|| std::fs::write(self.0.join(STATE), state_file(backup)));
         written.map_err(|error| format!("cannot write in `{}`: {error}", self.0.display()))
     }
 
@@ -193,6 +191,7 @@ impl<'a> Spool<'a> {
                     sources: vec![source],
                 },
                 labels,
+                Parent::Latest,
             )
             .await?;
         written.unread.map_or(Ok(()), |reason| Err(reason.into()))
@@ -206,96 +205,8 @@ impl Drop for Spool<'_> {
     }
 }
 
-impl Jobs {
-    /// Loads the images of the last state before a time, and sends the time of that state in a line, and its file.
-    pub(crate) async fn fetch_site(
-        &self,
-        target: &Repository,
-        at: Option<Timestamp>,
-        answer: &mpsc::Sender<Vec<u8>>,
-    ) -> Result<(), Status> {
-        let is_empty = |state: &State| state.cluster.is_none() && !has_stacks(state);
-        if !self.context.state.read(is_empty).await? {
-            return Err(refuse(
-                "this machine has stacks, or belongs to a cluster; use an empty one",
-            ));
-        }
-        let restic = self.restic(target.site());
-        let missing = || {
-            refuse(format!(
-                "{} has no backup of a cluster or machine{}",
-                target.location,
-                at.map_or("", |_| " from that time")
-            ))
-        };
-        let explain = |error: backup::Error| {
-            if error.is_missing() {
-                missing()
-            } else {
-                refuse(error)
-            }
-        };
-        restic.check().await.map_err(explain)?;
-        let all = restic.list().await.map_err(explain)?;
-        let state = all
-            .iter()
-            .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
-            .max_by_key(|entry| super::repositories::is_past(entry))
-            .ok_or_else(missing)?;
-        // The old leader may have died during a backup. A restore needs no right to write.
-        let _ = restic.break_locks().await;
-        let mut client = self.context.client().await?;
-        for note in state
-            .notes
-            .iter()
-            .filter(|note| note.starts_with(IMAGE_NOTE))
-        {
-            let image = all
-                .iter()
-                .find(|own| !is_state(own) && own.notes.contains(note));
-            let image = image.ok_or_else(|| refuse("the target lacks an image of that backup"))?;
-            let (parts, stream) = mpsc::channel(QUEUE);
-            let stream = tokio_stream::StreamExt::map(ReceiverStream::new(stream), |data| {
-                ImageBytes { data }
-            });
-            let load = async {
-                client
-                    .load_images(stream)
-                    .await
-                    .map_err(|failure| refuse(failure.in_one_line()))
-            };
-            let read = async {
-                let parts = parts;
-                read_file(&restic, &image.id, IMAGE, &parts).await
-            };
-            tokio::try_join!(read, load)?;
-        }
-        // The caller may have disconnected.
-        let _ = answer.send(format!("{}\n", state.at.0).into_bytes()).await;
-        read_file(&restic, &state.id, STATE, answer).await
-    }
-}
-
-/// Sends a file of a snapshot in parts.
-pub(crate) async fn read_file(
-    restic: &Restic,
-    id: &str,
-    name: &str,
-    parts: &mpsc::Sender<Vec<u8>>,
-) -> Result<(), Status> {
-    let mut reading = restic.read(id, name).await.map_err(refuse)?;
-    let mut output = reading
-        .output()
-        .ok_or_else(|| refuse("`restic` has no output"))?;
-    let copy = async {
-        loop {
-            let mut part = Vec::with_capacity(api::limits::CHUNK_BYTES);
-            if output.read_buf(&mut part).await? == 0 {
-                return Ok(());
-            }
-            // A reader of an archive may need no more than its last entry.
-            let _ = parts.send(part).await;
-        }
-    };
-    tokio::try_join!(copy, async { reading.finish().await.map_err(refuse) }).map(drop)
+/// Returns the content of [`STATE`].
+pub(super) fn state_file(backup: manager::Backup) -> Vec<u8> {
+    let (key, file) = backup.encrypt();
+    [key.as_bytes(), b"\n", &file].concat()
 }

@@ -33,8 +33,9 @@ services:
       verify: "0 4 * * sun"
       # Without this, orc pauses the database for a moment and saves its files.
       consistency:
-        dump: [pg_dump, -U, postgres, postgres]
-        load: [psql, -U, postgres, -q, -v, ON_ERROR_STOP=1, --single-transaction, -f, "-"]
+        # `--clean` lets the dump replace the tables of an init script.
+        dump: [sh, -c, 'pg_dump --clean --if-exists -U postgres "$${POSTGRES_DB:-postgres}"']
+        load: [sh, -c, 'psql -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction -f - -U postgres "$${POSTGRES_DB:-postgres}"']
     x-jobs:
       analyze: {schedule: "30 2 * * *", timezone: Europe/Berlin, exec: true, command: [psql, -U, postgres, -c, ANALYZE]}
 

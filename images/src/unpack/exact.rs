@@ -84,9 +84,13 @@ impl ExactTree {
         })
     }
 
+    pub(crate) fn set_directory_times(&mut self) -> Result<()> {
+        self.tree.finish()
+    }
+
     /// Sets the times of directories, and waits for the disk.
     pub(crate) fn finish(mut self) -> Result<()> {
-        self.tree.finish()?;
+        self.set_directory_times()?;
         rustix::fs::syncfs(&self.root).map_err(Error::io("cannot write the volume"))
     }
 }

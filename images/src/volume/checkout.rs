@@ -21,7 +21,8 @@ use super::walk::walk;
 use crate::copy::pack::reopen;
 use crate::inside;
 
-const TRACKED: &str = "tracked.json";
+/// The file in a working directory that lists its tracked files.
+pub const TRACKED: &str = "tracked.json";
 /// The digest of every directory.
 const DIRECTORY: &str = "directory";
 
@@ -235,6 +236,29 @@ pub fn has_written_files(volume: &Path, path: &Path) -> io::Result<bool> {
             .ok_or(io::ErrorKind::Other.into())
     });
     Ok(all_pristine.is_err() || !has_files)
+}
+
+/// Completes the list of tracked files from a backup, of which only `paths` are restored, with the other entries of the
+/// working directory. The next checkout then updates the restored files as if their commit had just been replaced.
+///
+/// # Errors
+/// An I/O error.
+pub fn merge_tracked(volume: &Path, restored_list: &Path, paths: &[&str]) -> io::Result<()> {
+    let is_restored = |file: &String| paths.iter().any(|path| Path::new(file).starts_with(path));
+    let mut merged: Tracked = serde_json::from_slice(&fs::read(restored_list)?)?;
+    merged.retain(|file, _| is_restored(file));
+    // A backup from another stack has none, and must not make the checkout overwrite its files.
+    let has_entries = !merged.is_empty();
+    let current = match volume.exists() {
+        true => read_tracked(volume)?,
+        false => Tracked::new(),
+    };
+    merged.extend(
+        current
+            .into_iter()
+            .filter(|(file, _)| !has_entries || !is_restored(file)),
+    );
+    fs::write(restored_list, serde_json::to_vec(&merged)?)
 }
 
 /// Opens the directory of a path without following links. Returns it with a path of the file that holds while it is open.

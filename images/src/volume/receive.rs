@@ -108,6 +108,8 @@ impl Incoming {
             RenameFlags::empty()
         };
         volume.last_move = volume.last_move.max(last_move);
+        // An archive has other data, while a moved volume inherits its id.
+        volume.id = (last_move == 0).then(super::identity::new_id).transpose()?;
         let write = |volume: &Volume| {
             // The next container would otherwise repeat an interrupted copy from its image, and delete these files first.
             let _ = fs::remove_file(directory.join(super::FILLING));

@@ -3,6 +3,8 @@
 //! The new files wait beside their places. A plan on the disk lists them, so that the next engine can finish after a crash:
 //! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
 
+mod reversal;
+
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,6 +15,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+pub use self::reversal::{Reversal, create_empty};
 use super::{DATA, FILLING, Volumes, delete};
 use crate::{Error, Result, inside};
 
@@ -34,7 +37,7 @@ pub enum Kept {
     Path(PathBuf),
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Item {
     /// The new file or directory, alone in a temporary directory.
     new: PathBuf,
@@ -46,6 +49,14 @@ struct Item {
     kept: Kept,
     /// The path of the old files afterwards.
     old: PathBuf,
+    /// Existing files that come in place of `new`. They are not removed if the switch does not happen.
+    #[serde(default)]
+    borrowed: Option<PathBuf>,
+    /// The id that the volume gets, and the one that it has.
+    #[serde(default)]
+    new_id: Option<String>,
+    #[serde(default)]
+    old_id: Option<String>,
 }
 
 impl Volumes {
@@ -105,6 +116,12 @@ impl Replacement {
             inner,
             kept: Kept::Volume(kept),
             old,
+            borrowed: None,
+            new_id: None,
+            old_id: self
+                .volumes
+                .identify(name, None)?
+                .and_then(|volume| volume.id),
         })
     }
 
@@ -134,7 +151,19 @@ impl Replacement {
             inner: name.into(),
             kept: Kept::Path(old.clone()),
             old,
+            borrowed: None,
+            new_id: None,
+            old_id: None,
         })
+    }
+
+    /// Gives a whole volume the id of the data that it is about to get.
+    pub fn set_id(&mut self, volume: &str, id: &str) {
+        for item in &mut self.items {
+            if item.volume.as_deref() == Some(volume) && item.subpath().is_empty() {
+                item.new_id = Some(id.to_owned());
+            }
+        }
     }
 
     fn staging(&self, parent: &Path) -> PathBuf {
@@ -145,11 +174,15 @@ impl Replacement {
         self.volumes.dir.join(format!("{stage}{}", self.id))
     }
 
+    fn write_plan(&self) -> io::Result<()> {
+        host_ops::file::replace(&self.plan(FETCH), &serde_json::to_vec(&self.items)?)
+    }
+
     fn add(&mut self, item: Item) -> Result<PathBuf> {
         let directory = item.directory().to_owned();
         self.items.push(item);
         let create = || {
-            host_ops::file::replace(&self.plan(FETCH), &serde_json::to_vec(&self.items)?)?;
+            self.write_plan()?;
             DirBuilder::new().mode(0o700).create(&directory)
         };
         create().map_err(Error::file("cannot create", &directory))?;
@@ -177,7 +210,7 @@ impl Replacement {
         let entry = |item: &Item| {
             (
                 item.root.join(&item.inner),
-                inode(&item.new),
+                inode(item.source()),
                 item.old.clone(),
                 item.kept.clone(),
             )
@@ -191,8 +224,10 @@ impl Replacement {
     /// An I/O error. All places have their old files again then.
     pub fn switch(self) -> Result<()> {
         let plan = self.plan(SWITCH);
-        let commit =
-            fs::rename(self.plan(FETCH), &plan).and_then(|()| host_ops::file::sync_parent(&plan));
+        let commit = self
+            .write_plan()
+            .and_then(|()| fs::rename(self.plan(FETCH), &plan))
+            .and_then(|()| host_ops::file::sync_parent(&plan));
         commit.map_err(Error::file("cannot write", &plan))?;
         self.move_all()
     }
@@ -256,6 +291,19 @@ impl Item {
         self.new.parent().unwrap_or(&self.new)
     }
 
+    fn source(&self) -> &Path {
+        self.borrowed.as_ref().unwrap_or(&self.new)
+    }
+
+    /// Returns the path of the place in its volume, which is empty for the whole volume.
+    fn subpath(&self) -> String {
+        let volume = Path::new(self.volume.as_deref().unwrap_or_default());
+        match self.root.ends_with(volume.join(DATA)) {
+            true => self.inner.to_string_lossy().into_owned(),
+            false => String::new(),
+        }
+    }
+
     fn has_old_files(&self) -> bool {
         self.old.symlink_metadata().is_ok()
     }
@@ -276,13 +324,16 @@ impl Item {
 
     /// Moves the old files away, and the new ones in. Each step can be repeated.
     fn apply(&self, volumes: &Volumes) -> Result<()> {
-        if self.new.symlink_metadata().is_err() {
+        if self.source().symlink_metadata().is_err() {
             return Ok(());
         }
         if let Some(name) = &self.volume {
             volumes.create(name, &Default::default())?;
             // The next container would repeat an interrupted copy from its image, and delete the new files first.
             let _ = fs::remove_file(volumes.dir_of(name)?.join(FILLING));
+            if self.new_id.is_some() {
+                volumes.set_id(name, self.new_id.as_deref())?;
+            }
         }
         let path = self.root.join(&self.inner);
         let failed = |error: Errno| Error::file("cannot replace", &path)(error);
@@ -297,13 +348,18 @@ impl Item {
             }
             rustix::fs::renameat(&parent, name, CWD, &self.old).map_err(failed)?;
         }
-        rustix::fs::renameat(CWD, &self.new, &parent, name).map_err(failed)
+        rustix::fs::renameat(CWD, self.source(), &parent, name).map_err(failed)
     }
 
     fn undo(&self, volumes: &Volumes) -> io::Result<()> {
         let (parent, name) = self.place()?;
-        if self.new.symlink_metadata().is_err() {
-            rustix::fs::renameat(&parent, name, CWD, &self.new)?;
+        if self.source().symlink_metadata().is_err() {
+            rustix::fs::renameat(&parent, name, CWD, self.source())?;
+        }
+        if let Some(volume) = self.volume.as_ref().filter(|_| self.new_id.is_some()) {
+            volumes
+                .set_id(volume, self.old_id.as_deref())
+                .map_err(io::Error::other)?;
         }
         if rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
             match self.has_old_files() {

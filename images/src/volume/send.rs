@@ -28,7 +28,7 @@ pub(super) const METADATA: u8 = b'm';
 pub(super) const END: u8 = b'e';
 
 /// Seconds by which the time of a change may be too early, because file systems round it.
-const ROUNDED_SECONDS: i64 = 2;
+pub(super) const ROUNDED_SECONDS: i64 = 2;
 
 /// Writes a directory as an ordinary archive.
 ///
@@ -69,9 +69,9 @@ pub fn export(directory: &Path, mut to: impl Write) -> io::Result<()> {
 }
 
 /// A short digest of a path or of a block.
-type Sum = [u8; 16];
+pub(super) type Sum = [u8; 16];
 
-fn sum(bytes: &[u8]) -> Sum {
+pub(super) fn sum(bytes: &[u8]) -> Sum {
     let digest = blake3::hash(bytes);
     std::array::from_fn(|index| digest.as_bytes()[index])
 }
@@ -227,7 +227,7 @@ fn with_argument(kind: u8, entry: &Entry, argument: impl ToString) -> Entry {
 }
 
 /// Returns the start and the end of each part between the holes of a file.
-fn parts_with_data(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
+pub(super) fn parts_with_data(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
     let seek = |to| match rustix::fs::seek(file, to) {
         Err(Errno::NXIO) => Ok(size),
         found => found.map(|offset| offset.min(size)),

@@ -1,12 +1,14 @@
 //! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
 
 use client::Client;
-use client::cluster::jobs::{Cause, JobKey, JobView, Overview, Run, VERIFY, Verdict};
+use client::cluster::jobs::{Action, Cause, JobKey, JobView, Overview, Run, VERIFY, Verdict};
 use client::cluster::{StackName, Timestamp, age};
 use client::docker::rfc3339;
 use client::failure::{Failure, Outcome};
+use client::watch::StackWatch;
 use serde_json::json;
 
+use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
@@ -30,6 +32,11 @@ pub(crate) enum Command {
         /// Do not wait for the end
         #[arg(short, long)]
         detach: bool,
+        /// Job, such as `web/report`
+        job: String,
+    },
+    /// Stop the current run of a job, and wait until it has ended
+    Stop {
         /// Job, such as `web/report`
         job: String,
     },
@@ -91,6 +98,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             }
             finish(&mut client, key, number, output).await
         }
+        Command::Stop { job } => stop(&mut client, find(&overview, &stack, job)?, output).await,
         Command::Logs { job, run } => {
             let view = find(&overview, &stack, job)?;
             let is_meant = |own: &&Run| {
@@ -119,6 +127,39 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             Ok(())
         }
     }
+}
+
+async fn stop(client: &mut Client, view: &JobView, output: &Output) -> Outcome {
+    let (key, name) = (&view.key, view.key.short());
+    let Some(number) = view.job.running.as_ref().map(|run| run.number) else {
+        output.note(&format!("job `{name}` is not running"));
+        return Ok(());
+    };
+    let job = key.clone();
+    client.change_jobs(Action::Cancel { job, number }).await?;
+    let quiet = client::report::Messages::default();
+    let run = client.follow_run(key, number, "", &quiet).await?;
+    // The container of the run gets its grace period.
+    let container = key.container(number);
+    if !container.stack.is_standalone() {
+        let mut watch = StackWatch::open(client, &container.stack.0).await?;
+        while watch
+            .view()
+            .is_some_and(|stack| stack.services.contains_key(&container.service))
+        {
+            watch.changed().await?;
+        }
+    }
+    let word = match run.verdict() {
+        Some(Verdict::Succeeded) => "had already succeeded",
+        _ => "stopped",
+    };
+    let note = run
+        .detail
+        .split_once("; ")
+        .map_or("", |(_, consequence)| consequence);
+    show_done(&name, word, note, output);
+    Ok(())
 }
 
 /// Returns a client, the stack of the command, and all jobs.
@@ -201,6 +242,9 @@ fn list<'a>(
         let problem = job
             .failure()
             .map(|run| run.detail.clone())
+            .or(view.moved_from.as_ref().map(|former| {
+                format!("no backup since its repository changed; the last one went to {former}")
+            }))
             .unwrap_or_default();
         rows.push(json!({
             "Job": key.short(), "Stack": key.service.stack, "Schedule": job.schedule.as_ref().map(|own| &own.pattern),

@@ -67,6 +67,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => None,
     };
     data.iter().for_each(|data| data.show(output));
+    for (name, service) in watch.view().into_iter().flat_map(|view| &view.services) {
+        let restored = put.spec.services.get(name).filter(|_| put.selects(name));
+        if service.spec.backup().is_some() && restored.is_some_and(|spec| spec.backup().is_none()) {
+            output.warning(&format!(
+                "r{} has no `x-backup` for `{name}`, so its backups end with this rollback",
+                target.number
+            ));
+        }
+    }
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         output.data(up::plan_text(&reply));

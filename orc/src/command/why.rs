@@ -169,10 +169,7 @@ async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation])
 }
 
 async fn outlook(mut client: Client) -> Outlook {
-    match client.site().is_node() {
-        true => client.outlook().await.unwrap_or_default(),
-        false => Outlook::default(),
-    }
+    client.outlook().await.unwrap_or_default()
 }
 
 /// Returns the problems of the stack, or of the named services, and those of everything that all stacks share.

@@ -138,7 +138,15 @@ impl Directory {
 
     fn forward(&self, view: &DnsView, name: &str, kind: Kind) -> Resolution {
         let name = view.aliases.get(name).map_or(name, String::as_str);
-        let Some(found) = self.find(view, name) else {
+        let fallback = || {
+            let (_, other) = view.fallback.as_ref().filter(|(own, _)| own == name)?;
+            self.find(view, other)
+        };
+        let found = match self.find(view, name) {
+            Some(addresses) if !addresses.is_empty() => Some(addresses),
+            nothing => fallback().or(nothing),
+        };
+        let Some(found) = found else {
             let is_of_group = |network| {
                 self.zones
                     .get(network)?

@@ -174,7 +174,7 @@ pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Ve
 }
 
 /// Returns the node that has the volumes of a slot: those that templates name, or else the anonymous ones. For those, the slot
-/// waits for a lost node only if it has backups.
+/// waits for a lost node only if it has backups or a database.
 pub(crate) fn slot_pin(
     round: &Round<'_>,
     key: &ServiceKey,
@@ -191,13 +191,19 @@ pub(crate) fn slot_pin(
             cause: Cause::Volume(name),
         });
     }
-    let volume = round
-        .state
+    let state = round.state;
+    let mut volume = state
         .slot_home(key, service, slot)
         .filter(|_| !service.spec.is_global())?;
-    let node = volume.node.filter(|node| {
-        !round.is_lost(*node) || volume.tracking.moving.is_some() || service.spec.backup().is_some()
-    })?;
+    let mut must_wait = volume.tracking.moving.is_some() || service.spec.backup().is_some();
+    let mut volumes = state.slot_volumes(key, service, slot).into_iter();
+    if let Some((_, database)) = volumes.find(|(_, other)| state.holds_anonymous_database(other)) {
+        volume = database;
+        must_wait = true;
+    }
+    let node = volume
+        .node
+        .filter(|node| must_wait || !round.is_lost(*node))?;
     Some(Pin {
         node,
         cause: Cause::Anonymous(volume.spec.name.clone()),
@@ -246,10 +252,10 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
     }
     let Some(node) = round.state.nodes.get(&first.node) else {
         let text = match (&first.cause, round.name_of(first.node)) {
-            (Cause::Volume(name), "") => {
+            (Cause::Volume(name) | Cause::Anonymous(name), "") => {
                 format!("the data of volume `{name}` is on a node that left the cluster")
             }
-            (Cause::Volume(_) | Cause::Home(_), _) => {
+            (Cause::Volume(_) | Cause::Anonymous(_) | Cause::Home(_), _) => {
                 format!("{}, which left the cluster", describe(first))
             }
             _ => "the paths that it mounts are on a node that left the cluster; run `orc up` again"
@@ -285,7 +291,9 @@ impl Cause {
     /// Returns the end of a message about a lost node.
     fn way_out(&self) -> &'static str {
         match self {
-            Self::Volume(_) | Self::Home(_) => "; `orc why` shows how to go on",
+            Self::Volume(_) | Self::Anonymous(_) | Self::Home(_) => {
+                "; `orc why` shows how to go on"
+            }
             _ => "",
         }
     }

@@ -19,6 +19,9 @@ pub(super) fn of_replacement(state: &State, task: &Task, service: &Service) -> S
             None => "leaves its node or network".to_owned(),
         };
     }
+    if let Some(object) = old.redirected_by(new).filter(|_| old.hash == new.hash) {
+        return format!("{object} changed");
+    }
     if old.hash == new.hash {
         let cause = if service.newer_image {
             "image updated"

@@ -8,7 +8,7 @@ use crate::support::{Cluster, GitDaemon, Machine, conda, eventually, number_from
 /// The calls of `restic`, in their order.
 const STEPS: [&str; 4] = [
     "the first pass",
-    "the paused pass",
+    "the second pass",
     "the mark",
     "the removal of old backups",
 ];

@@ -5,7 +5,12 @@ mod cluster;
 mod commands;
 mod databases;
 mod faults;
+mod finding;
+mod restores;
 mod schedules;
+mod targets;
+mod volumes;
+mod year;
 
 use std::process::Child;
 
@@ -33,6 +38,33 @@ services:
     x-backup: {{to: vault, schedule: {NEVER}, {options}}}
 "
     )
+}
+
+/// Starts a service with a shell, a volume at `/data`, and backups. `mounts` and `options` begin with a comma.
+fn start_box(machine: &Machine, mounts: &str, options: &str) -> String {
+    let file = format!(
+        "name: shop
+volumes: {{data: , uploads: }}
+services:
+  box:
+    build: box
+    image: localhost/box
+    command: [sh, -c, 'test ! -e /data/poison && exec sleep 1000']
+    stop_signal: SIGKILL
+    volumes: ['data:/data'{mounts}]
+    x-backup: {{to: vault, schedule: {NEVER}{options}}}
+"
+    );
+    machine.with_box().compose(&file).run("up -d").ok();
+    file
+}
+
+/// Runs a script in that service.
+fn in_box(machine: &Machine, script: &str) -> String {
+    machine
+        .orc(&["exec", "-T", "box", "sh", "-ec", script])
+        .ok()
+        .to_owned()
 }
 
 fn put(machine: &Machine, value: &str) {

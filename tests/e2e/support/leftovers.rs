@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 19] = [
+const KEPT_FILES: [&str; 20] = [
     "agent.redb",
     "blobs",
     "build",
@@ -26,6 +26,7 @@ const KEPT_FILES: [&str; 19] = [
     "jobs",
     "logs",
     "manager",
+    "path-ids",
     "restic",
     "run",
     "start.lock",

@@ -9,6 +9,7 @@ use controllers::{Agenda, Controller};
 use manager::core::{Applied, Failure, Input, RequestId};
 
 use super::node::{Nodes, snapshot_of};
+use crate::backups::Vault;
 use crate::sabotage::Sabotage;
 use crate::world::{World, host_of, node_of};
 
@@ -75,6 +76,8 @@ impl Leader {
 pub(crate) struct JobDriver {
     leaders: BTreeMap<usize, Leader>,
     pub(super) nodes: Nodes,
+    /// Takes the place of `nodes` if backups should have contents.
+    pub(crate) vault: Option<Vault>,
     /// The number of effects that have been started.
     pub(super) steps: u64,
 }
@@ -132,21 +135,27 @@ impl JobDriver {
         let answer = match effect {
             Effect::Submit { change } => return self.propose(world, host, *change, true),
             Effect::Propose { change } => return self.propose(world, host, *change, false),
-            Effect::Order { node, order } => {
-                self.nodes.perform(world, host, host_of(node.0), &order)
-            }
+            Effect::Order { node, order } => match &mut self.vault {
+                Some(vault) => Some(vault.perform(world, host_of(node.0), &order)),
+                None => self.nodes.perform(world, host, host_of(node.0), &order),
+            },
             Effect::Ask { node, order } => {
                 let answer = self.nodes.perform(world, host, host_of(node.0), &order);
                 Some(answer.unwrap_or_else(|| Err("it does not answer".to_owned().into())))
             }
-            Effect::OpenRepository { .. } => Some(Ok(Reply::Opened {
-                repository: Repository::default(),
+            Effect::OpenRepository { service, other } => Some(Ok(Reply::Opened {
+                repository: Repository {
+                    location: other.map_or(format!("stacks/{service}"), |name| name.path),
+                    ..Repository::default()
+                },
                 marker: Repository::default(),
             })),
             Effect::FindNewestBackup { service } => Some(Ok(Reply::Found {
                 snapshot: snapshot_of(&service.service),
             })),
-            Effect::BreakLocks { .. } | Effect::SaveSite { .. } => Some(Ok(Reply::DONE)),
+            Effect::BreakLocks { .. } | Effect::SaveSite { .. } | Effect::CheckTarget { .. } => {
+                Some(Ok(Reply::DONE))
+            }
         };
         Flight::Performed { answer }
     }

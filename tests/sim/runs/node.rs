@@ -90,6 +90,10 @@ impl Nodes {
                 )];
                 return Some(Ok(Reply::Switched { kept }));
             }
+            Step::Revert { service } => {
+                self.contents.remove(service);
+                return Some(Ok(Reply::Switched { kept: Vec::new() }));
+            }
             Step::Load(service, ..) => match self
                 .loaded
                 .get(&slot(service))

@@ -40,6 +40,10 @@ pub(crate) fn dns_view(task: &Task, networks: &BTreeMap<NetworkName, Network>) -
         } else {
             links(compose)
         },
+        fallback: Some((
+            task.service.service.to_lowercase(),
+            link_name(&task.container_name(), None).to_lowercase(),
+        )),
         group: Some(stack.0.clone()),
         // Containers with invalid resolvers are refused.
         resolvers: compose

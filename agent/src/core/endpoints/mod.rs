@@ -52,6 +52,9 @@ pub(super) struct NodeView<'a> {
 
 impl NodeView<'_> {
     fn status_of(&self, id: TaskId, endpoint: &TaskEndpoint) -> LocalStatus {
+        if endpoint.is_withheld {
+            return LocalStatus::default();
+        }
         if endpoint.node == self.node {
             return self.local.get(&id).copied().unwrap_or_default();
         }

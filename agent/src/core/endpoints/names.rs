@@ -60,6 +60,11 @@ impl NodeView<'_> {
         let in_swarm = format!("{}_{}", key.stack, key.service);
         add(&mut found.host_names, in_swarm.clone(), &resolved);
         for (id, endpoint) in &service.tasks {
+            if endpoint.is_withheld {
+                // The command that loads a dump may connect to its own service by name.
+                let name = link_name(&endpoint.container_name, None);
+                add(&mut found.names, name, &addresses(endpoint, network));
+            }
             if !self.status_of(*id, endpoint).running {
                 continue;
             }

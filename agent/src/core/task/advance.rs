@@ -99,7 +99,7 @@ impl LocalTask {
                 Err(Pending::Time)
             }
             Container::Absent | Container::Created => {
-                self.prepare(context)?;
+                self.prepare_start(context)?;
                 self.check_out(Files::Current)?;
                 self.run_pre_start(context)?;
                 if is_requested {
@@ -109,14 +109,15 @@ impl LocalTask {
                 }
             }
             Container::Ended(_) if self.starts.is_next_recorded => {
-                self.prepare(context)?;
+                self.prepare_start(context)?;
                 self.start(Record::default())
             }
             Container::Ended(ended)
                 if is_requested || ended.stopped || self.killed_with_owner(ended, context) =>
             {
-                self.prepare(context)?;
+                self.prepare_start(context)?;
                 if is_requested {
+                    self.check_out_again(generation)?;
                     self.run_pre_start(context)?;
                 }
                 self.start(first_start)
@@ -169,7 +170,7 @@ impl LocalTask {
             RestartDecision::Again {
                 streak, restarts, ..
             } => {
-                self.prepare(context)?;
+                self.prepare_start(context)?;
                 self.start(Record {
                     generation: self.starts.record.generation,
                     restarts,

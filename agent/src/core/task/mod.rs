@@ -79,6 +79,7 @@ pub(crate) enum Step {
     PullMounted(String),
     Fetch(String),
     OwnVolume(String),
+    ConfirmVolume(String),
     CheckOut(Files),
     Netns,
     Attach,

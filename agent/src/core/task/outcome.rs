@@ -41,6 +41,7 @@ impl LocalTask {
             (Step::OwnVolume(name), Outcome::Path(path)) => {
                 drop(self.preparation.own_volumes.insert(name, path))
             }
+            (Step::ConfirmVolume(name), _) => self.preparation.confirmed_volumes.push(name),
             (Step::CheckOut(files), Outcome::Saved(paths)) => self.checked_out(files, &paths),
             (Step::Netns, Outcome::Path(path)) => self.netns = NetnsState::Made(path),
             (Step::Attach, _) => self.advance_netns(NetnsState::Attached),
@@ -48,6 +49,7 @@ impl LocalTask {
             (Step::Create, outcome) => {
                 self.report.docker_api = (outcome == Outcome::HasApiSocket).then(Default::default);
                 self.container = Container::Created;
+                self.preparation.confirmed_volumes.clear();
                 self.preparation.blobs.clear();
             }
             (Step::Check, _) => {
@@ -105,6 +107,7 @@ impl LocalTask {
         self.health.is_restarting = false;
         self.starts.found_stopped_at = None;
         self.preparation.reservation_update = None;
+        self.preparation.confirmed_volumes.clear();
         self.hooks = Hooks::default();
         self.starts.generation = self.starts.record.generation;
         self.preparation.blobs.clear();

@@ -17,6 +17,19 @@ use crate::limits::SLOW_ACTION_MS;
 const FIRST: u64 = 1;
 
 impl LocalTask {
+    /// Does the same as [`LocalTask::prepare`], and checks the volumes once more, because the start is about to follow.
+    pub(crate) fn prepare_start(&mut self, context: &TaskContext<'_>) -> Todo {
+        if let Some(task) = self
+            .task
+            .clone()
+            .filter(|_| self.container != Container::Absent)
+        {
+            self.confirm_volumes(&task, context)?;
+            self.wait_for_named_volumes(context)?;
+        }
+        self.prepare(context)
+    }
+
     /// Completes everything that must exist before the container starts.
     pub(crate) fn prepare(&mut self, context: &TaskContext<'_>) -> Todo {
         let Some(task) = self.task.clone() else {
@@ -123,6 +136,7 @@ impl LocalTask {
             });
         }
         self.fetch(task)?;
+        self.confirm_volumes(task, context)?;
         self.prepare_volumes(task, context)
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct Preparation {
     pub(crate) found_texts: Vec<(String, String)>,
     /// The paths of anonymous volumes and copies of bundles, by name.
     pub(crate) own_volumes: Volumes,
+    /// The volumes that were found for the next start.
+    pub(super) confirmed_volumes: Vec<String>,
     /// The task's own volumes that were removed already.
     pub(crate) removed_volumes: Vec<String>,
     pub(crate) files: Files,
@@ -34,6 +36,8 @@ pub(crate) struct Preparation {
     pub(crate) stale_config: Option<Box<ContainerConfig>>,
     /// The generation for which the host was found to have everything that a start needs.
     pub(crate) checked_generation: u64,
+    /// The last requested start for which the tracked files were checked.
+    pub(super) checkout_generation: u64,
     /// The first update of names and ports that reserves the host ports of a successor. When it is applied, port
     /// conflicts are known.
     pub(crate) reservation_update: Option<u64>,

@@ -243,7 +243,9 @@ impl Bench {
             Action::CreateNetns(task, ..) => {
                 Outcome::Path(PathBuf::from(format!("/run/netns/{task}")))
             }
-            Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
+            Action::EnsureVolume(name, _)
+            | Action::CopyBundle(name, _)
+            | Action::FindVolume { name, .. } => {
                 Outcome::Path(PathBuf::from(format!("/volumes/{name}")))
             }
             Action::FetchBlob { digest } => Outcome::Blob(digest.clone().into_bytes()),
@@ -488,6 +490,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
     TaskEndpoint {
         encrypted: Vec::new(),
         is_doubted: false,
+        is_withheld: false,
         slot: task.slot,
         node: NODE,
         container_name: task.container_name(),

@@ -184,8 +184,12 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
         }
         bench
     };
+    let database = json!([{"type": "bind", "source": "/srv/db", "target": "/var/lib/mysql"}]);
+    let on_request = json!({"restart": "always", "volumes": database, "x-on-unhealthy": "restart"});
+    assert!(sick(on_request, true).has_seen("do signal"));
     for more in [
         json!({}),
+        json!({"restart": "always", "volumes": database}),
         json!({"restart": "always", "x-on-unhealthy": "none"}),
     ] {
         assert!(!sick(more.clone(), true).has_seen("do signal"), "{more}");

@@ -46,6 +46,7 @@ pub(super) fn scene(tasks: &str) -> Scene {
         let endpoint = TaskEndpoint {
             encrypted: Vec::new(),
             is_doubted: false,
+            is_withheld: false,
             slot: u32::try_from(number).unwrap(),
             node: if elsewhere { NodeId(2) } else { NODE },
             container_name: format!("shop-web-{number}"),

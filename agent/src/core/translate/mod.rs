@@ -134,7 +134,17 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
             signal_number(text).ok_or_else(|| format!("`{text}` is not the name of a signal"))?
         }
     };
-    let on_unhealthy = task.spec.on_unhealthy()?;
+    // A database that fails its checks is usually overloaded, and a kill would add a recovery to its work.
+    let targets = compose.volumes.iter().map(|mount| &mount.target);
+    let mut targets = targets.chain(&config.volumes);
+    let on_unhealthy = match task.spec.on_unhealthy()? {
+        OnUnhealthy::RestartIfWasHealthy
+            if targets.any(|path| task.spec.is_database_path(path)) =>
+        {
+            OnUnhealthy::Nothing
+        }
+        declared => declared,
+    };
     Ok(Origin {
         service: task.service.clone(),
         slot: task.slot,

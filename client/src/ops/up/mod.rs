@@ -3,6 +3,7 @@
 //! A front end whose files are not on the disk creates the request itself. In place of `prepare_at`, it calls [`Up::check`],
 //! builds its images, and calls [`Up::resolve_images`].
 
+mod backups;
 mod beside_docker;
 mod cautions;
 mod guarded;
@@ -73,7 +74,9 @@ impl Up {
         }
         let mut up = Self::check(client, request, output).await?;
         up.check_variables(request).await?;
-        up.client.check_jobs(&request.put, output).await;
+        if up.client.check_jobs(&request.put, output).await {
+            backups::mention_earlier(&mut up.client, &request.put, output).await;
+        }
         beside_docker::warn_of_volumes(&mut up.client, &request.put, output).await?;
         crate::project::mention_attributes_without_effect(loaded, output);
         let images = NeededImages {
@@ -112,6 +115,11 @@ impl Up {
         }
         let before = watch.view().cloned();
         cautions::warn(before.as_ref(), &request.put, output);
+        backups::warn_of_gaps(before.as_ref(), &request.put, output);
+        // `prepare_at` does this once it knows that the targets answer. A commit is not checked that way.
+        if request.put.note.origin != cluster::RevisionOrigin::Up {
+            backups::mention_earlier(&mut client, &request.put, output).await;
+        }
         if client.site.is_node() {
             let (before, put) = (before.as_ref(), &request.put);
             several_nodes::mention_files(&mut client, before, put, output).await?;
@@ -142,7 +150,12 @@ impl Up {
         if !put.no_recreate {
             let moved = match tags {
                 MovedTags::Ignore => pin::with_replaced_image(before, put),
-                _ => newer_images::outdated_services(client, before, put).await?,
+                _ => {
+                    // These must not count as `newer_images`, which spares containers that have the right main image.
+                    let remounted = newer_images::with_outdated_mounts(client, before, put).await;
+                    put.force_recreate.extend(remounted);
+                    newer_images::outdated_services(client, before, put).await?
+                }
             };
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
             put.force_recreate.extend(moved);

@@ -24,7 +24,7 @@ pub(super) fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), R
             {
                 return Err(conflict_with_hint(
                     format!("volume `{name}` exists with a different driver or driver options"),
-                    "recreating it would delete its data; if you want that, run `orc down -v` first",
+                    "set another `name` for it, which creates a new volume and keeps this one",
                 ));
             }
             _ => {}

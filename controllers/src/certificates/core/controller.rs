@@ -38,6 +38,9 @@ impl Controller for CertificateController {
     const PAUSE_MS: u64 = 100;
 
     fn decide(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        if input.state.is_drill() {
+            return;
+        }
         self.refresh(input.state);
         // An order is no longer due once it has recorded its attempt, and it may have a DNS record to remove.
         agenda.keep(|_| true);

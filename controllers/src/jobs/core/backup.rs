@@ -1,9 +1,12 @@
 //! The run that backs up a service.
 
+use crate::jobs::limits::RECENT_CRASH_MS;
 use cluster::compose_spec::{Backup, Consistency};
-use cluster::jobs::{Cause, Save, Snapshot, Step};
+use cluster::jobs::{Cause, Mark, Save, Snapshot, Step};
+use cluster::{ClusterVersion, DesiredState, Health, Task, Timestamp};
 
-use super::run::{Flow, Runner, Stage, check_node, ready_replica};
+use super::Stage;
+use super::run::{Flow, Runner, check_node, ready_replica};
 
 impl Runner<'_> {
     pub(super) fn back_up(&mut self, rule: Backup) -> Flow<String> {
@@ -21,21 +24,38 @@ impl Runner<'_> {
         })?;
         let (repository, marker) = self.open_repository(service)?;
         let reply = self.perform_when(Stage::Main, |runner| {
-            let spec = &state
-                .tasks
-                .get(&task)
-                .ok_or("its container was removed".to_owned())?
-                .spec;
-            let labels = Snapshot {
-                series: state.series(),
+            let container = state.tasks.get(&task);
+            let container = container.ok_or("its container was removed".to_owned())?;
+            let spec = &container.spec;
+            let mut labels = Snapshot {
+                series: state.own_series(),
                 revision: runner.revision_of_data().unwrap_or_default(),
                 is_before_update: runner.run.cause == Cause::Update,
                 ..Snapshot::default()
             };
+            if is_failing(container, runner.input.now) {
+                labels.mark(Mark::Failing);
+            }
+            // A changed `x-backup` replaces no container, so only the service has the current rule.
+            let current_spec = state.service(service).map_or(spec, |service| &service.spec);
+            let dump_scope = match rule.dump_covers.is_empty() {
+                true => spec.guessed_dump_scope(),
+                false => current_spec.dump_scope(),
+            };
+            let saved_to = state
+                .jobs
+                .get(runner.job)
+                .and_then(|job| job.saved_to.as_ref());
             let save = Save {
                 task,
                 skipped: spec.targets_without_data(),
                 database: spec.database_mount().map(|mount| mount.target.clone()),
+                dump_scope: (state.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
+                    .then_some(dump_scope),
+                is_health_unknown: !container.is_ready_or_completed(),
+                path: Some(state.repository_of(service)),
+                has_backups: saved_to.is_some()
+                    && saved_to == state.repository_location(service).as_ref(),
                 repository,
                 marker,
                 labels,
@@ -60,4 +80,21 @@ impl Runner<'_> {
             ),
         }
     }
+}
+
+/// Returns whether a container that should run is unhealthy, has crashed for good, or has just crashed again.
+fn is_failing(task: &Task, now: Timestamp) -> bool {
+    let Some(container) = task
+        .container()
+        .filter(|_| task.desired == DesiredState::Run)
+    else {
+        return false;
+    };
+    let has_crashed = container.exit.as_ref().is_some_and(|exit| exit.code != 0);
+    let has_just_restarted = container.restarts > 0
+        && container
+            .started_at
+            .is_some_and(|at| now.ms_since(at) < RECENT_CRASH_MS);
+    matches!(container.health, Health::Unhealthy { .. })
+        || has_crashed && (!task.is_alive() || has_just_restarted)
 }

@@ -1,18 +1,28 @@
 //! The runs of `x-jobs`: in a replica, or in a container of their own.
 
 use cluster::jobs::{Step, Verdict};
-use cluster::{Gate, Phase, Task};
+use cluster::{DesiredState, Gate, Phase, Task};
 
 use super::RunError;
-use super::run::{Flow, Halt, Runner, Stage, check_node, ready_replica};
+use super::Stage;
+use super::run::{Flow, Halt, Runner, check_node, ready_replica};
 use crate::jobs::limits::START_WAIT_MS;
 
 impl Runner<'_> {
     pub(super) fn exec(&mut self, command: Vec<String>) -> Flow<String> {
         let (task, node) = self.choose(ready_replica(self.state, &self.job.service))?;
-        Ok(self
-            .perform(Stage::Main, self.order(node, Step::Exec(task, command)))?
-            .summary())
+        match self.perform(Stage::Main, self.order(node, Step::Exec(task, command))) {
+            Err(Halt::Ended(mut error)) if error.verdict == Verdict::Failed => {
+                let cause = match self.state.tasks.get(&task) {
+                    Some(task) if task.is_wanted() && task.desired == DesiredState::Run => "",
+                    Some(task) if task.is_wanted() => ", because its container was stopped",
+                    _ => ", because its container was replaced or removed",
+                };
+                error.reason += cause;
+                Err(error.into())
+            }
+            result => Ok(result?.summary()),
+        }
     }
 
     /// Follows the container that the state has created together with the run.

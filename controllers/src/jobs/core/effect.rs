@@ -1,6 +1,8 @@
 //! The work that the job controller asks for, and its results.
 
-use cluster::jobs::{Action, JobKey, Location, Order, Repository, Snapshot, Verdict};
+use cluster::jobs::{
+    Action, JobKey, Location, Order, Repository, RepositoryName, Snapshot, Verdict,
+};
 use cluster::{ChangeKind, NodeId, ResourceAction, ServiceKey};
 
 /// One piece of work. Each can be repeated without harm, by this leader or the next.
@@ -24,9 +26,10 @@ pub enum Effect {
         node: NodeId,
         order: Box<Order>,
     },
-    /// Reads the location and keys of a service's backups.
+    /// Reads the location and keys of a service's repository, or of another one.
     OpenRepository {
         service: ServiceKey,
+        other: Option<RepositoryName>,
     },
     /// Removes the restic locks of a node that has left the cluster.
     BreakLocks {
@@ -39,6 +42,11 @@ pub enum Effect {
     SaveSite {
         job: JobKey,
     },
+    /// Checks the repositories in the target of this job.
+    CheckTarget {
+        job: JobKey,
+        reads_all_data: bool,
+    },
 }
 
 /// The result of an [`Effect`].
@@ -47,7 +55,7 @@ pub enum Reply {
     Done {
         summary: String,
     },
-    /// Restored data is in place, and the data that it replaced is at these locations.
+    /// The node has put other data in place, and the data that it replaced is at these locations.
     Switched {
         kept: Vec<Location>,
     },

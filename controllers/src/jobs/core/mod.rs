@@ -4,8 +4,10 @@ mod backup;
 mod command;
 mod effect;
 mod restore;
+mod revert;
 mod rollback;
 mod run;
+mod stage;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +18,8 @@ use scheduler::Timetable;
 
 pub use self::effect::{Effect, Reply, RunError};
 use self::rollback::RollbackMemory;
-pub use self::run::Stage;
 use self::run::{RunMemory, Runner};
+pub use self::stage::Stage;
 use super::limits::SHORT_ORDER_MS;
 use crate::{Agenda, Controller, Input};
 

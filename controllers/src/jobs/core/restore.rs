@@ -1,19 +1,28 @@
 //! The run that restores a backup: it fetches the data next to the live data, stops the services that use it, switches
-//! the two, and loads the dump if the backup is one.
+//! the two, loads the dump if the backup has one, and waits until the service works.
 
 use cluster::compose_spec::{Backup, Consistency};
-use cluster::jobs::{Action, Cause, Destination, Fetch, Location, Snapshot, Step, Verdict};
-use cluster::{ClusterVersion, NodeId, ServiceKey, State, Task};
+use cluster::jobs::{
+    Action, BACKUP, Cause, Destination, Fetch, Location, RestorePhase, Snapshot, Step,
+};
+use cluster::{ClusterVersion, NodeId, RolloutProgress, RunState, ServiceKey, State, Task};
 
-use super::run::{Flow, Halt, Runner, Stage, ignore_failure, ready_replica};
-use super::{Effect, Reply, RunError};
-use crate::jobs::limits::SERVICES_WAIT_MS;
+use super::Stage;
+use super::run::{Flow, Halt, Runner, ignore_failure, ready_replica};
+use super::{Effect, Reply};
+use crate::jobs::limits::{
+    DUMP_GROWTH, FAILING_START_MS, LONGEST_STEADY_RUN_MS, RECOVERED_BYTES_PER_MS, SERVICES_WAIT_MS,
+    START_WAIT_MS, STEADY_RUN_MS,
+};
 
 impl Runner<'_> {
     pub(super) fn restore(&mut self, rule: &Backup) -> Flow<String> {
         let Cause::Restore(snapshot, node) = &self.run.cause else {
             return Err("the run names no backup".to_owned().into());
         };
+        if self.run.restore.phase >= RestorePhase::Reverting {
+            return Err(self.run.detail.clone().into());
+        }
         let service = &self.job.service;
         let load_command = load_command(service, rule, snapshot)?;
         if !self.run.has_switched {
@@ -23,14 +32,143 @@ impl Runner<'_> {
         // A new leader learns where the replaced data is by repeating the order, which the node answers from its receipt.
         let switch = self.order(*node, Step::Switch(service.service.clone()));
         ignore_failure(self.perform(self.switch_stage(), switch))?;
-        if let Some(command) = load_command {
+        if let Some(command) = load_command
+            && self.run.restore.phase == RestorePhase::Replacing
+        {
             self.load_dump(service, service, snapshot, command)?;
         }
+        let status = self.await_service(snapshot, *node)?;
+        let skipped = snapshot.mounts.iter().filter(|saved| {
+            self.state
+                .destination_of(service, snapshot, saved)
+                .is_none()
+        });
+        let skipped =
+            skipped.map(|saved| format!(" without `{}`, which is no longer mounted", saved.target));
+        let others = self
+            .run
+            .stopped
+            .iter()
+            .filter(|key| key.stack != service.stack);
+        let others = String::from_iter(others.map(|key| format!("; `{key}` uses this data too")));
         Ok(format!(
-            "restored {}{}",
+            "restored {}{}{status}{others}{}",
             snapshot.short_id(),
+            Vec::from_iter(skipped).join(", and"),
             self.kept_data_note()
         ))
+    }
+
+    /// Starts the stopped services, and waits until the restored one works. Returns a note if it cannot wait for that.
+    fn await_service(&mut self, snapshot: &Snapshot, node: NodeId) -> Flow<&'static str> {
+        let (state, key) = (self.state, &self.job.service);
+        if state.cluster_version < ClusterVersion::CHECKED_BACKUPS {
+            return Ok("");
+        }
+        if self.run.restore.phase == RestorePhase::Replacing {
+            let resume = Action::Resume {
+                job: self.job.clone(),
+                number: self.run.number,
+            };
+            self.perform(Stage::Resume, Effect::submit(resume))?;
+            return Err(Halt::Pending);
+        }
+        let service = state
+            .service(key)
+            .ok_or("the service was removed".to_owned())?;
+        if service.run != RunState::Started {
+            // A rollback starts the stack when all its data is back.
+            return Ok(if state.is_rolling_back(&key.stack) {
+                ""
+            } else {
+                "; the service stays stopped"
+            });
+        }
+        if !self.has_previous_data(node) && others_wait_for_data(state, key) {
+            return Ok("; it starts when the services that it needs have their data");
+        }
+        let progress = state.service_progress(key, service, self.input.now);
+        let progress = self.once_steady(progress, state.tasks_of(key));
+        let dependencies = service.spec.compose.depends_on.keys();
+        let mut related =
+            Vec::from_iter(dependencies.map(|name| ServiceKey::new(&key.stack, name)));
+        let is_stopped = |key| {
+            state
+                .service(key)
+                .is_some_and(|other| other.run != RunState::Started)
+        };
+        if related.iter().any(is_stopped) && state.tasks_of(key).all(|task| !task.is_alive()) {
+            return Ok("; it starts when the services that it depends on are running");
+        }
+        related.push(key.clone());
+        let blocker = self.lasting_wait(&related);
+        let reason = blocker.as_deref().unwrap_or(progress.reason());
+        let failure = format!("the service does not work on the restored data: {reason}");
+        self.memory.waiting_for = Some(reason.to_owned());
+        self.agenda.wake_by(progress.look_again());
+        match progress {
+            RolloutProgress::Ready => Ok(""),
+            RolloutProgress::Starting { .. } if blocker.is_none() => {
+                self.wait_until(&Stage::AwaitHealth, SERVICES_WAIT_MS, Err(failure))
+            }
+            _ if state.tasks_of(key).all(|task| task.has_finished()) && blocker.is_none() => {
+                Err(failure.into())
+            }
+            // It may be unhealthy while it replays its log, or crash because a service that it needs is starting, too.
+            _ => {
+                let limit_ms = FAILING_START_MS + snapshot.bytes / RECOVERED_BYTES_PER_MS;
+                self.wait_until(
+                    &Stage::AwaitRecovery,
+                    limit_ms.min(SERVICES_WAIT_MS),
+                    Err(failure),
+                )
+            }
+        }
+    }
+
+    /// Returns a reason for which one of these services cannot start without help.
+    pub(super) fn lasting_wait(&self, services: &[ServiceKey]) -> Option<String> {
+        let mut waits = services.iter().flat_map(|key| self.input.waits.of(key));
+        let found = waits.find(|blocked| blocked.wait.permanent || blocked.wait.needs_node)?;
+        Some(found.wait.reason.clone())
+    }
+
+    /// Counts ready containers as starting until they have run for a while, because many programs notice bad data late.
+    pub(super) fn once_steady<'t>(
+        &self,
+        progress: RolloutProgress,
+        tasks: impl Iterator<Item = &'t Task>,
+    ) -> RolloutProgress {
+        let now = self.input.now;
+        let steady_at = |task: &'t Task| {
+            let run_ms = task.spec.monitor_ms().unwrap_or(STEADY_RUN_MS);
+            let started_at = task.container()?.started_at?;
+            Some((
+                started_at.end_after(run_ms.min(LONGEST_STEADY_RUN_MS), now),
+                &task.service.service,
+            ))
+        };
+        match tasks
+            .filter(|task| task.is_running())
+            .filter_map(steady_at)
+            .max()
+        {
+            Some((at, name)) if progress == RolloutProgress::Ready && now < at => {
+                RolloutProgress::Starting {
+                    look_again: Some(at),
+                    reason: format!("checking that `{name}` keeps running"),
+                }
+            }
+            _ => progress,
+        }
+    }
+
+    /// Returns whether the node may be replacing the data right now, so that the run must not be abandoned.
+    pub(super) fn is_switching(&self) -> bool {
+        !self.run.has_switched
+            && matches!(self.run.cause, Cause::Restore(..))
+            && (self.memory.issued.contains_key(&self.switch_stage())
+                || self.memory.is_inherited && !self.run.stopped.is_empty())
     }
 
     fn replace_data(&mut self, snapshot: &Snapshot, node: NodeId) -> Flow<Reply> {
@@ -44,27 +182,36 @@ impl Runner<'_> {
         if state
             .node_with_data(service)
             .is_some_and(|home| !state.nodes.contains_key(&home))
+            && !state.is_drill()
+            && snapshot.repository().is_none()
         {
             let (repository, _) = self.open_repository(service)?;
             // Its locks would block later backups. A restore must also work with a read-only target.
             ignore_failure(self.perform(Stage::BreakLocks, Effect::BreakLocks { repository }))?;
         }
         self.fetch(service, snapshot, node, destinations)?;
-        self.perform(
-            Stage::Hold,
-            Effect::submit(Action::Hold(self.job.clone(), self.run.number)),
-        )?;
+        self.perform_when(Stage::Hold, |runner| {
+            // A job or an `orc run` ends by itself, so the services keep running until it has.
+            let obstacle = running_one_off(state, state.users_of_data(service, &places));
+            runner.memory.waiting_for.clone_from(&obstacle);
+            runner.wait_until(
+                &Stage::AwaitOneOffs,
+                START_WAIT_MS,
+                obstacle.map_or(Ok(()), Err),
+            )?;
+            Ok(Effect::submit(Action::Hold(
+                runner.job.clone(),
+                runner.run.number,
+            )))
+        })?;
         self.perform_when(self.switch_stage(), |runner| {
             runner.memory.waiting_for = Some("stopping".to_owned());
             let stopped = check_stopped(state, state.users_of_data(service, &places));
             runner.wait_until(&runner.switch_stage(), SERVICES_WAIT_MS, stopped)?;
             Ok(runner.order(node, Step::Switch(service.service.clone())))
         })?;
-        let kept_volumes = self.kept_data().iter().filter_map(|place| match place {
-            Location::Volume(name, _) => Some(name.clone()),
-            Location::Host(_) => None,
-        });
-        let record = Action::Switch(self.job.clone(), self.run.number, kept_volumes.collect());
+        let kept_volumes = volumes_among(self.kept_data());
+        let record = Action::Switch(self.job.clone(), self.run.number, kept_volumes);
         self.perform(Stage::RecordSwitch, Effect::submit(record))
     }
 
@@ -79,8 +226,16 @@ impl Runner<'_> {
         let fetch = Fetch {
             service: service.service.clone(),
             repository,
-            snapshot: snapshot.id.clone(),
+            snapshot: snapshot.files_id().to_owned(),
             destinations,
+            data_ids: snapshot
+                .data_ids()
+                .map(|(target, id)| (target.to_owned(), id.to_owned()))
+                .collect(),
+            bytes: match self.run.cause {
+                Cause::Restore(..) => snapshot.bytes,
+                _ => expected_bytes(snapshot),
+            },
         };
         self.perform(
             Stage::Fetch {
@@ -124,83 +279,88 @@ impl Runner<'_> {
         })
     }
 
-    /// Adds what a failed restore has done to the data. Its verdict is `Unknown` exactly if the data may have been
-    /// switched without a record, in which case the state keeps a possibly empty database stopped.
-    pub(super) fn explain_failed_restore(&self, error: RunError) -> RunError {
-        let Cause::Restore(snapshot, _) = &self.run.cause else {
-            return error;
-        };
-        let reason = error.reason;
-        let note = self.kept_data_note();
-        // Until all nodes run orc 0.4, the state starts the services again unless it has a record of the switch.
-        let stays_stopped = snapshot.is_dump()
-            && (self.run.has_switched
-                || self.state.cluster_version >= ClusterVersion::DATA_ROLLBACK);
-        let advice = match stays_stopped {
-            // A rollback has its own advice.
-            _ if self.state.is_rolling_back(&self.job.service.stack) => "",
-            true => "; the services stay stopped, so restore again and run `orc start`",
-            false => "; restore again",
-        };
-        if self.run.has_switched {
-            return match snapshot.is_dump() {
-                true => format!("cannot load the dump: {reason}{note}{advice}").into(),
-                false => format!("{reason}, after the data was replaced{note}").into(),
-            };
-        }
-        let was_ordered =
-            self.memory.is_inherited || self.memory.issued.contains_key(&self.switch_stage());
-        // After a switch, a node answers both orders with success.
-        let was_refused = [self.fetch_stage(), self.switch_stage()]
-            .iter()
-            .any(|stage| matches!(self.memory.answers.get(stage), Some(Err(_))));
-        // No leader orders a switch while the service should be running.
-        let is_running = self
-            .state
-            .service(&self.job.service)
-            .is_some_and(|service| service.run == cluster::RunState::Started);
-        match was_ordered && !was_refused && !is_running {
-            true => RunError {
-                verdict: Verdict::Unknown,
-                reason: format!("{reason}, possibly after the data was replaced{note}{advice}"),
-            },
-            // Even if the node was lost, the data is known to be unchanged.
-            false => RunError {
-                verdict: Verdict::Failed,
-                reason,
-            },
-        }
-    }
-
-    fn fetch_stage(&self) -> Stage {
+    pub(super) fn fetch_stage(&self) -> Stage {
         Stage::Fetch {
             service: self.job.service.service.clone(),
         }
     }
 
-    fn switch_stage(&self) -> Stage {
+    pub(super) fn switch_stage(&self) -> Stage {
         Stage::Switch {
             service: self.job.service.service.clone(),
         }
     }
 
-    fn kept_data(&self) -> &[Location] {
+    pub(super) fn kept_data(&self) -> &[Location] {
         match self.memory.answers.get(&self.switch_stage()) {
             Some(Ok(Reply::Switched { kept })) => kept,
             _ => &[],
         }
     }
 
-    fn kept_data_note(&self) -> String {
-        let names = Vec::from_iter(self.kept_data().iter().map(|place| match place {
-            Location::Volume(name, _) => name.0.as_str(),
-            Location::Host(path) => path,
-        }));
-        match names.is_empty() {
-            true => String::new(),
-            false => format!("; the replaced data is in `{}`", names.join("`, `")),
-        }
+    pub(super) fn kept_data_note(&self) -> String {
+        location_note("the replaced data", self.kept_data())
     }
+}
+
+/// Returns the end of a message that says where some data is.
+pub(super) fn location_note(subject: &str, places: &[Location]) -> String {
+    let names = Vec::from_iter(places.iter().map(|place| match place {
+        Location::Volume(name, _) => name.0.as_str(),
+        Location::Host(path) => path,
+    }));
+    match names.is_empty() {
+        true => String::new(),
+        false => format!("; {subject} is in `{}`", names.join("`, `")),
+    }
+}
+
+pub(super) fn volumes_among(places: &[Location]) -> Vec<cluster::VolumeName> {
+    let names = places.iter().filter_map(|place| match place {
+        Location::Volume(name, _) => Some(name.clone()),
+        Location::Host(_) => None,
+    });
+    names.collect()
+}
+
+/// Returns the disk space that a backup is expected to need once it is restored and loaded.
+pub(super) fn expected_bytes(snapshot: &Snapshot) -> u64 {
+    let factor = if snapshot.is_dump() { DUMP_GROWTH } else { 1 };
+    snapshot.bytes.saturating_mul(factor)
+}
+
+/// Returns whether other services have lost their data too, as when a whole site is restored one service at a time.
+fn others_wait_for_data(state: &State, key: &ServiceKey) -> bool {
+    let backups = state.jobs.keys().filter(|job| job.name == BACKUP);
+    backups
+        .filter(|job| job.service != *key)
+        .filter_map(|job| state.node_with_data(&job.service))
+        .any(|home| !state.is_up(home))
+}
+
+/// Says which job or one-off among these services is running, and how to stop it.
+fn running_one_off(
+    state: &State,
+    services: impl IntoIterator<Item = ServiceKey>,
+) -> Option<String> {
+    services.into_iter().find_map(|key| {
+        let spec = &state
+            .service(&key)
+            .filter(|service| service.spec.one_off.is_some())?
+            .spec;
+        check_stopped(state, [key.clone()]).err()?;
+        let stack = &key.stack;
+        Some(match spec.job_of_run(stack) {
+            Some(job) => format!(
+                "job `{0}` uses the data; wait for it, or run `orc -p {stack} job stop {0}`",
+                job.short()
+            ),
+            None => format!(
+                "{} uses the data; wait for it, or stop it",
+                spec.container_name(&key, 1)
+            ),
+        })
+    })
 }
 
 /// Fails while a container of these services can still write.

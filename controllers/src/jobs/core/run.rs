@@ -10,48 +10,9 @@ use cluster::compose_spec::Backup;
 use cluster::jobs::{Action, JobKey, Order, Repository, Run, Step, Verdict, Work};
 use cluster::{NodeId, ServiceKey, State, Task, TaskId};
 
-use super::{Effect, JobController, Reply, RunError, WorkKey, brief_order};
+use super::{Effect, JobController, Reply, RunError, Stage, WorkKey, brief_order};
 use crate::jobs::limits::{NODE_GRACE_MS, SHORT_ORDER_MS, START_WAIT_MS};
 use crate::{Agenda, Input};
-
-/// Names a stage within a run. The test of a stack's backups repeats some stages for each service.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
-    AwaitStart,
-    Place,
-    /// The command or the backup itself.
-    Main,
-    Open {
-        service: String,
-    },
-    FindBackup {
-        service: String,
-    },
-    AddVolume {
-        service: String,
-    },
-    BreakLocks,
-    Fetch {
-        service: String,
-    },
-    Hold,
-    Switch {
-        service: String,
-    },
-    RecordSwitch,
-    Load {
-        service: String,
-    },
-    StartCopy {
-        only_dumps: bool,
-    },
-    AwaitHealth,
-    KeepOutput,
-    Cancel {
-        node: NodeId,
-    },
-    Finish,
-}
 
 /// Why a run gets no further in this decision.
 pub(super) enum Halt {
@@ -74,6 +35,8 @@ pub(super) struct RunMemory {
     work: Work,
     /// Likewise the backups of the stack that a test covers, by service.
     pub(super) tested_backups: BTreeMap<String, Backup>,
+    /// The node for the copy of such a test, once that is decided; `None` for the nodes of the data.
+    pub(super) spare_node: Option<Option<NodeId>>,
     /// Whether an earlier leader may have performed some stages.
     pub(super) is_inherited: bool,
     /// The uptime at which the run has reached its time limit.
@@ -111,6 +74,7 @@ impl RunMemory {
         Some(Self {
             work,
             tested_backups,
+            spare_node: None,
             is_inherited,
             deadline: input.uptime_ms.saturating_add(time_left),
             wait_deadlines: BTreeMap::new(),
@@ -139,7 +103,7 @@ impl<'a> Runner<'a> {
         if self.memory.result.is_none() {
             self.memory.result = match self.work() {
                 Ok(summary) => Some(Ok(summary)),
-                Err(Halt::Ended(error)) => Some(Err(self.explain_failed_restore(error))),
+                Err(Halt::Ended(error)) => Some(Err(error)),
                 Err(Halt::Pending) => None,
             };
         }
@@ -155,12 +119,22 @@ impl<'a> Runner<'a> {
             let limit = cluster::age(self.memory.work.timeout_ms() / 1_000);
             return Err(format!("it has reached its time limit of {limit}").into());
         }
+        if self.run.is_cancelled && !self.is_switching() {
+            return Err("it was stopped with `orc job stop`".to_owned().into());
+        }
         match self.memory.work.clone() {
             Work::Command(job) if job.is_exec => self.exec(job.command),
             Work::Command(_) => self.follow_container(),
             Work::Backup(rule) => self.back_up(rule),
             Work::Restore(rule) => self.restore(&rule),
             Work::Verify(_) => self.verify(),
+            Work::Check => {
+                let check = Effect::CheckTarget {
+                    job: self.job.clone(),
+                    reads_all_data: self.run.cause == cluster::jobs::Cause::Command,
+                };
+                Ok(self.perform(Stage::Main, check)?.summary())
+            }
             Work::State => Ok(self
                 .perform(
                     Stage::Main,
@@ -178,15 +152,19 @@ impl<'a> Runner<'a> {
             let busy_nodes = self
                 .memory
                 .issued
-                .values()
-                .filter_map(|effect| match effect {
-                    Effect::Order { node, .. } => Some(*node),
+                .iter()
+                .filter_map(|(stage, effect)| match effect {
+                    Effect::Order { node, .. } if *stage != Stage::Revert => Some(*node),
                     _ => None,
                 });
             for node in BTreeSet::from_iter(busy_nodes) {
                 self.ask(Stage::Cancel { node }, node, Step::Cancel)?;
             }
         }
+        let result = match result {
+            Err(error) => Err(self.recover_from(error)?),
+            success => success,
+        };
         let container = match &self.memory.work {
             Work::Command(job) if !job.is_exec => self.run.place,
             Work::Verify(_)
@@ -317,7 +295,7 @@ impl<'a> Runner<'a> {
         self.place(task.id)
     }
 
-    /// Returns the repository of a service, and the marker of its target.
+    /// Returns the repository of a service, or the one that a restore names, and the marker of its target.
     pub(super) fn open_repository(
         &mut self,
         service: &ServiceKey,
@@ -325,10 +303,15 @@ impl<'a> Runner<'a> {
         let stage = Stage::Open {
             service: service.service.clone(),
         };
+        let other = match &self.run.cause {
+            cluster::jobs::Cause::Restore(snapshot, _) => snapshot.repository(),
+            _ => None,
+        };
         match self.perform(
             stage,
             Effect::OpenRepository {
                 service: service.clone(),
+                other,
             },
         )? {
             Reply::Opened { repository, marker } => Ok((repository, marker)),

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use cluster::jobs::{Action, Snapshot, Step, Verdict};
 use cluster::{
-    ChangeKind, DataAction, NodeId, Phase, ResourceAction, RolloutProgress, ServiceKey, TaskId,
+    ChangeKind, ClusterVersion, DataAction, NodeId, Phase, ResourceAction, RolloutProgress,
+    ServiceKey, TaskId,
 };
 
-use super::restore::load_command;
-use super::run::{Flow, Halt, Runner, Stage, unexpected};
-use super::{Effect, Reply, RunError};
-use crate::jobs::limits::SERVICES_WAIT_MS;
+use super::Stage;
+use super::restore::{expected_bytes, load_command};
+use super::run::{Flow, Halt, Runner, unexpected};
+use super::{Effect, Reply, RunError, brief_order};
+use crate::jobs::limits::{NODES_ASKED_FOR_ROOM, SERVICES_WAIT_MS};
 
 impl Runner<'_> {
     pub(super) fn verify(&mut self) -> Flow<String> {
@@ -31,8 +33,11 @@ impl Runner<'_> {
             if let Some(command) = load_command(&service, &rule, &snapshot)? {
                 dumps.push((service.clone(), command));
             }
-            self.restore_into_copy(&service, &snapshot)?;
             backups.insert(name, snapshot);
+        }
+        let spare_node = self.spare_node(&backups)?;
+        for (name, snapshot) in &backups {
+            self.restore_into_copy(&ServiceKey::new(stack, name), snapshot, spare_node)?;
         }
         if !dumps.is_empty() {
             self.start_copy(&backups, true)?;
@@ -79,7 +84,43 @@ impl Runner<'_> {
         }
     }
 
-    fn restore_into_copy(&mut self, service: &ServiceKey, snapshot: &Snapshot) -> Flow<Reply> {
+    /// Returns a node with room for the whole copy, on which it would not compete with the real services for the disk.
+    fn spare_node(&mut self, backups: &BTreeMap<String, Snapshot>) -> Flow<Option<NodeId>> {
+        if let Some(chosen) = self.memory.spare_node {
+            return Ok(chosen);
+        }
+        let mut chosen = None;
+        if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
+            let (repository, _) = self.open_repository(&self.job.service)?;
+            let bytes = backups.values().map(expected_bytes).sum();
+            let nodes = scheduler::nodes_for_copy(self.state, &self.job.service.stack);
+            for node in nodes.into_iter().take(NODES_ASKED_FOR_ROOM) {
+                let repository = repository.clone();
+                let order = brief_order(
+                    self.job,
+                    self.run.id(),
+                    Step::CheckRoom { repository, bytes },
+                );
+                match self.perform(Stage::CheckRoom { node }, Effect::Ask { node, order }) {
+                    Err(Halt::Pending) => return Err(Halt::Pending),
+                    Err(Halt::Ended(_)) => {}
+                    Ok(_) => {
+                        chosen = Some(node);
+                        break;
+                    }
+                }
+            }
+        }
+        self.memory.spare_node = Some(chosen);
+        Ok(chosen)
+    }
+
+    fn restore_into_copy(
+        &mut self,
+        service: &ServiceKey,
+        snapshot: &Snapshot,
+        spare_node: Option<NodeId>,
+    ) -> Flow<Reply> {
         let state = self.state;
         let name = &service.service;
         let volume = service.stack.copy().restored_volume(name);
@@ -93,7 +134,8 @@ impl Runner<'_> {
                 let home = state
                     .node_with_data(service)
                     .filter(|node| state.is_up(*node));
-                let add = DataAction::Add(volume.clone(), home.unwrap_or(runner.this_node));
+                let node = spare_node.or(home).unwrap_or(runner.this_node);
+                let add = DataAction::Add(volume.clone(), node);
                 Ok(Effect::Submit {
                     change: Box::new(ChangeKind::SetResource(ResourceAction::Data(add))),
                 })
@@ -125,9 +167,15 @@ impl Runner<'_> {
     }
 
     fn await_healthy_copy(&mut self) -> Flow<()> {
-        let progress = self
-            .state
-            .rollout_progress(&self.job.service.stack.copy(), self.input.now);
+        let (state, copy) = (self.state, self.job.service.stack.copy());
+        let services = Vec::from_iter(state.services_of_revision(&copy).map(|(key, _)| key));
+        let tasks = services.iter().flat_map(|key| state.tasks_of(key));
+        let mut progress = self.once_steady(state.rollout_progress(&copy, self.input.now), tasks);
+        if let RolloutProgress::Starting { .. } = progress
+            && let Some(reason) = self.lasting_wait(&services)
+        {
+            progress = RolloutProgress::Blocked(reason);
+        }
         let failure = format!("the copy of the stack does not work: {}", progress.reason());
         match progress {
             RolloutProgress::Ready => Ok(()),

@@ -101,6 +101,9 @@ impl Controller for NotifyController {
     const PAUSE_MS: u64 = 100;
 
     fn decide(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        if input.state.is_drill() {
+            return;
+        }
         let receivers = receivers(input.state);
         let names = self.queues.keys().map(|receiver| receiver.name.clone());
         self.removed = names

@@ -1,21 +1,22 @@
 //! `orc backup`: saves, lists, restores and tests the data of services with `x-backup`.
 
+mod choice;
+mod files;
+mod list;
 pub(super) mod restore;
+pub(super) mod site;
 pub(crate) mod target;
 
 use client::Client;
-use client::cluster::jobs::{Call, Cause, JobKey, JobView, Overview, Snapshot, VERIFY};
-use client::cluster::{ServiceKey, StackName, Timestamp};
-use client::docker::rfc3339;
+use client::cluster::StackName;
+use client::cluster::jobs::{Call, Cause, JobKey, JobView, Overview, VERIFY};
 use client::failure::{Failure, Outcome};
-use serde_json::json;
 
-use super::job::{self, Listing};
-use super::{images, logs};
+use self::choice::Backups;
+use super::job;
+use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
-use crate::output::form::Form;
-use crate::output::table::Table;
 
 /// The subcommands of `orc backup`.
 #[derive(Debug, clap::Subcommand)]
@@ -28,87 +29,132 @@ pub(crate) enum Command {
         /// Services [default: all with `x-backup`]
         services: Vec<String>,
     },
-    /// List the good backups in the targets
+    /// List backups
     #[command(alias = "list")]
-    Ls {
-        #[command(flatten)]
-        listing: Listing,
-        /// Services [default: all with `x-backup`]
-        services: Vec<String>,
-    },
+    Ls(list::Args),
     /// Replace the data of a service with a backup, and keep the replaced data
-    Restore {
-        /// Node to restore on [default: the one with the data]
-        #[arg(long, value_name = "NAME")]
-        node: Option<String>,
-        #[command(flatten)]
-        choice: Choice,
-    },
-    /// Start a cut-off copy of the stack on its newest backups, wait until it is healthy, and remove it
+    Restore(restore::Args),
+    /// Start an isolated copy of the stack on its newest backups, wait until it is healthy, and remove it
     Verify,
+    /// Read all data in the targets, and report what is missing or corrupt
+    Check {
+        /// Discard missing and corrupt data first, and mark the backups that needed it as damaged
+        #[arg(long)]
+        repair: bool,
+        /// Target [default: all]
+        target: Option<String>,
+    },
+    /// List the files in a backup
+    Files(files::FilesArgs),
+    /// Copy a file or directory out of a backup
+    Extract(files::ExtractArgs),
     /// Print a backup that a `dump` command has made
-    Dump(Choice),
-}
-
-/// The flags that choose a backup.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Choice {
-    /// Take the last backup before this time, such as `2h` or `2026-01-02T03:04:05Z`
-    #[arg(long, value_name = "TIME", conflicts_with = "backup")]
-    at: Option<String>,
-    /// Service with `x-backup`
-    service: String,
-    /// Id from `orc backup ls` [default: the newest]
-    backup: Option<String>,
+    Dump(files::DumpArgs),
+    /// Delete backups, such as those of an earlier volume, which retention keeps
+    #[command(alias = "remove")]
+    Rm {
+        /// Target to delete from, if several have backups of STACK/SERVICE
+        #[arg(long, value_name = "NAME")]
+        target: Option<String>,
+        /// Service with `x-backup`, or STACK/SERVICE from `orc backup ls --all`
+        service: String,
+        /// IDs from `orc backup ls`
+        #[arg(required = true)]
+        backups: Vec<String>,
+    },
 }
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    if let Command::Target(command) = command {
-        return target::run(command, global, output).await;
-    }
-    let (mut client, stack, overview) = job::open(global, output).await?;
-    let named = match command {
-        Command::Run { services } | Command::Ls { services, .. } => services.as_slice(),
-        Command::Restore { choice, .. } | Command::Dump(choice) => {
-            std::slice::from_ref(&choice.service)
-        }
-        Command::Verify | Command::Target(_) => &[],
-    };
-    let views = select(&overview, &stack, named)?;
-    let first = &views[0].key.service;
     match command {
-        Command::Target(_) => Ok(()),
-        Command::Run { .. } => save(&mut client, &views, output).await,
-        Command::Ls { listing, .. } => {
-            list(&mut client, &views, &overview, &listing.format, output).await
-        }
-        Command::Restore { node, choice } => {
-            let snapshot = choice.find(&mut client, first).await?;
-            restore::service(&mut client, first, snapshot, node.as_deref(), output).await?;
-            restore::await_health(&mut client, first, output).await
+        Command::Target(command) => target::run(command, global, output).await,
+        Command::Ls(args) => list::run(args, global, output).await,
+        Command::Restore(args) => restore::run(args, global, output).await,
+        Command::Files(args) => files::list(args, global, output).await,
+        Command::Extract(args) => files::extract(args, global, output).await,
+        Command::Dump(args) => files::dump(args, global, output).await,
+        Command::Run { services } => {
+            let (mut client, stack, overview) = job::open(global, output).await?;
+            save(&mut client, &select(&overview, &stack, services)?, output).await
         }
         Command::Verify => {
-            start(
-                &mut client,
-                &JobKey::new(first, VERIFY),
-                Cause::Command,
+            let (mut client, stack, overview) = job::open(global, output).await?;
+            let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
+            start(&mut client, &key, Cause::Command, output).await
+        }
+        Command::Check { repair, target } => {
+            check(
+                &mut global.connect().await?,
+                target.as_deref(),
+                *repair,
                 output,
             )
             .await
         }
-        Command::Dump(choice) => {
-            let snapshot = choice.find(&mut client, first).await?;
-            if !snapshot.is_dump() {
-                let message = format!("backup {} has files, and no dump", snapshot.short_id());
-                return Err(Failure::new(message).hint("use `orc backup restore`"));
-            }
-            let call = Call::Dump(first.clone(), snapshot.id);
-            client
-                .stream_call(&call, "cannot read the dump", |part| output.bytes(&part))
-                .await
+        Command::Rm {
+            target,
+            service,
+            backups: ids,
+        } => {
+            let mut client = global.connect().await?;
+            let backups =
+                Backups::named(&mut client, service, target.as_deref(), global, output).await?;
+            remove(&mut client, &backups, ids, output).await
         }
     }
+}
+
+/// Checks all targets, even if one fails.
+async fn check(
+    client: &mut Client,
+    target: Option<&str>,
+    repair: bool,
+    output: &Output,
+) -> Outcome {
+    let overview = client.jobs().await?;
+    let mut failures = Vec::new();
+    for target in choice::targets(&overview, target)? {
+        let key = JobKey::check_of_target(target);
+        let checked = async {
+            await_rest(client, &key).await?;
+            if repair {
+                let call = Call::Repair {
+                    target: target.to_owned(),
+                };
+                let doing = format!("cannot repair target `{target}`");
+                for name in client.call::<Vec<String>>(&call, &doing).await? {
+                    output.warning(&format!(
+                        "{name} has lost data; `orc backup ls --all` marks the damaged backups, and `orc backup run` makes new ones"
+                    ));
+                }
+            }
+            start(client, &key, Cause::Command, output).await
+        };
+        failures.extend(checked.await.err());
+    }
+    output.missing(&failures)
+}
+
+async fn remove(
+    client: &mut Client,
+    backups: &Backups,
+    ids: &[String],
+    output: &Output,
+) -> Outcome {
+    let chosen: Vec<_> = ids
+        .iter()
+        .map(|id| backups.with_id(id))
+        .collect::<Outcome<_>>()?;
+    let call = Call::Remove {
+        repository: backups.repository()?,
+        ids: chosen.iter().map(|backup| backup.id.clone()).collect(),
+    };
+    let doing = format!("cannot delete the backups of `{}`", backups.name);
+    client.stream_call(&call, &doing, drop).await?;
+    for backup in chosen {
+        show_done(backup.short_id(), "deleted", "", output);
+    }
+    Ok(())
 }
 
 /// Returns the backup jobs of some services, or of all. There is at least one.
@@ -136,7 +182,7 @@ fn select<'a>(
         None => return Ok(views),
     };
     Err(Failure::new(message).hint(
-        "add `x-backup: {to: TARGET, schedule: \"@hourly\"}` to the service, and run `orc up -d`",
+        "run `orc up -d` with a file that has `x-backup: {to: TARGET, schedule: \"@hourly\"}`; `orc backup ls --all` lists the backups of stacks that are down or were renamed",
     ))
 }
 
@@ -201,94 +247,4 @@ async fn save_state(client: &mut Client, key: &JobKey, output: &Output) -> Outco
             .follow_run(key, number, "", &client::report::Messages::default())
             .await?;
     }
-}
-
-async fn backups(client: &mut Client, service: &ServiceKey) -> Outcome<Vec<Snapshot>> {
-    let doing = format!("cannot list the backups of `{}`", service.service);
-    client.call(&Call::List(service.clone()), &doing).await
-}
-
-async fn list(
-    client: &mut Client,
-    views: &[&JobView],
-    overview: &Overview,
-    format: &Form,
-    output: &Output,
-) -> Outcome {
-    let (mut table, mut rows) = (
-        Table::new(&[
-            "SERVICE", "BACKUP", "TIME", "AGE", "SIZE", "REVISION", "NOTE",
-        ]),
-        Vec::new(),
-    );
-    for key in views.iter().map(|view| &view.key.service) {
-        for own in backups(client, key).await?.iter().rev() {
-            let notes = [
-                (own.is_before_update, "before an update"),
-                (own.is_dump(), "dump"),
-                (
-                    own.series != overview.series,
-                    "from another cluster or machine",
-                ),
-            ];
-            let note = Vec::from_iter(
-                notes
-                    .into_iter()
-                    .filter_map(|(applies, text)| applies.then_some(text)),
-            )
-            .join(", ");
-            rows.push(json!({
-                "Service": key.service, "ID": own.id, "At": rfc3339(own.at), "Bytes": own.bytes, "Revision": own.revision,
-                "BeforeUpdate": own.is_before_update, "Dump": own.is_dump(),
-            }));
-            let time =
-                jiff::Timestamp::from_second((own.at.0 / 1_000).cast_signed()).unwrap_or_default();
-            table.row([
-                key.service.clone(),
-                own.short_id().to_owned(),
-                time.to_string(),
-                job::ago(own.at),
-                images::bytes(own.bytes),
-                format!("r{}", own.revision),
-                note,
-            ]);
-        }
-    }
-    format.listing(&rows, &table.without_empty_columns(), output)
-}
-
-impl Choice {
-    async fn find(&self, client: &mut Client, service: &ServiceKey) -> Outcome<Snapshot> {
-        let at = time(self.at.as_deref())?;
-        let has_id = |own: &Snapshot| {
-            self.backup
-                .as_ref()
-                .is_none_or(|id| !id.is_empty() && own.id.starts_with(id))
-        };
-        newest(client, service, |own| has_id(own) && is_before(own, at)).await
-    }
-}
-
-fn time(flag: Option<&str>) -> Outcome<Option<Timestamp>> {
-    flag.map(|text| logs::time(text, "--at").map(Timestamp))
-        .transpose()
-}
-
-/// Compares in seconds, as the listing shows the times.
-fn is_before(snapshot: &Snapshot, at: Option<Timestamp>) -> bool {
-    at.is_none_or(|at| snapshot.at.0 / 1_000 <= at.0 / 1_000)
-}
-
-async fn newest(
-    client: &mut Client,
-    service: &ServiceKey,
-    fits: impl Fn(&Snapshot) -> bool,
-) -> Outcome<Snapshot> {
-    let all = backups(client, service).await?;
-    let (name, such) = (&service.service, if all.is_empty() { "" } else { "such " });
-    let missing = || {
-        Failure::new(format!("`{name}` has no {such}backup"))
-            .hint(format!("see `orc -p {} backup ls {name}`", service.stack))
-    };
-    all.into_iter().rfind(fits).ok_or_else(missing)
 }

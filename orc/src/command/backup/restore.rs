@@ -1,14 +1,14 @@
-//! Brings data back: that of a service, that of a revision, or that of a whole site.
+//! Brings data back: that of a service, or that of a revision.
+
+use std::path::Path;
 
 use client::Client;
-use client::api::membership::NodeOptions;
 use client::cluster::jobs::{
-    Action, BACKUP, Cause, JobKey, Overview, RESTORE, RollbackPlan, Snapshot, Verdict,
+    Action, BACKUP, Cause, JobKey, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
 };
 use client::cluster::view::StackView;
 use client::cluster::{
-    ApplyStack, MembershipAction, ResourceAction, Revision, RunAction, RunState, ServiceKey,
-    StackName, Timestamp,
+    ApplyStack, ResourceAction, Revision, RunAction, RunState, ServiceKey, StackName,
 };
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
@@ -16,11 +16,73 @@ use client::membership::find_node;
 use client::ops::wait::{self, WaitCondition};
 use client::watch::StackWatch;
 
-use super::{await_rest, is_before, newest, select, start, target, time};
-use crate::command::job::ago;
-use crate::command::join::show_done;
+use super::choice::{Backups, Choice};
+use super::{await_rest, select, start};
+use crate::command::job::{self, ago};
 use crate::global::Global;
 use crate::output::Output;
+
+/// Flags of `orc backup restore`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node to restore on [default: the one with the data]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Use the backups of another service, or of a former name of this one; see `orc backup ls --all`
+    #[arg(long, value_name = "STACK/SERVICE")]
+    from: Option<String>,
+    /// Service with `x-backup`
+    service: String,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let (mut client, stack, overview) = job::open(global, output).await?;
+    let view = select(&overview, &stack, std::slice::from_ref(&args.service))?[0];
+    let key = &view.key.service;
+    let target = args.choice.target.as_deref();
+    let backups = match &args.from {
+        Some(name) => Backups::of_any_service(&mut client, &overview, name, target).await?,
+        None => Backups::named(&mut client, &args.service, target, global, output).await?,
+    };
+    let mut snapshot = args.choice.pick(&backups, output)?;
+    if backups.repository != view.repository {
+        snapshot.set_repository(backups.repository.as_ref());
+    }
+    let emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
+    let emptied = Vec::from_iter(emptied.map(|mount| mount.target.as_str()));
+    if emptied.len() > 1 && !snapshot.has(Mark::Dump) {
+        output.warning(&format!(
+            "this dump has none of the files in `{}`; unless `covers` beside `dump` names the database's mount, all of them are emptied, and their files are kept aside",
+            emptied.join("` and `")
+        ));
+    }
+    warn_of_project_files(client.stack(&stack.0).await?.as_ref(), key, output);
+    service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
+    await_health(&mut client, key, output).await
+}
+
+/// Warns if the service mounts the directory of its Compose file, which the restore replaces like any other.
+fn warn_of_project_files(view: Option<&StackView>, key: &ServiceKey, output: &Output) {
+    let Some((view, service)) =
+        view.and_then(|view| Some((view, view.services.get(&key.service)?)))
+    else {
+        return;
+    };
+    let written = service.spec.binds().filter(|(mount, _)| !mount.read_only);
+    for directory in written.filter_map(|(mount, _)| mount.source.as_ref()) {
+        if view
+            .config_files
+            .iter()
+            .any(|file| Path::new(file).starts_with(directory))
+        {
+            output.warning(&format!(
+                "the restore replaces all of `{directory}`, including the Compose file; today's files are kept beside it"
+            ));
+        }
+    }
+}
 
 /// Restores a backup on a node. The default is the node with the data, or else the only one.
 pub(super) async fn service(
@@ -46,7 +108,9 @@ pub(super) async fn service(
     output.note(&format!(
         "restoring backup {} of `{}`, from {}",
         snapshot.short_id(),
-        key.service,
+        snapshot
+            .repository()
+            .map_or(key.service.clone(), |name| name.to_string()),
         ago(snapshot.at)
     ));
     start(
@@ -99,6 +163,7 @@ impl RevisionData {
             own.series == overview.series
                 && own.revision == revision.number
                 && own.at >= revision.at
+                && !own.has(Mark::Damaged)
         };
         let services = client
             .stack(&stack.0)
@@ -108,15 +173,16 @@ impl RevisionData {
         let guarded =
             services.filter(|(_, own)| own.spec.backup().is_some_and(|rule| rule.before_update));
         let guarded = Vec::from_iter(guarded.map(|(name, _)| name));
-        let keys = select(&overview, &stack, &guarded)?
-            .into_iter()
-            .map(|view| &view.key.service);
-        for key in keys.filter(|key| revision.services.contains_key(&key.service)) {
+        for view in select(&overview, &stack, &guarded)? {
+            let key = &view.key.service;
+            if !revision.services.contains_key(&key.service) {
+                continue;
+            }
             let missing = || {
                 Failure::new(format!("`{}` has no backup of the data of r{}", key.service, revision.number))
                     .hint("run `orc rollback` alone, and then `orc backup restore` with one from `orc backup ls`; `before_update: true` makes one before each update")
             };
-            let all = super::backups(client, key).await?;
+            let all = Backups::of_job(client, view).await?.all;
             found.push((
                 key.clone(),
                 all.into_iter().rfind(fits).ok_or_else(missing)?,
@@ -229,99 +295,10 @@ fn running(view: Option<&StackView>) -> Vec<String> {
     let started = services.filter(|(_, own)| {
         own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
     });
-    let unfinished =
-        started.filter(|(_, own)| !own.tasks.values().all(|view| view.task.has_completed()));
+    // A service without tasks may be waiting for a node.
+    let unfinished = started.filter(|(_, own)| {
+        own.tasks.is_empty() && own.replicas > 0
+            || !own.tasks.values().all(|view| view.task.has_completed())
+    });
     unfinished.map(|(name, _)| name.clone()).collect()
-}
-
-/// Makes this empty machine the site in a target: first its state and images, then the data of each service.
-pub(crate) async fn site(
-    client: &mut Client,
-    (location, key): (&str, String),
-    at: Option<&str>,
-    node: NodeOptions,
-    global: &Global,
-    output: &Output,
-) -> Outcome {
-    let (settings, at) = (target::settings(location, key, global, output)?, time(at)?);
-    output.note(&format!(
-        "fetching the state and the images from {location}"
-    ));
-    let (restored, saved_at) = client.restore_site(settings.clone(), at, node).await?;
-    let label = if restored.cluster.is_empty() {
-        "machine"
-    } else {
-        "cluster"
-    };
-    show_done(
-        label,
-        "restored",
-        &format!("as it was {}", ago(saved_at)),
-        output,
-    );
-    let overview = client.jobs().await?;
-    for (node, name) in overview
-        .nodes
-        .iter()
-        .filter(|(_, name)| **name != restored.name)
-    {
-        let action = MembershipAction::RemoveNode {
-            node: *node,
-            lose_volumes: false,
-            force: true,
-            leaving: false,
-        };
-        client
-            .set_membership(&action, &format!("cannot remove node {name}"))
-            .await?;
-        show_done(name, "removed", "", output);
-    }
-    // The target may have moved, or its server may have new keys.
-    let is_meant = |(_, own): &(&String, &String)| *own == location || overview.targets.len() == 1;
-    if let Some((name, _)) = overview.targets.iter().find(is_meant) {
-        target::add(client, name, settings, output).await?;
-    }
-    all_services(client, &overview, at, output).await
-}
-
-/// Restores all services of a site, even if one fails.
-async fn all_services(
-    client: &mut Client,
-    overview: &Overview,
-    at: Option<Timestamp>,
-    output: &Output,
-) -> Outcome {
-    let mut failures = Vec::new();
-    for key in overview
-        .jobs
-        .iter()
-        .filter(|view| view.is_backup())
-        .map(|view| &view.key.service)
-    {
-        let restored = async {
-            let snapshot = newest(client, key, |own| {
-                own.series == overview.series && is_before(own, at)
-            })
-            .await?;
-            service(client, key, snapshot, None, output).await
-        };
-        let hint = format!(
-            "when that is solved, run `orc -p {} backup restore {}`",
-            key.stack, key.service
-        );
-        failures.extend(restored.await.err().map(|failure| failure.hint(hint)));
-    }
-    output.note("The services start as soon as their images are pulled; see `orc ls`.");
-    let waiting = client.outlook().await.unwrap_or_default().ways;
-    for key in waiting.keys().filter(|key| {
-        !overview
-            .job(&JobKey::new(key, BACKUP))
-            .is_some_and(|own| own.is_backup())
-    }) {
-        output.warning(&format!(
-            "`{key}` had data without a backup; `orc -p {} why` shows how to go on",
-            key.stack
-        ));
-    }
-    output.missing(&failures)
 }

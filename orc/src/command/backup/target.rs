@@ -118,6 +118,7 @@ pub(super) async fn add(
         format!("cannot add target `{}`", name.escape_debug()),
         target.location.clone(),
     );
+    let former = client.jobs().await?.targets.remove(name);
     let call = Call::AddTarget(name.to_owned(), target);
     let show_key = |key: Vec<u8>| {
         output.line(&format!(
@@ -128,6 +129,11 @@ pub(super) async fn add(
     };
     client.stream_call(&call, &doing, show_key).await?;
     show_done(name, "added", &location, output);
+    if let Some(former) = former.filter(|former| *former != location) {
+        output.warning(&format!(
+            "backups that are still in {former} are no longer listed; to reach them, add that location as another target with the same `--key`"
+        ));
+    }
     if client.jobs().await?.nodes.len() > 1 {
         let problems: Vec<String> = client
             .call(

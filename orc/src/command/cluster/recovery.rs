@@ -7,7 +7,7 @@ use client::cluster::Timestamp;
 use client::failure::{Failure, Outcome};
 use client::membership::short_address;
 
-use crate::command::backup::restore::site;
+use crate::command::backup::site;
 use crate::command::join::{NodeFlags, secret_from, show_done};
 use crate::command::{images, lifecycle};
 use crate::global::Global;
@@ -32,6 +32,9 @@ pub(crate) struct RestoreArgs {
     /// Take the last backups before this time, such as `2h` or `2026-01-02T03:04:05Z`
     #[arg(long, value_name = "TIME", requires = "from", conflicts_with = "file")]
     at: Option<String>,
+    /// Only test the backups, beside the running original: write nothing to the target, and run no jobs, Git syncs, certificate orders or notifications
+    #[arg(long, requires = "from", conflicts_with = "file")]
+    drill: bool,
     /// File from `orc cluster backup`
     #[arg(required_unless_present = "from")]
     file: Option<PathBuf>,
@@ -66,17 +69,17 @@ pub(super) async fn restore(
     let key = secret_from(&args.key, "key")?;
     let Some(file) = &args.file else {
         let target = (args.from.as_deref().unwrap_or_default(), key);
-        let restored = site(
+        let restored = site::restore(
             client,
             target,
-            args.at.as_deref(),
+            (args.at.as_deref(), args.drill),
             args.node.options(),
             global,
             output,
         )
         .await;
         // The state may be back although some data is not.
-        if client.jobs().await.is_ok_and(|own| !own.targets.is_empty()) {
+        if !args.drill && client.jobs().await.is_ok_and(|own| !own.targets.is_empty()) {
             args.node.install_service(client, global, output).await?;
         }
         return restored;

@@ -1,6 +1,7 @@
 //! `orc git set`: changes the options of a source.
 
 use client::cluster::SourceAction;
+use client::cluster::jobs::Overview;
 use client::failure::Outcome;
 use client::source::Sources;
 
@@ -44,6 +45,7 @@ pub(super) async fn run(
     args.options
         .apply(args.url.as_deref(), &mut settings, &mut client)
         .await?;
+    let jobs_before = client.jobs().await.unwrap_or_default();
     let name = args.options.name.as_ref().unwrap_or(&args.source);
     if *name != args.source {
         sources
@@ -54,8 +56,38 @@ pub(super) async fn run(
         .change(name, &SourceAction::Follow(settings.clone()))
         .await?;
     output.note(&format!("changed source `{name}`"));
+    warn_of_moved_backups(
+        &jobs_before,
+        &client.jobs().await.unwrap_or_default(),
+        output,
+    );
     if args.options.credentials.new_key && !hand_over_key(name, &settings.credentials, output) {
         return Ok(());
     }
     sync::wait(sources.sync(name, None).await?, None, args.detach, output).await
+}
+
+/// A restricted source has a directory of its own in each target.
+fn warn_of_moved_backups(before: &Overview, after: &Overview, output: &Output) {
+    for view in before
+        .jobs
+        .iter()
+        .filter(|view| view.job.last_success.is_some())
+    {
+        let new = after
+            .job(&view.key)
+            .and_then(|view| view.repository.as_ref());
+        if let Some((old, new)) = view
+            .repository
+            .as_ref()
+            .zip(new)
+            .filter(|(old, new)| old != new)
+        {
+            let key = &view.key.service;
+            output.warning(&format!(
+                "the backups of `{key}` now go to `{new}`, and the earlier ones stay under `{old}` in `orc backup ls --all`; run `orc -p {} backup run {}`",
+                key.stack, key.service
+            ));
+        }
+    }
 }

@@ -1,0 +1,218 @@
+//! Finds the data of a container, its ids, and the containers that write to it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use backup::{Source, View};
+use cluster::compose_spec::Consistency;
+use cluster::jobs::{Mark, Save, Saved, Snapshot, data_id};
+use images::volume::{TRACKED, Volume, directory_id};
+use runtime::{ContainerConfig, Found, FoundState, MountSource};
+
+use super::{Done, Work, failed};
+
+/// The data that a backup saves.
+pub(super) struct Data {
+    /// The mounts that are saved as files.
+    pub(super) view: View,
+    pub(super) labels: Snapshot,
+}
+
+impl Work {
+    pub(super) async fn data_of(&self, order: &Save) -> Done<Data> {
+        let is_dump = matches!(order.consistency, Consistency::Dump { .. });
+        let mut mounts = self.mounts_of(order).await?;
+        mounts.retain(|mount| mount.metadata.is_dir() || mount.metadata.is_file());
+        if mounts.is_empty() {
+            return Err(failed("the service has no writable volume or path"));
+        }
+        let targets = Vec::from_iter(mounts.iter().map(|mount| mount.target.as_str()));
+        let dumped = match (&order.dump_scope, &order.database) {
+            _ if !is_dump => Vec::new(),
+            (Some(scope), _) => scope.select(&targets),
+            (None, Some(database)) => vec![database.trim_end_matches('/')],
+            (None, None) => targets,
+        };
+        let mut labels = order.labels.clone();
+        if is_dump {
+            labels.mark(Mark::Dump);
+        }
+        let mut sources = Vec::new();
+        for Mounted {
+            target,
+            source,
+            metadata,
+        } in &mounts
+        {
+            let is_dumped = dumped.contains(&target.as_str()) && metadata.is_dir();
+            if is_dump && !is_dumped && order.dump_scope.is_none() {
+                continue;
+            }
+            labels.mounts.push(Saved {
+                target: target.clone(),
+                empty: is_dumped
+                    .then(|| (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777)),
+            });
+            if let Some(id) = self.id_of(source, metadata)? {
+                labels.set_data_id(target, &id);
+            }
+            if !is_dumped {
+                sources.push(source.clone());
+            }
+        }
+        sources.extend(sources.iter().find_map(|source| self.tracked_files(source)));
+        let directory = self.node.data_dir.join("jobs");
+        Ok(Data {
+            view: View { directory, sources },
+            labels,
+        })
+    }
+
+    async fn mounts_of(&self, order: &Save) -> Done<Vec<Mounted>> {
+        let containers = self.node.runtime.list().await?;
+        let id = order.task.to_string();
+        let container = containers.iter().find(|found| found.config.id == id);
+        let container = container.ok_or_else(|| failed("its container was removed"))?;
+        let mut mounts = Vec::new();
+        for (target, root, inner) in written_mounts(&container.config) {
+            if order
+                .skipped
+                .iter()
+                .any(|path| Path::new(path) == Path::new(target))
+            {
+                continue;
+            }
+            let name = backup::name_of_mount(target);
+            let source = Source { name, root, inner };
+            let metadata = source
+                .metadata()
+                .map_err(|error| failed(format!("cannot open `{target}`: {error}")))?;
+            mounts.push(Mounted {
+                target: target.trim_end_matches('/').to_owned(),
+                source,
+                metadata,
+            });
+        }
+        Ok(mounts)
+    }
+
+    /// Returns the volume that a source is in, and the path in it.
+    fn volume_of(&self, source: &Source) -> Option<(Volume, PathBuf)> {
+        let volumes = &self.node.volumes;
+        let name = source
+            .root
+            .strip_prefix(volumes.path())
+            .ok()?
+            .iter()
+            .next()?;
+        let volume = volumes.identify(name.to_str()?, None).ok()??;
+        let outer = source.root.strip_prefix(&volume.path).ok()?;
+        let subpath = outer.iter().chain(&source.inner).collect();
+        Some((volume, subpath))
+    }
+
+    /// Returns the list of tracked files, if a source is in the working directory of a followed stack.
+    fn tracked_files(&self, source: &Source) -> Option<Source> {
+        let (volume, subpath) = self.volume_of(source)?;
+        let is_checkout = subpath.starts_with(cluster::Bundle::ROOT);
+        (is_checkout && volume.path.join(TRACKED).is_file()).then(|| Source {
+            name: backup::TRACKED_FILES.to_owned(),
+            root: volume.path,
+            inner: TRACKED.into(),
+        })
+    }
+
+    /// A single file has no id, because editors replace it with each change.
+    fn id_of(&self, source: &Source, metadata: &Metadata) -> Done<Option<String>> {
+        if let Some((volume, subpath)) = self.volume_of(source) {
+            return Ok(volume.id.map(|id| data_id(&id, &subpath.to_string_lossy())));
+        }
+        let Some(id) = directory_id(metadata).filter(|_| metadata.is_dir()) else {
+            return Ok(None);
+        };
+        match fs::read_to_string(self.inherited_id_file(&id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(id)),
+            inherited => Ok(Some(inherited?)),
+        }
+    }
+
+    /// Lets a restored directory of the host continue the backups that it has come from.
+    pub(super) fn inherit_id(&self, directory: &Path, id: &str) -> io::Result<()> {
+        let Some(own_id) = directory_id(&directory.symlink_metadata()?) else {
+            return Ok(());
+        };
+        let file = self.inherited_id_file(&own_id);
+        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        host_ops::file::replace(&file, id.as_bytes())
+    }
+
+    fn inherited_id_file(&self, directory_id: &str) -> PathBuf {
+        self.node.data_dir.join("path-ids").join(directory_id)
+    }
+
+    /// Returns the running containers that can write to the files of a view.
+    pub(super) async fn writers(&self, view: &View) -> Done<BTreeMap<String, u32>> {
+        let sources = view.sources.iter();
+        let places = Vec::from_iter(sources.map(|source| source.root.join(&source.inner)));
+        Ok(writers(&self.node.runtime.list().await?, &places))
+    }
+}
+
+struct Mounted {
+    target: String,
+    source: Source,
+    metadata: Metadata,
+}
+
+/// Returns the mounts that a container can write to: the path in it, a path of the host, and a path below that.
+fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&str, PathBuf, PathBuf)> {
+    let mounts = config.mounts.iter().filter(|mount| !mount.read_only);
+    mounts.filter_map(|mount| {
+        let (root, inner) = match &mount.source {
+            MountSource::Bind { path, .. } => (path, ""),
+            MountSource::Volume {
+                path,
+                subpath,
+                device: None,
+                ..
+            } => (path, subpath.as_deref().unwrap_or_default()),
+            _ => return None,
+        };
+        Some((
+            mount.target.as_str(),
+            root.clone(),
+            inner.trim_matches('/').into(),
+        ))
+    })
+}
+
+/// Returns the running containers that can write to one of these places, with the pids of their main processes.
+pub(super) fn writers(all: &[Found], places: &[PathBuf]) -> BTreeMap<String, u32> {
+    let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
+    let places = Vec::from_iter(places.iter().cloned().map(real));
+    let writes = |config: &ContainerConfig| {
+        let mut own = written_mounts(config).map(|(_, root, inner)| real(root.join(inner)));
+        own.any(|own| {
+            places
+                .iter()
+                .any(|place| own.starts_with(place) || place.starts_with(&own))
+        })
+    };
+    let borrows = |config: &ContainerConfig| {
+        let mut lenders = config.volumes_from.iter().filter(|own| !own.read_only);
+        lenders.any(|own| {
+            all.iter()
+                .any(|other| other.config.id == own.container && writes(&other.config))
+        })
+    };
+    let running = all.iter().filter_map(|own| match own.state {
+        FoundState::Running(started) if writes(&own.config) || borrows(&own.config) => {
+            Some((own.config.id.clone(), started.pid))
+        }
+        _ => None,
+    });
+    running.collect()
+}

@@ -1,0 +1,100 @@
+//! Warns about what a request's backups leave out, and mentions earlier backups of data that starts empty.
+
+use std::path::Path;
+
+use cluster::jobs::{Call, Location, RepositoryName, Snapshot};
+use cluster::view::{Resources, StackView};
+use cluster::{ApplyStack, RevisionOrigin, ServiceKey, ServiceSpec, age};
+
+use crate::Client;
+use crate::report::Report;
+
+/// `before` is the stack before the request.
+pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
+    for (name, spec) in put
+        .spec
+        .services
+        .iter()
+        .filter(|(name, _)| put.selects(name))
+    {
+        for warning in put.spec.backup_warnings(name) {
+            output.warning(&warning);
+        }
+        let old = before.and_then(|view| view.services.get(name));
+        if spec.backup().is_none() && old.is_some_and(|old| old.spec.backup().is_some()) {
+            output.warning(&format!(
+                "`{name}` gets no further backups without `x-backup`; `orc backup ls --all` lists those that it has"
+            ));
+        }
+    }
+}
+
+/// Points to the backups of each service that is about to get new, empty storage. Failures are ignored, because the
+/// check of the targets reports them.
+pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, output: &dyn Report) {
+    let services = put
+        .spec
+        .services
+        .iter()
+        .filter(|(name, _)| put.selects(name));
+    let saved =
+        Vec::from_iter(services.filter_map(|(name, spec)| Some((name, spec, spec.backup()?))));
+    if saved.is_empty() {
+        return;
+    }
+    let Ok(resources) = client.resources().await else {
+        return;
+    };
+    let sees_paths = client.site.host().is_none() && !client.site.is_node();
+    for (name, spec, rule) in saved {
+        let key = ServiceKey::new(&put.spec.name, name);
+        let Some(storage) = new_storage(&key, spec, &resources, sees_paths) else {
+            continue;
+        };
+        let call = match put.note.origin {
+            RevisionOrigin::Up => Call::ListRepository {
+                repository: RepositoryName::new(&rule.to, &format!("stacks/{key}")),
+            },
+            // Only the engine knows the repository of a source's stack.
+            _ => Call::List(key),
+        };
+        let backups = client
+            .call::<Vec<Snapshot>>(&call, "cannot list the backups")
+            .await;
+        if let Some(newest) = backups.unwrap_or_default().pop() {
+            output.warning(&format!(
+                "`{name}` starts on {storage}, but has a backup from {} ago; to bring that data back, run `orc backup restore {name} {}`",
+                age(api::now().ms_since(newest.at) / 1_000),
+                newest.short_id()
+            ));
+        }
+    }
+}
+
+/// Describes a place that a service writes to and that does not exist yet.
+fn new_storage(
+    key: &ServiceKey,
+    spec: &ServiceSpec,
+    resources: &Resources,
+    sees_paths: bool,
+) -> Option<String> {
+    let volumes = resources.volumes.iter().map(|view| &view.volume);
+    let mut with_data = volumes.filter(|volume| volume.node.is_some() && !volume.removing);
+    let written = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
+    let locations = Vec::from_iter(written.filter_map(|mount| spec.location_of(mount)));
+    if locations.is_empty() {
+        let has_anonymous = with_data.any(|volume| {
+            let owner = volume.tracking.owner.as_ref();
+            owner.is_some_and(|owner| owner.service == *key)
+        });
+        return (!has_anonymous).then(|| "new, empty volumes".to_owned());
+    }
+    locations.into_iter().find_map(|location| match location {
+        Location::Volume(name, _) => {
+            let exists = with_data.clone().any(|volume| volume.spec.name == name);
+            (!exists).then(|| format!("the new, empty volume `{name}`"))
+        }
+        Location::Host(path) => (sees_paths && !Path::new(&path).exists())
+            .then(|| format!("the new, empty directory `{path}`")),
+    })
+}

@@ -1,0 +1,339 @@
+//! The steps of a restore that change the state: it stops the services on the data, records the new data, starts
+//! them again, and returns to the previous data if that fails.
+
+use std::collections::BTreeSet;
+
+use crate::apply::decision::service_mut;
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::jobs::{
+    Cause, JobKey, Location, RESTORE, RepositoryName, RestorePhase, Run, Snapshot, Verdict,
+};
+use crate::{
+    ClusterVersion, FoundVolume, Home, NodeId, Refusal, RunState, Service, ServiceKey, State,
+    StopOptions, VolumeName, limits,
+};
+
+impl State {
+    /// Returns whether a service runs on empty storage to load a dump. Clients must not reach it then.
+    pub(crate) fn is_loading_dump(&self, service: &ServiceKey) -> bool {
+        if self.jobs.is_empty() || self.cluster_version < ClusterVersion::CHECKED_BACKUPS {
+            return false;
+        }
+        let job = self.jobs.get(&JobKey::new(service, RESTORE));
+        job.and_then(|job| job.running.as_ref()).is_some_and(|run| {
+            matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
+                && run.has_switched
+                && run.restore.phase != RestorePhase::Starting
+        })
+    }
+
+    /// Refuses a backup from a repository that the service must not read.
+    pub(super) fn check_restore_source(
+        &self,
+        service: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<(), Refusal> {
+        let Some(repository) = snapshot.repository() else {
+            return Ok(());
+        };
+        match self.restricted_directory(&service.stack) {
+            _ if repository.service().is_none() => Err(conflict(format!(
+                "`{}` is not a repository of backups",
+                repository.path.escape_debug()
+            ))),
+            Some(directory) if !repository.path.starts_with(&directory) => Err(conflict_with_hint(
+                format!(
+                    "stack `{}` belongs to a restricted source, which cannot read the backups of `{repository}`",
+                    service.stack
+                ),
+                &format!(
+                    "copy the files that it may have with `orc backup extract {repository} PATH`"
+                ),
+            )),
+            _ => self.check_separate_data(service, snapshot, &repository),
+        }
+    }
+
+    /// Refuses to copy the backup of another stack over data that this stack still uses, as production does if staging
+    /// mounts the same directory.
+    fn check_separate_data(
+        &self,
+        service: &ServiceKey,
+        snapshot: &Snapshot,
+        repository: &RepositoryName,
+    ) -> Result<(), Refusal> {
+        let original = repository
+            .service()
+            .map(|key| key.stack)
+            .filter(|stack| *stack != service.stack);
+        let destinations = self.destinations(service, snapshot).unwrap_or_default();
+        let places = Vec::from_iter(destinations.into_iter().map(|(_, place)| place));
+        let users = self.users_of_data(service, &places);
+        match users
+            .iter()
+            .find(|user| Some(&user.stack) == original.as_ref())
+        {
+            Some(user) => Err(conflict_with_hint(
+                format!(
+                    "the restore would also replace the data of `{user}`, which has the same mount"
+                ),
+                &format!(
+                    "give stack `{}` its own volume or directory, or take `{}` down first",
+                    service.stack, user.stack
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A running restore.
+struct Restore {
+    snapshot: Snapshot,
+    node: NodeId,
+    places: Vec<Location>,
+}
+
+fn volumes_in(places: &[Location]) -> impl Iterator<Item = &VolumeName> {
+    places.iter().filter_map(|place| match place {
+        Location::Volume(name, _) => Some(name),
+        Location::Host(_) => None,
+    })
+}
+
+impl Step<'_> {
+    fn restore_of(&mut self, key: &JobKey, number: u64) -> Result<Restore, Refusal> {
+        let Cause::Restore(snapshot, node) = self.running(key, number)?.cause.clone() else {
+            return Err(conflict(format!("job `{key}` is not a restore")));
+        };
+        let destinations = self
+            .state
+            .destinations(&key.service, &snapshot)
+            .map_err(conflict)?;
+        Ok(Restore {
+            snapshot: *snapshot,
+            node,
+            places: destinations.into_iter().map(|(_, place)| place).collect(),
+        })
+    }
+
+    /// Stops the services on the data of a restore. While a dump is loaded, their dependents must not write either.
+    pub(super) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
+        let restore = self.restore_of(key, number)?;
+        let held = self.stop_users(key, &restore);
+        self.running(key, number)?.stopped.extend(held);
+        Ok(())
+    }
+
+    fn stop_users(&mut self, key: &JobKey, restore: &Restore) -> BTreeSet<ServiceKey> {
+        let mut held = self.state.users_of_data(&key.service, &restore.places);
+        let mut next = Vec::from_iter(held.iter().filter(|_| restore.snapshot.is_dump()).cloned());
+        while let Some(service) = next.pop() {
+            let dependents = self.state.dependents(&service).map(|(key, _)| key.clone());
+            next.extend(dependents.filter(|key| held.insert(key.clone())));
+        }
+        // A finished migration must not run again, and a one-off ends by itself.
+        held.retain(|key| {
+            let runs = |own: &Service| {
+                own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
+            };
+            let tasks = Vec::from_iter(self.state.tasks_of(key));
+            let is_done = !tasks.is_empty() && tasks.iter().all(|task| task.has_completed());
+            self.state.service(key).is_some_and(runs) && !is_done
+        });
+        for service in &held {
+            self.set_service_run(service, RunState::Stopped(StopOptions::default()));
+        }
+        held
+    }
+
+    /// Makes the node of a restore the home of the data. An old node keeps its copy.
+    pub(super) fn switch_to_restored(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        kept: &[VolumeName],
+    ) -> Result<(), Refusal> {
+        let restore = self.restore_of(key, number)?;
+        let previous_node = self.state.node_with_data(&key.service);
+        let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
+        let run = self.running(key, number)?;
+        if can_revert && !run.has_switched {
+            run.restore.previous_node = previous_node;
+            run.restore.kept_volumes = kept.to_vec();
+        }
+        run.has_switched = true;
+        self.add_volumes_on(restore.node, kept);
+        self.move_data(&key.service, &restore.places, restore.node);
+        for name in volumes_in(&restore.places) {
+            self.expect_new_data(name, restore.node);
+        }
+        if restore.snapshot.is_dump() {
+            self.start_again(&key.service);
+            self.announce_endpoints(&key.service);
+        }
+        Ok(())
+    }
+
+    /// Starts the services that the restore has stopped. The run goes on until its own service works.
+    pub(super) fn resume_after_restore(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+    ) -> Result<(), Refusal> {
+        let run = self.running(key, number)?;
+        if run.has_switched && run.restore.phase == RestorePhase::Replacing {
+            run.restore.phase = RestorePhase::Starting;
+            for service in run.stopped.clone() {
+                self.start_again(&service);
+            }
+            self.announce_endpoints(&key.service);
+        }
+        Ok(())
+    }
+
+    /// Stops the services again, so that the node can put the previous data back.
+    pub(super) fn abort_restore(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        reason: &str,
+    ) -> Result<(), Refusal> {
+        let restore = self.restore_of(key, number)?;
+        let run = self.running(key, number)?;
+        if run.has_switched {
+            run.restore.phase = RestorePhase::Reverting;
+            run.detail = reason.chars().take(limits::RUN_DETAIL_CHARS).collect();
+            let mut stopped = self.stop_users(key, &restore);
+            // A database that was started only for its dump stays stopped.
+            stopped.remove(&key.service);
+            self.running(key, number)?.stopped.extend(stopped);
+            // It may have exited with code 0, and must run again on the previous data.
+            self.set_service_run(&key.service, RunState::Stopped(StopOptions::default()));
+            self.announce_endpoints(&key.service);
+        }
+        Ok(())
+    }
+
+    /// Records that the previous data is in use again, and that the restored data is in the `rejected` volumes.
+    pub(super) fn revert_restore(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        rejected: &[VolumeName],
+    ) -> Result<(), Refusal> {
+        let restore = self.restore_of(key, number)?;
+        let run = self.running(key, number)?;
+        if run.restore.phase != RestorePhase::Reverting {
+            return Ok(());
+        }
+        run.restore.phase = RestorePhase::Reverted;
+        run.has_switched = false;
+        let previous_node = run.restore.previous_node.unwrap_or(restore.node);
+        let had_no_copy = run.restore.kept_volumes.is_empty();
+        for emptied in std::mem::take(&mut run.restore.kept_volumes) {
+            // This fails only if a user has removed it, or has begun to use it.
+            let _ = self.remove_volume(&emptied);
+        }
+        self.add_volumes_on(restore.node, rejected);
+        self.doubt_volume_ids(&restore.places, restore.node);
+        if previous_node != restore.node {
+            self.move_data(&key.service, &restore.places, previous_node);
+            if had_no_copy && !rejected.is_empty() {
+                self.discard_emptied(&restore);
+            }
+        }
+        self.announce_endpoints(&key.service);
+        Ok(())
+    }
+
+    /// Deletes the volumes that a reverted restore has created on its node. Their files have gone to the rejected ones.
+    fn discard_emptied(&mut self, restore: &Restore) {
+        for place in &restore.places {
+            if let Location::Volume(name, subpath) = place
+                && subpath.is_empty()
+            {
+                self.change_volume(name, |volume| {
+                    if volume.further_nodes.remove(&restore.node) {
+                        volume.tracking.discarded.insert(restore.node);
+                    }
+                });
+            }
+        }
+    }
+
+    /// Lets clients reach the service again, and accepts the data that its node has if the result is uncertain.
+    pub(super) fn clean_up_restore(&mut self, key: &JobKey, run: &Run) {
+        let Cause::Restore(snapshot, node) = &run.cause else {
+            return;
+        };
+        self.announce_endpoints(&key.service);
+        if run.verdict() == Some(Verdict::Unknown) || run.restore.phase == RestorePhase::Reverting {
+            let destinations = self.state.destinations(&key.service, snapshot);
+            let places = destinations.into_iter().flatten().map(|(_, place)| place);
+            self.doubt_volume_ids(&Vec::from_iter(places), *node);
+        }
+    }
+
+    fn doubt_volume_ids(&mut self, places: &[Location], node: NodeId) {
+        for name in volumes_in(places) {
+            if self.state.volume_id(name, node).is_some() {
+                self.expect_new_data(name, node);
+            }
+        }
+    }
+
+    /// Sends the endpoints of a service to the nodes again, because [`State::is_loading_dump`] may have changed.
+    fn announce_endpoints(&mut self, service: &ServiceKey) {
+        if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
+            let tasks = self.state.tasks_of(service);
+            for (id, node) in Vec::from_iter(tasks.map(|task| (task.id, task.node))) {
+                self.touch_task(id, service, node);
+            }
+        }
+    }
+
+    fn add_volumes_on(&mut self, node: NodeId, names: &[VolumeName]) {
+        for name in names {
+            let found = FoundVolume {
+                name: name.clone(),
+                last_move: 0,
+            };
+            self.add_found(node, &found);
+        }
+    }
+
+    /// Makes a node the home of some places of a service, and of all services that use them.
+    fn move_data(&mut self, key: &ServiceKey, places: &[Location], node: NodeId) {
+        let old = self.state.node_with_data(key);
+        let users = self.state.users_of_data(key, places);
+        let members = BTreeSet::from_iter(self.state.nodes.keys().copied());
+        for name in volumes_in(places) {
+            self.add_volumes_on(node, std::slice::from_ref(name));
+            self.change_volume(name, |volume| {
+                if volume.spec.has_one_home() {
+                    volume.further_nodes.extend(volume.node.replace(node));
+                    volume
+                        .further_nodes
+                        .retain(|other| *other != node && members.contains(other));
+                } else {
+                    volume.add_node(node);
+                }
+                volume.tracking.is_restored = false;
+            });
+        }
+        for user in users.iter().filter(|_| old != Some(node)) {
+            let left = self.state.homes_outside(user, places);
+            let moves = |home: &&mut Home| {
+                home.service == user.service && Some(home.node) == old && !left.contains(home)
+            };
+            let homes = self.state.homes.get_mut(&user.stack).into_iter().flatten();
+            homes.filter(moves).for_each(|home| home.node = node);
+            if let Some(service) = service_mut(self.state, user).filter(|own| own.home.is_some()) {
+                service.home = Some(node);
+            }
+            self.move_home(user, node);
+            self.touch_service(user);
+        }
+    }
+}

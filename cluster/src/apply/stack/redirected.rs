@@ -1,0 +1,57 @@
+//! Replaces containers whose volumes or networks resolve to other names, although their own attributes are the same.
+//!
+//! The hash of a service does not include those names, and must not: an upgrade would replace all containers.
+
+use crate::apply::Step;
+use crate::{ApplyStack, ClusterVersion, ServiceKey, ServiceSpec, has_template};
+
+impl ServiceSpec {
+    /// Returns what a container with this spec would get differently under a spec with the same hash.
+    #[must_use]
+    pub fn redirected_by(&self, new: &Self) -> Option<&'static str> {
+        // Tasks have the expanded name of a template.
+        let mut volumes = new
+            .volumes
+            .iter()
+            .filter(|(_, name)| !has_template(&name.0));
+        if volumes.any(|(key, name)| self.volumes.get(key).is_some_and(|old| old != name)) {
+            return Some("volume");
+        }
+        let mut networks = new.networks.keys();
+        networks
+            .any(|name| !self.networks.contains_key(name))
+            .then_some("network")
+    }
+}
+
+/// Returns the key under which a stack keeps a volume or network that old containers still use. The file may have given
+/// its key to another one.
+pub(in crate::apply) fn former_key(key: &str, name: &str, is_taken: bool) -> String {
+    match is_taken {
+        true => format!("{key}.{name}"),
+        false => key.to_owned(),
+    }
+}
+
+impl Step<'_> {
+    pub(super) fn recreate_redirected(&self, request: &mut ApplyStack) {
+        if request.no_recreate || self.state.cluster_version < ClusterVersion::VOLUME_IDS {
+            return;
+        }
+        for (name, spec) in &request.spec.services {
+            let key = ServiceKey::new(&request.spec.name, name);
+            let Some(service) = self.state.service(&key).filter(|_| request.selects(name)) else {
+                continue;
+            };
+            let mut staying = self.state.tasks_of(&key).filter(|task| {
+                let is_outdated = task.spec.hash == service.spec.hash
+                    && task.force_update != service.force_update;
+                task.is_wanted() && task.spec.hash == spec.hash && !is_outdated
+            });
+            if staying.any(|task| task.spec.redirected_by(spec).is_some()) {
+                request.force_recreate.insert(name.clone());
+                request.newer_images.remove(name);
+            }
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! What a backup of a service contains, and what it leaves out.
+
+use std::path::Path;
+
+use compose_spec::{Consistency, Mount, MountKind};
+use serde::{Deserialize, Serialize};
+
+use super::Location;
+use crate::{PathKind, ServiceSpec, StackSpec};
+
+impl ServiceSpec {
+    /// Returns which mounts the service's dump covers.
+    #[must_use]
+    pub fn dump_scope(&self) -> DumpScope {
+        match self.backup().map(|rule| rule.dump_covers) {
+            Some(paths) if !paths.is_empty() => DumpScope::Declared { paths },
+            _ => self.guessed_dump_scope(),
+        }
+    }
+
+    /// Returns which mounts a dump covers if the file does not say.
+    #[must_use]
+    pub fn guessed_dump_scope(&self) -> DumpScope {
+        DumpScope::Guessed {
+            database_paths: self.database_paths(),
+        }
+    }
+
+    fn written_locations(&self) -> impl Iterator<Item = Location> {
+        let written = self.compose.volumes.iter().filter(|mount| !mount.read_only);
+        written.filter_map(|mount| self.location_of(mount))
+    }
+
+    /// Returns the paths in the container of the declared mounts that the service writes data to.
+    fn written_targets(&self) -> Vec<&str> {
+        let skipped = self.targets_without_data();
+        let holds_data = |mount: &&Mount| {
+            !mount.read_only
+                && matches!(mount.kind, MountKind::Volume | MountKind::Bind)
+                && !skipped.contains(&mount.target)
+        };
+        let mounts = self.compose.volumes.iter().filter(holds_data);
+        mounts.map(|mount| mount.target.as_str()).collect()
+    }
+}
+
+/// Selects the mounts whose files a dump replaces. Only a node knows all mounts, because images declare some.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DumpScope {
+    /// Those at or below the paths in `covers`.
+    Declared { paths: Vec<String> },
+    /// The only mount, or else those of a well-known database.
+    Guessed { database_paths: Vec<String> },
+}
+
+impl DumpScope {
+    /// Returns the covered mounts among all writable ones, by their paths. The result is empty if they are unknown.
+    #[must_use]
+    pub fn select<'a>(&self, targets: &[&'a str]) -> Vec<&'a str> {
+        let matching = |paths: &[String], matches: fn(&Path, &Path) -> bool| {
+            let is_match = |target: &&str| {
+                paths
+                    .iter()
+                    .any(|path| matches(target.as_ref(), path.as_ref()))
+            };
+            Vec::from_iter(targets.iter().copied().filter(is_match))
+        };
+        let is_below = |target: &Path, path: &Path| target.starts_with(path);
+        match self {
+            Self::Declared { paths } => matching(paths, is_below),
+            Self::Guessed { .. } if targets.len() == 1 => targets.to_vec(),
+            // Other mounts in a database's home may hold its certificates or its archive.
+            Self::Guessed { database_paths } => {
+                let usual = matching(database_paths, |target, path| target == path);
+                let others = matching(database_paths, is_below);
+                match usual.is_empty() && others.len() == 1 {
+                    true => others,
+                    false => usual,
+                }
+            }
+        }
+    }
+}
+
+impl StackSpec {
+    /// Returns a warning for each thing that a service needs, but that a restore of its backup would not bring back.
+    #[must_use]
+    pub fn backup_warnings(&self, name: &str) -> Vec<String> {
+        let Some(spec) = self.services.get(name) else {
+            return Vec::new();
+        };
+        let Some(rule) = spec.backup() else {
+            return Vec::new();
+        };
+        let mounts = spec.compose.volumes.iter();
+        let mut warnings = Vec::from_iter(mounts.filter_map(|mount| {
+            let reason = self.why_left_out(spec, mount)?;
+            Some(format!("the backups of `{name}` leave out {reason}"))
+        }));
+        let Consistency::Dump { load, .. } = &rule.consistency else {
+            return warnings;
+        };
+        let targets = spec.written_targets();
+        let scope = spec.dump_scope();
+        // A path in `covers` may be that of an anonymous volume of the image.
+        if targets.len() > 1 && scope.select(&targets).is_empty() && rule.dump_covers.is_empty() {
+            warnings.push(format!(
+                "orc cannot tell whether the dump of `{name}` covers `{}`, so it also saves their files while they change, and a restore loads the dump on top of them; name the database's mount with `covers` beside `dump`",
+                targets.join("` or `")
+            ));
+        }
+        if load.is_empty() {
+            warnings.push(format!(
+                "the dump of `{name}` cannot be restored or tested without a `load` command beside `dump`"
+            ));
+        }
+        warnings
+    }
+
+    fn why_left_out(&self, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+        let location = spec.location_of(mount)?;
+        if let Location::Volume(name, _) = &location {
+            let volume = self.volumes.values().find(|volume| volume.name == *name)?;
+            if volume.device().is_ok_and(|device| device.is_some()) {
+                return Some(format!(
+                    "volume `{name}`, because it has a `device`; back up that storage separately"
+                ));
+            }
+            if volume.is_working_directory() {
+                return None;
+            }
+        }
+        let services = self.services.values();
+        let is_saved = services
+            .filter(|other| other.backup().is_some())
+            .flat_map(|other| other.written_locations())
+            .any(|saved| saved.way_to(&location).is_some());
+        let is_in_state = spec
+            .bundles
+            .iter()
+            .any(|bundle| bundle.target == mount.target);
+        match location {
+            _ if is_saved || is_in_state || spec.path_kind(mount) == PathKind::Shared => None,
+            Location::Volume(name, _) => Some(format!(
+                "the read-only volume `{name}`; add `x-backup` to the service that writes to it"
+            )),
+            Location::Host(path) => Some(format!(
+                "the read-only path `{path}`, which a new machine would lack; use `configs`, or keep a copy elsewhere"
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::{FileDigests, StackSpec};
+
+    #[test]
+    fn a_dump_covers_only_what_is_known_to_be_its_database() {
+        const DATA: &str = "/var/lib/postgresql/data";
+        const CERTIFICATES: &str = "/var/lib/postgresql/certs";
+        for (covers, mounts, expected) in [
+            (None, &["/db"][..], &["/db"][..]),
+            (None, &["/db", "/uploads"], &[]),
+            (None, &[CERTIFICATES, DATA, "/uploads"], &[DATA]),
+            (
+                None,
+                &["/var/lib/postgresql/18", "/uploads"],
+                &["/var/lib/postgresql/18"],
+            ),
+            (None, &["/var/lib/postgresql/18", CERTIFICATES], &[]),
+            (Some("/db"), &["/db", "/db/wal", DATA], &["/db", "/db/wal"]),
+            (Some("/app.db"), &["/uploads"], &[]),
+        ] {
+            let mut consistency = json!({"dump": ["dump"]});
+            if let Some(covers) = covers {
+                consistency["covers"] = json!(covers);
+            }
+            let rule = json!({"to": "vault", "schedule": "@daily", "consistency": consistency});
+            let project =
+                json!({"name": "shop", "services": {"db": {"image": "db", "x-backup": rule}}});
+            let project = serde_json::from_value(project).unwrap();
+            let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+            assert_eq!(
+                stack.services["db"].dump_scope().select(mounts),
+                expected,
+                "{mounts:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The facts about a backup that are stored in [`Snapshot::notes`], because that released type cannot gain fields.
+
+use super::{RepositoryName, Snapshot};
+use crate::{Timestamp, stable_hash};
+
+const DATA_ID: &str = "data=";
+const FILES: &str = "files=";
+const REPOSITORY: &str = "repository=";
+
+/// A property of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mark {
+    /// It has a dump. Backups of 0.3 show that only by an empty mount.
+    Dump,
+    /// Its service was crashing or unhealthy.
+    Failing,
+    /// It was uploaded from a local copy, so its inodes and change times say nothing about the live files.
+    Staged,
+    /// Some of its data is missing. `restic repair snapshots` sets this tag.
+    Damaged,
+    /// Only in listings: it has a volume that the service no longer uses.
+    EarlierVolume,
+    /// Only in listings: the site that this one was restored from has written it.
+    OriginalSite,
+}
+
+impl Mark {
+    fn note(self) -> &'static str {
+        match self {
+            Self::Dump => "dump",
+            Self::Failing => "failing",
+            Self::Staged => "staged",
+            Self::Damaged => "repaired",
+            Self::EarlierVolume => "earlier-volume",
+            Self::OriginalSite => "original-site",
+        }
+    }
+}
+
+/// Returns the id of the data at a path in a volume, which may be empty.
+#[must_use]
+pub fn data_id(volume_id: &str, subpath: &str) -> String {
+    match subpath {
+        "" => volume_id.to_owned(),
+        _ => format!("{volume_id}.{:016x}", stable_hash(subpath.bytes())),
+    }
+}
+
+/// An id begins with the time at which its data was created, in hexadecimal milliseconds.
+fn created_at(id: &str) -> Option<Timestamp> {
+    u64::from_str_radix(id.split_once('-')?.0, 16)
+        .ok()
+        .map(Timestamp)
+}
+
+impl Snapshot {
+    /// Returns whether it has a mark.
+    #[must_use]
+    pub fn has(&self, mark: Mark) -> bool {
+        self.notes.iter().any(|note| note == mark.note())
+    }
+
+    /// Adds a mark.
+    pub fn mark(&mut self, mark: Mark) {
+        if !self.has(mark) {
+            self.notes.push(mark.note().to_owned());
+        }
+    }
+
+    fn values<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.notes
+            .iter()
+            .filter_map(move |note| note.strip_prefix(prefix))
+    }
+
+    /// Returns the path in the container and the id of each volume or directory that it was made from.
+    pub fn data_ids(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values(DATA_ID)
+            .filter_map(|value| value.split_once(':'))
+            .map(|(id, target)| (target, id))
+    }
+
+    /// Returns the id of the data that was mounted at a path.
+    #[must_use]
+    pub fn data_id_at(&self, target: &str) -> Option<&str> {
+        let mut ids = self.data_ids();
+        ids.find_map(|(path, id)| (path == target).then_some(id))
+    }
+
+    /// Records the id of the data that is mounted at a path.
+    pub fn set_data_id(&mut self, target: &str, id: &str) {
+        let note = |id: &str| format!("{DATA_ID}{id}:{target}");
+        let old = self.data_id_at(target).map(note);
+        self.notes.retain(|known| Some(known) != old.as_ref());
+        self.notes.push(note(id));
+    }
+
+    /// Returns a key for each of its mounts whose data a later backup does not continue, because the volume was
+    /// deleted, replaced or unmounted. Backups of the same data get the same key.
+    #[must_use]
+    pub fn data_missing_from(&self, later: &Snapshot) -> Vec<String> {
+        let key_if_missing = |target: &String| {
+            let id = self.data_id_at(target);
+            let is_continued = match id {
+                Some(id) => later.data_ids().any(|(_, other)| other == id),
+                // Single files and backups of 0.3 have no ids. They belong to the data that existed at their time.
+                None => {
+                    let created = later.data_id_at(target).and_then(created_at);
+                    later.mounts.iter().any(|mount| mount.target == *target)
+                        && created.is_none_or(|created| created <= self.at)
+                }
+            };
+            (!is_continued).then(|| id.unwrap_or(target).to_owned())
+        };
+        self.mounts
+            .iter()
+            .filter_map(|mount| key_if_missing(&mount.target))
+            .collect()
+    }
+
+    /// Returns the id of the snapshot with its files. A dump has them in a second one, because restic cannot save
+    /// a stream and directories together.
+    #[must_use]
+    pub fn files_id(&self) -> &str {
+        self.values(FILES).next().unwrap_or(&self.id)
+    }
+
+    /// Records the second snapshot of a dump.
+    pub fn set_files_id(&mut self, id: &str) {
+        self.notes.retain(|note| !note.starts_with(FILES));
+        self.notes.push(format!("{FILES}{id}"));
+    }
+
+    /// Returns the repository that it is in, if that is not the one of the service to restore.
+    #[must_use]
+    pub fn repository(&self) -> Option<RepositoryName> {
+        let (target, path) = self.values(REPOSITORY).next()?.split_once(':')?;
+        Some(RepositoryName::new(target, path))
+    }
+
+    /// Sets or clears that repository.
+    pub fn set_repository(&mut self, repository: Option<&RepositoryName>) {
+        self.notes.retain(|note| !note.starts_with(REPOSITORY));
+        self.notes
+            .extend(repository.map(|name| format!("{REPOSITORY}{}:{}", name.target, name.path)));
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides whether a run can begin now.
+
+use super::{BACKUP, Cause, Job, JobKey, RESTORE, Work};
+use crate::{ClusterVersion, RunState, ServiceKey};
+
+impl crate::State {
+    /// Returns why a run cannot begin now, although nothing has failed.
+    pub(crate) fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
+        let stack = &key.service.stack;
+        let runs = |key: &JobKey| self.jobs.get(key).is_some_and(|own| own.running.is_some());
+        let other_runs = |name| runs(&JobKey::new(&key.service, name));
+        let is_stopped = self
+            .service(&key.service)
+            .is_some_and(|own| own.run != RunState::Started);
+        let verifies = |(key, job): (&JobKey, &Job)| {
+            job.running.is_some() && matches!(self.work_of(key), Some(Work::Verify(_)))
+        };
+        Some(
+            match work {
+                _ if runs(key) => "its previous run has not ended",
+                Work::Command(_) | Work::Backup(_) | Work::State | Work::Check
+                    if self.is_drill() =>
+                {
+                    "this machine runs a restore drill"
+                }
+                Work::Command(_) if self.has_container_of_job(key) => {
+                    "its previous run has not ended"
+                }
+                Work::Command(_) if is_stopped && *cause != Cause::Command => {
+                    "the service is stopped"
+                }
+                Work::Backup(rule)
+                    if is_stopped
+                        && matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
+                        && matches!(cause, Cause::Due(_)) =>
+                {
+                    "the service is stopped"
+                }
+                Work::Command(job)
+                    if !job.is_exec && self.awaited_backup(&key.service).is_some() =>
+                {
+                    "its new version waits for a backup"
+                }
+                Work::Command(_) | Work::Backup(_)
+                    if self.is_being_restored(&key.service) || self.is_rolling_back(stack) =>
+                {
+                    "its data is being restored"
+                }
+                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
+                Work::Verify(_)
+                    if self.stacks.contains_key(&stack.copy())
+                        || self.jobs_of(stack).any(verifies) =>
+                {
+                    "another test of the stack has not ended"
+                }
+                _ => return None,
+            }
+            .to_owned(),
+        )
+    }
+
+    /// Returns whether the container of an earlier run is still stopping, as it does after a timeout.
+    fn has_container_of_job(&self, key: &JobKey) -> bool {
+        let history = self.jobs.get(key).into_iter().flat_map(|job| &job.history);
+        let mut tasks = history.filter_map(|run| self.tasks.get(&run.place?.0));
+        self.cluster_version >= ClusterVersion::CHECKED_BACKUPS
+            && tasks
+                .any(|task| task.spec.one_off.is_some() && task.is_alive() && self.is_up(task.node))
+    }
+
+    pub(crate) fn is_being_restored(&self, service: &ServiceKey) -> bool {
+        let job = self.jobs.get(&JobKey::new(service, RESTORE));
+        let run = job.and_then(|own| own.running.as_ref());
+        run.is_some_and(|run| matches!(run.cause, Cause::Restore(..)))
+    }
+}

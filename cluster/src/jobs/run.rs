@@ -1,0 +1,114 @@
+//! The record of one run of a job.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::Snapshot;
+use crate::{NodeId, ServiceKey, TaskId, Timestamp, VolumeName};
+
+/// One run of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// Counts the runs of the job, from 1.
+    pub number: u64,
+    /// The reason for the run.
+    pub cause: Cause,
+    /// When it began.
+    pub began_at: Timestamp,
+    /// The container that does the work, or whose data is saved, with its node. It is chosen once.
+    pub place: Option<(TaskId, NodeId)>,
+    /// The services that a restore has stopped. They start again when the run ends, however that happens.
+    pub stopped: BTreeSet<ServiceKey>,
+    /// Whether the restored data is in its place.
+    pub has_switched: bool,
+    /// The result, and when it was known.
+    pub end: Option<(Verdict, Timestamp)>,
+    /// The result in words. It quotes no output of a container.
+    pub detail: String,
+    /// Whether a user has asked to stop it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_cancelled: bool,
+    /// The progress of a restore after its switch.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub restore: RestoreProgress,
+}
+
+/// What a restore needs in order to return to the previous data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreProgress {
+    /// How far it is.
+    pub phase: RestorePhase,
+    /// The node that had the data before.
+    pub previous_node: Option<NodeId>,
+    /// The volumes on the node of the restore that have the replaced data.
+    pub kept_volumes: Vec<VolumeName>,
+}
+
+/// The phases of a restore, in their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RestorePhase {
+    /// The data is being fetched, switched or loaded.
+    #[default]
+    Replacing,
+    /// The services are starting on the restored data.
+    Starting,
+    /// The restore has failed for the reason in [`Run::detail`], and its services are stopped again.
+    Reverting,
+    /// The previous data is back.
+    Reverted,
+}
+
+/// The reason for a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// This time of the schedule has come.
+    Due(Timestamp),
+    /// A user has asked for it.
+    Command,
+    /// An update waits for this backup.
+    Update,
+    /// A service has a newer backup than the state.
+    Backup,
+    /// A user has asked for this backup on this node.
+    Restore(Box<Snapshot>, NodeId),
+}
+
+/// The result of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The work is done.
+    Succeeded,
+    /// The work is not done, or only in part.
+    Failed,
+    /// The run did not start, for a harmless reason.
+    Skipped,
+    /// The node or its engine was lost during the run.
+    Unknown,
+}
+
+impl Run {
+    /// Returns the result, once the run has ended.
+    #[must_use]
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.end.map(|(verdict, _)| verdict)
+    }
+
+    /// Returns whether a restore has replaced the data, or lost its node while that may have been happening.
+    pub(crate) fn may_have_switched(&self) -> bool {
+        self.has_switched || self.verdict() == Some(Verdict::Unknown)
+    }
+
+    /// Returns the name under which nodes know the run. Numbers alone begin again after `down`.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("{}-{}", self.began_at.0, self.number)
+    }
+}

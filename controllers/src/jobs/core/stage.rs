@@ -1,0 +1,52 @@
+//! The stages of all kinds of runs.
+
+use cluster::NodeId;
+
+/// Names a stage within a run. The test of a stack's backups repeats some stages for each service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    AwaitStart,
+    Place,
+    /// The command or the backup itself.
+    Main,
+    Open {
+        service: String,
+    },
+    FindBackup {
+        service: String,
+    },
+    AddVolume {
+        service: String,
+    },
+    BreakLocks,
+    Fetch {
+        service: String,
+    },
+    AwaitOneOffs,
+    Hold,
+    Switch {
+        service: String,
+    },
+    RecordSwitch,
+    Load {
+        service: String,
+    },
+    Resume,
+    /// The wait for a service that crashes or cannot start.
+    AwaitRecovery,
+    Abort,
+    Revert,
+    RecordRevert,
+    CheckRoom {
+        node: NodeId,
+    },
+    StartCopy {
+        only_dumps: bool,
+    },
+    AwaitHealth,
+    KeepOutput,
+    Cancel {
+        node: NodeId,
+    },
+    Finish,
+}

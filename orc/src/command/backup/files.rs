@@ -1,0 +1,201 @@
+//! `orc backup files`, `extract` and `dump`: read from a backup without restoring it.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use client::Client;
+use client::cluster::jobs::{Call, SavedFile, Snapshot};
+use client::failure::{Context, Failure, Outcome};
+use serde_json::json;
+
+use super::choice::{Backups, Choice};
+use crate::command::images;
+use crate::command::job::Listing;
+use crate::global::Global;
+use crate::output::Output;
+use crate::output::form::Form;
+use crate::output::table::Table;
+
+/// Flags of `orc backup files`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct FilesArgs {
+    #[command(flatten)]
+    listing: Listing,
+    /// List only this file or directory, by its path in the container
+    #[arg(long, default_value = "/", value_parser = absolute_path)]
+    path: String,
+    /// Service with `x-backup`, or STACK/SERVICE from `orc backup ls --all`
+    service: String,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+/// Flags of `orc backup extract`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ExtractArgs {
+    /// Write to this new file [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Service with `x-backup`, or STACK/SERVICE from `orc backup ls --all`
+    service: String,
+    /// Path in the container; a directory is written as a tar archive
+    #[arg(value_parser = absolute_path)]
+    path: String,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+/// Flags of `orc backup dump`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DumpArgs {
+    /// Service with `x-backup`, or STACK/SERVICE from `orc backup ls --all`
+    service: String,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+fn absolute_path(text: &str) -> Result<String, String> {
+    match text.starts_with('/') {
+        true => Ok(text.to_owned()),
+        false => {
+            Err("give an absolute path in the container, such as `/data/notes.txt`".to_owned())
+        }
+    }
+}
+
+async fn open(
+    service: &str,
+    choice: &Choice,
+    global: &Global,
+    output: &Output,
+) -> Outcome<(Client, Backups, Box<Snapshot>)> {
+    let mut client = global.connect().await?;
+    let backups = Backups::named(
+        &mut client,
+        service,
+        choice.target.as_deref(),
+        global,
+        output,
+    )
+    .await?;
+    let snapshot = choice.pick(&backups, output)?;
+    Ok((client, backups, Box::new(snapshot)))
+}
+
+/// Prints each file as it arrives, because a backup can have millions.
+pub(super) async fn list(args: &FilesArgs, global: &Global, output: &Output) -> Outcome {
+    let (mut client, backups, snapshot) = open(&args.service, &args.choice, global, output).await?;
+    let call = Call::ListFiles {
+        repository: backups.repository()?,
+        snapshot,
+        path: args.path.clone(),
+    };
+    let format = &args.listing.format;
+    let mut rows = Vec::new();
+    let print = |part: Vec<u8>| {
+        let file: SavedFile = serde_json::from_slice(&part).unwrap_or_default();
+        if !matches!(format, Form::Table) {
+            let row = json!({
+                "Path": file.path, "Type": file.kind, "Bytes": file.size, "Mode": file.permissions, "ModifiedAt": file.mtime,
+            });
+            match format {
+                // A template may have a heading, and aligned columns.
+                Form::Template(_) => rows.push(row),
+                _ => output.line(&row.to_string()),
+            }
+            return;
+        }
+        let size = if file.kind == "file" {
+            images::bytes(file.size)
+        } else {
+            String::new()
+        };
+        let time = file.mtime.parse::<jiff::Timestamp>().unwrap_or_default();
+        // Containers choose these names.
+        let path = file.path.replace(char::is_control, "?");
+        output.line(&format!(
+            "{:<10}  {size:>9}  {time:.0}  {path}",
+            file.permissions
+        ));
+    };
+    client
+        .stream_call(&call, "cannot list the files", print)
+        .await?;
+    match format {
+        Form::Template(_) => format.listing(&rows, &Table::new(&[]), output),
+        _ => Ok(()),
+    }
+}
+
+pub(super) async fn extract(args: &ExtractArgs, global: &Global, output: &Output) -> Outcome {
+    let (mut client, backups, snapshot) = open(&args.service, &args.choice, global, output).await?;
+    for mount in &snapshot.mounts {
+        let target = Path::new(&mount.target);
+        if target
+            .parent()
+            .is_some_and(|parent| parent.starts_with(&args.path))
+        {
+            output.warning(&format!(
+                "`{}` is a separate mount, which needs its own `extract`",
+                mount.target
+            ));
+        }
+    }
+    let call = Call::Read {
+        repository: backups.repository()?,
+        snapshot,
+        path: Some(args.path.clone()),
+    };
+    let doing = format!("cannot extract `{}`", args.path.escape_debug());
+    match &args.output {
+        Some(file) if file != Path::new("-") => {
+            write_new_file(&mut client, &call, &doing, file).await
+        }
+        _ => {
+            client
+                .stream_call(&call, &doing, |part| output.bytes(&part))
+                .await
+        }
+    }
+}
+
+/// Overwrites nothing, and leaves no partial file after an error.
+async fn write_new_file(client: &mut Client, call: &Call, doing: &str, path: &Path) -> Outcome {
+    let writing = || format!("cannot write `{}`", path.display());
+    let created = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path);
+    let mut file = created.doing(writing)?;
+    let mut written = io::Result::Ok(());
+    let write = |part: Vec<u8>| {
+        if written.is_ok() {
+            written = file.write_all(&part);
+        }
+    };
+    let read = client.stream_call(call, doing, write).await;
+    let result = read.and(written.and_then(|()| file.sync_all()).doing(writing));
+    result.inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+pub(super) async fn dump(args: &DumpArgs, global: &Global, output: &Output) -> Outcome {
+    let (mut client, backups, snapshot) = open(&args.service, &args.choice, global, output).await?;
+    if !snapshot.is_dump() {
+        let message = format!("backup {} has files, and no dump", snapshot.short_id());
+        return Err(Failure::new(message).hint("use `orc backup restore` or `orc backup extract`"));
+    }
+    let call = match backups.repository {
+        Some(repository) => Call::Read {
+            repository,
+            snapshot,
+            path: None,
+        },
+        None => Call::Dump(backups.service, snapshot.id),
+    };
+    client
+        .stream_call(&call, "cannot read the dump", |part| output.bytes(&part))
+        .await
+}

@@ -1,0 +1,147 @@
+//! `orc backup ls`: lists the backups of a stack, or everything in the targets.
+
+use client::Client;
+use client::cluster::StackName;
+use client::cluster::jobs::{Call, Mark, Overview, RepositoryName, Snapshot};
+use client::docker::rfc3339;
+use client::failure::Outcome;
+use serde_json::json;
+
+use super::choice::{Backups, targets};
+use super::select;
+use crate::command::images;
+use crate::command::job::{Listing, ago};
+use crate::global::Global;
+use crate::output::Output;
+use crate::output::table::Table;
+use crate::project;
+
+/// Flags of `orc backup ls`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    listing: Listing,
+    /// List everything in the targets, including the backups of renamed and removed stacks
+    #[arg(short, long, conflicts_with = "services")]
+    all: bool,
+    /// List only this target
+    #[arg(long, value_name = "NAME")]
+    target: Option<String>,
+    /// Services, or STACK/SERVICE for those of other stacks [default: all with `x-backup`]
+    services: Vec<String>,
+}
+
+pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let mut client = global.connect().await?;
+    let overview = client.jobs().await?;
+    let target = args.target.as_deref();
+    let mut found = Vec::new();
+    if args.all {
+        for target in targets(&overview, target)? {
+            match catalog(&mut client, target).await {
+                Ok(repositories) => {
+                    for repository in repositories {
+                        found.push(Backups::of_repository(&mut client, repository).await);
+                    }
+                }
+                Err(failure) => found.push(Err(failure)),
+            }
+        }
+    } else if args.services.is_empty() {
+        let stack = StackName(project::existing_stack(global, output).await?.name);
+        targets(&overview, target)?;
+        for view in select(&overview, &stack, &[])? {
+            if target.is_none_or(|target| view.target.as_deref() == Some(target)) {
+                found.push(Ok(Backups::of_job(&mut client, view).await?));
+            }
+        }
+    } else {
+        for name in std::collections::BTreeSet::from_iter(&args.services) {
+            found.push(Ok(Backups::named(
+                &mut client,
+                name,
+                target,
+                global,
+                output,
+            )
+            .await?));
+        }
+    }
+    // A target that does not answer must not hide the others.
+    let (mut lists, mut failures) = (Vec::new(), Vec::new());
+    for result in found {
+        match result {
+            Ok(backups) => lists.push(backups),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let is_empty = lists.iter().all(|backups| backups.all.is_empty());
+    print(args, lists, &overview, output)?;
+    if is_empty && !args.all {
+        output.note("`orc backup ls --all` also lists the backups of renamed and removed services");
+    }
+    output.missing(&failures)
+}
+
+pub(super) async fn catalog(client: &mut Client, target: &str) -> Outcome<Vec<RepositoryName>> {
+    let call = Call::Catalog {
+        target: target.to_owned(),
+    };
+    client
+        .call(&call, &format!("cannot list target `{target}`"))
+        .await
+}
+
+fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output) -> Outcome {
+    let mut table = Table::new(&[
+        "TARGET", "SERVICE", "BACKUP", "TIME", "AGE", "SIZE", "REVISION", "NOTE",
+    ]);
+    let mut rows = Vec::new();
+    for mut backups in lists {
+        backups.all.sort_by_key(|backup| backup.at);
+        let target = backups.repository.as_ref().map(|name| name.target.clone());
+        for backup in backups.all.iter().rev() {
+            let volumes = backup
+                .data_ids()
+                .map(|(path, id)| (path.to_owned(), json!(id)));
+            rows.push(json!({
+                "Service": backups.service.service, "ID": backup.id, "At": rfc3339(backup.at), "Bytes": backup.bytes,
+                "Revision": backup.revision, "BeforeUpdate": backup.is_before_update, "Dump": backup.is_dump(),
+                "Stack": backups.service.stack, "Target": target, "Name": backups.repository.as_ref().map(ToString::to_string),
+                "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
+                "Failing": backup.has(Mark::Failing), "Damaged": backup.has(Mark::Damaged),
+            }));
+            let time = jiff::Timestamp::from_second((backup.at.0 / 1_000).cast_signed());
+            table.row([
+                target.clone().filter(|_| args.all).unwrap_or_default(),
+                backups.name.clone(),
+                backup.short_id().to_owned(),
+                time.unwrap_or_default().to_string(),
+                ago(backup.at),
+                images::bytes(backup.bytes),
+                format!("r{}", backup.revision),
+                note(backup, overview),
+            ]);
+        }
+    }
+    args.listing
+        .format
+        .listing(&rows, &table.without_empty_columns(), output)
+}
+
+fn note(backup: &Snapshot, overview: &Overview) -> String {
+    let notes = [
+        (backup.has(Mark::Damaged), "damaged"),
+        (backup.has(Mark::EarlierVolume), "earlier volume"),
+        (backup.has(Mark::Failing), "service was failing"),
+        (backup.is_before_update, "before an update"),
+        (backup.is_dump(), "dump"),
+        (backup.has(Mark::OriginalSite), "from the original site"),
+        (
+            backup.series != overview.series,
+            "from another cluster or machine",
+        ),
+    ];
+    let applying = notes.into_iter().filter(|(applies, _)| *applies);
+    Vec::from_iter(applying.map(|(_, text)| text)).join(", ")
+}

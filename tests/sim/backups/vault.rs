@@ -1,0 +1,136 @@
+//! A backup target with contents, and the steps that nodes perform on it. Retention is the real one.
+
+use std::collections::BTreeMap;
+
+use cluster::jobs::{Fetch, Location, Order, Save, Saved, Snapshot, Step};
+use cluster::{Timestamp, VolumeName};
+use controllers::jobs::core::{Reply, RunError};
+
+use crate::machine::VolumeFiles;
+use crate::sabotage::Sabotage;
+use crate::world::World;
+
+#[derive(Default)]
+pub(crate) struct Vault {
+    /// The snapshots in each repository, the oldest first.
+    pub(super) repositories: BTreeMap<String, Vec<Snapshot>>,
+    /// The files of each snapshot.
+    pub(super) contents: BTreeMap<String, VolumeFiles>,
+    /// The time of day, which passes much faster than that of the cluster.
+    pub(super) now: Timestamp,
+    /// Whether uploads fail halfway.
+    pub(super) is_failing: bool,
+    /// The last snapshot that was written.
+    pub(super) last_id: String,
+    /// The volume that a restore is about to replace with the files, and afterwards the files that it has replaced.
+    exchange: Option<(String, Option<VolumeFiles>)>,
+}
+
+impl Vault {
+    pub(crate) fn perform(
+        &mut self,
+        world: &mut World,
+        host: usize,
+        order: &Order,
+    ) -> Result<Reply, RunError> {
+        match &order.step {
+            Step::Save(save) => self.save(world, host, save)?,
+            Step::Fetch(fetch) => self.fetch(fetch)?,
+            Step::Revert { .. } if world.has(Sabotage::IgnoredReverts) => {}
+            Step::Switch(_) | Step::Revert { .. } => {
+                let (name, files) = self
+                    .exchange
+                    .take()
+                    .ok_or("nothing was fetched".to_owned())?;
+                let volumes = &mut world.agents[host].machine.volumes;
+                let replaced =
+                    volumes.insert(name.clone(), files.ok_or("nothing was kept".to_owned())?);
+                let kept =
+                    Location::Volume(VolumeName(format!("kept-{}", order.run)), String::new());
+                let kept = Vec::from_iter(replaced.is_some().then_some(kept));
+                self.exchange = Some((name, replaced));
+                return Ok(Reply::Switched { kept });
+            }
+            _ => {}
+        }
+        Ok(Reply::DONE)
+    }
+
+    fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<(), String> {
+        let spec = &world.leader_state()?.tasks[&save.task].spec;
+        let name = spec.volumes.values().next().ok_or("no volume")?;
+        let files = world.agents[host]
+            .machine
+            .volumes
+            .get(&name.0)
+            .ok_or("the volume is gone")?;
+        let target = spec.compose.volumes[0].target.clone();
+        let mut snapshot = save.labels.clone();
+        if !world.has(Sabotage::BackupsWithoutIds) {
+            snapshot.set_data_id(&target, &files.id);
+        }
+        snapshot.mounts = vec![Saved {
+            target,
+            empty: None,
+        }];
+        self.upload(
+            &save.repository.location,
+            snapshot,
+            files.clone(),
+            save.keep,
+        )
+    }
+
+    pub(super) fn upload(
+        &mut self,
+        repository: &str,
+        labels: Snapshot,
+        files: VolumeFiles,
+        keep: cluster::compose_spec::Keep,
+    ) -> Result<(), String> {
+        self.last_id = format!("{:08}", self.contents.len());
+        let new = Snapshot {
+            id: self.last_id.clone(),
+            at: self.now,
+            is_complete: !self.is_failing,
+            ..labels
+        };
+        self.contents.insert(new.id.clone(), files);
+        let snapshots = self.repositories.entry(repository.to_owned()).or_default();
+        if new.is_complete {
+            let expired = Vec::from_iter(
+                controllers::jobs::expired(snapshots, &new, keep)
+                    .into_iter()
+                    .cloned(),
+            );
+            snapshots.retain(|snapshot| !expired.contains(snapshot));
+        }
+        snapshots.push(new);
+        match self.is_failing {
+            true => Err("the target does not answer".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    fn fetch(&mut self, fetch: &Fetch) -> Result<(), String> {
+        let mut snapshots = self
+            .repositories
+            .get(&fetch.repository.location)
+            .into_iter()
+            .flatten();
+        if !snapshots.any(|snapshot| snapshot.id == fetch.snapshot) {
+            return Err("the repository has no such snapshot".to_owned());
+        }
+        let [(saved, Location::Volume(name, _))] = &fetch.destinations[..] else {
+            return Err(format!("unexpected destinations {:?}", fetch.destinations));
+        };
+        let mut files = self.contents[&fetch.snapshot].clone();
+        files.id = fetch
+            .data_ids
+            .get(&saved.target)
+            .cloned()
+            .unwrap_or(format!("0-{}", self.now.0));
+        self.exchange = Some((name.0.clone(), Some(files)));
+        Ok(())
+    }
+}
