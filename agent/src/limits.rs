@@ -247,3 +247,6 @@ pub const LISTEN_START_MS: u64 = 30_000;
 pub const LISTENER_CACHE_MS: u64 = 15_000;
 /// The files of a mounted directory that are searched for sockets before a test of backups starts.
 pub(crate) const SEARCHED_FOR_SOCKETS: usize = 100_000;
+/// How long the log of a failed build stays if its image does not exist.
+pub(crate) const FAILED_BUILD_LOG_AGE: std::time::Duration =
+    std::time::Duration::from_secs(7 * 24 * 3_600);

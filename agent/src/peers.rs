@@ -15,7 +15,7 @@ use cluster::NodeId;
 use cluster::view::NodeAddresses;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{StreamExt, stream};
-use images::{Digest, ImageStore, PullProgress, Variant};
+use images::{Digest, ImageStore, PullProgress, Reference, Variant};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -47,6 +47,8 @@ pub(crate) struct Peers {
     nodes: Arc<Mutex<BTreeMap<NodeId, NodeAddresses>>>,
     /// All nodes, with this one, for the server that answers them.
     members: Arc<watch::Sender<Option<BTreeSet<NodeId>>>>,
+    /// See [`cluster::ImageOrders::names`]. The keys are full names.
+    names: Arc<Mutex<BTreeMap<String, String>>>,
     pub(crate) turns: Turns,
 }
 
@@ -107,6 +109,23 @@ impl Peers {
         }
     }
 
+    pub(crate) fn set_names(&self, names: &BTreeMap<String, String>) {
+        let full = |(name, id): (&String, &String)| {
+            Some((name.parse::<Reference>().ok()?.to_string(), id.clone()))
+        };
+        *self.names.lock().unwrap_or_else(PoisonError::into_inner) =
+            names.iter().filter_map(full).collect();
+    }
+
+    /// Returns the id of the image that the cluster runs under a name, on this kind of processor.
+    fn running_as(&self, name: &str) -> Option<String> {
+        let (plain, processor) = Variant::split(name);
+        let full = plain.parse::<Reference>().ok()?.to_string();
+        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_native = processor.is_none_or(|processor| processor == images::ARCHITECTURE);
+        names.get(&full).filter(|_| is_native).cloned()
+    }
+
     /// Returns the nodes of the cluster. The value follows all assignments.
     pub(crate) fn members(&self) -> Members {
         self.members.subscribe()
@@ -137,8 +156,29 @@ impl Peers {
     ) -> images::Result<bool> {
         let id = reference.parse::<Digest>().ok();
         let name = id.map_or(reference.to_owned(), |id| format!("{COPY}{}", id.hex()));
-        self.copy_as(store, (reference, &name), from, progress)
+        if self
+            .copy_as(store, (reference, &name), from, progress)
+            .await?
+        {
+            return Ok(true);
+        }
+        // The managers that knew the name may have been replaced, while the nodes kept the image by its id.
+        let Some(id) = self
+            .running_as(reference)
+            .filter(|_| from == From::Managers)
+        else {
+            return Ok(false);
+        };
+        let name = Variant::split(reference).0.to_owned();
+        if store.id_of(&id).is_none() {
+            return self
+                .copy_as(store, (&id, &name), From::AnyNode, progress)
+                .await;
+        }
+        let store = store.clone();
+        images::blocking(move || store.tag(&id, &name))
             .await
+            .map(|()| true)
     }
 
     /// Does the same, and gives the copy this name.

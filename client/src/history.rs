@@ -15,6 +15,7 @@ use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::logs::{Lines, Query};
 pub use crate::released::{note, user_name};
+use crate::report::Report;
 
 /// Characters of a container's output that explain a rollback.
 const REASON_CHARS: usize = 200;
@@ -34,6 +35,41 @@ impl Client {
             .map(Some)
             .map_err(|status| incompatible_reply(&status))
     }
+
+    /// Returns whether a rollback has restored one of these services, and says so. The Compose file probably still describes
+    /// the release that was rolled back, so only `up` may apply it.
+    pub async fn keeps_rollback(
+        &mut self,
+        stack: &str,
+        services: &[String],
+        output: &dyn Report,
+    ) -> Outcome<bool> {
+        let history = self.history(stack).await?.unwrap_or_default();
+        let restored = services
+            .iter()
+            .find_map(|name| Some((name, restored_by(&history, name)?)));
+        if let Some((name, revision)) = restored {
+            output.note(&format!(
+                "`{name}` keeps the configuration that r{revision} rolled back to; `orc up` applies the Compose file"
+            ));
+        }
+        Ok(restored.is_some())
+    }
+}
+
+/// Returns the number of the rollback that gave a service the spec and image that it has now.
+fn restored_by(history: &History, service: &str) -> Option<u64> {
+    let mut changes = history.revisions.windows(2).rev().filter_map(|pair| {
+        let [before, after] = pair else { return None };
+        let new = after.services.get(service)?;
+        let is_same = before
+            .services
+            .get(service)
+            .is_some_and(|old| old.is_same_as(new));
+        (!is_same).then_some(after)
+    });
+    let last_change = changes.next().filter(|_| history.removed_at.is_none())?;
+    (last_change.note.origin == RevisionOrigin::Rollback).then_some(last_change.number)
 }
 
 /// The services of a stack with their specs, and with the ids of their images if they are known.
@@ -197,4 +233,20 @@ pub fn result_parts(rollout: &cluster::Rollout) -> (&'static str, &str) {
         cluster::Rollout::Failed(reason) => ("failed", reason),
         cluster::Rollout::RolledBack(reason) => ("rolled back", reason),
     }
+}
+
+/// Returns the remarks on the result of a revision: that it is still being watched, and which services do not count.
+pub fn remarks(history: &History, revision: &Revision) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if history.is_watched(revision) {
+        remarks.push("still watching".to_owned());
+    }
+    if history
+        .newest()
+        .is_some_and(|newest| newest.number == revision.number)
+    {
+        let excused = history.excused().iter();
+        remarks.extend(excused.map(|name| format!("`{name}` was already failing")));
+    }
+    remarks
 }

@@ -27,6 +27,7 @@ mod fuzz;
 pub mod history;
 mod host;
 pub mod http;
+mod image_names;
 mod image_requests;
 mod jobs;
 mod leader_loss;

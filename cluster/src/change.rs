@@ -207,6 +207,15 @@ pub enum ChangeKind {
         /// The step.
         step: RolloutStep,
     },
+    /// Ends the watch over a revision, or pauses or resumes its rollout.
+    Supervise {
+        /// The stack.
+        stack: StackName,
+        /// The number of the revision that the decision is based on.
+        revision: u64,
+        /// The step.
+        step: crate::Supervision,
+    },
     /// Allows a task to start.
     OpenGate {
         /// The task.

@@ -358,6 +358,7 @@ fn depends_on_failure(view: &StackView, name: &str, failed: &BTreeSet<&str>) -> 
 fn cannot_satisfy(service: &ServiceView, condition: Condition) -> bool {
     let current = service.tasks.values().filter(|view| is_current(view));
     current
+        .filter(|view| !task::is_retrying(&view.task))
         .filter_map(|view| view.task.container())
         .any(|container| {
             let unhealthy = condition == Condition::Healthy

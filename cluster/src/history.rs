@@ -27,6 +27,8 @@ pub struct History {
     /// The supervision of the newest revision, see [`History::guard`].
     #[serde(default)]
     pub(crate) guard: Option<Guard>,
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub(crate) assessment: crate::watch::Assessment,
 }
 
 /// A revision of a stack.
@@ -102,7 +104,7 @@ pub enum Rollout {
     Succeeded,
     /// Another revision replaced it while some services were still starting.
     Replaced,
-    /// Some services had failed for this reason when another revision replaced it.
+    /// Some services have failed for this reason, and no earlier revision was restored.
     Failed(String),
     /// It failed for this reason, and an earlier revision was restored.
     RolledBack(String),
@@ -132,11 +134,12 @@ impl RevisionNote {
     }
 }
 
-impl StackName {
-    /// Returns the command that prints the logs of a revision, from any directory.
+impl RevisionService {
+    /// Returns whether two revisions have the same spec and image for a service. An unknown image is equal to all others.
     #[must_use]
-    pub fn logs_command(&self, revision: u64) -> String {
-        format!("orc -p {self} logs --revision r{revision}")
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        let images = self.image.as_ref().zip(other.image.as_ref());
+        self.spec == other.spec && images.is_none_or(|(one, other)| one == other)
     }
 }
 
@@ -205,9 +208,7 @@ impl History {
     #[must_use]
     pub fn has_same_content(&self, a: &Revision, b: &Revision) -> bool {
         let is_same = |(name, a): (&String, &RevisionService)| {
-            b.services.get(name).is_some_and(|b| {
-                a.spec == b.spec && (a.image.is_none() || b.image.is_none() || a.image == b.image)
-            })
+            b.services.get(name).is_some_and(|b| a.is_same_as(b))
         };
         a.services.len() == b.services.len()
             && a.services.iter().all(is_same)
@@ -360,6 +361,8 @@ impl History {
             let oldest = usize::from(self.revisions.first().map(|first| first.number) == kept);
             self.revisions.remove(oldest);
         }
+        let is_kept = |number: &u64| self.revisions.iter().any(|old| old.number == *number);
+        self.assessment.unproven.retain(is_kept);
         let services = self
             .revisions
             .iter()

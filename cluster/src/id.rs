@@ -57,6 +57,12 @@ impl TaskId {
 }
 
 impl StackName {
+    /// Returns the command that prints the logs of a revision, from any directory.
+    #[must_use]
+    pub fn logs_command(&self, revision: u64) -> String {
+        format!("orc -p {self} logs --revision r{revision}")
+    }
+
     /// The owner of networks and volumes that users create by hand (`orc network create`). A project cannot have this
     /// name, so `orc down` never removes them.
     #[must_use]

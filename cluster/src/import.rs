@@ -115,6 +115,23 @@ impl Import {
         }
     }
 
+    /// Drops the fields that managers before [`ClusterVersion::SUPERVISION`] do not read.
+    pub(crate) fn drop_supervision(&mut self) {
+        for history in self.histories.values_mut() {
+            history.assessment = Default::default();
+            if let Some(guard) = &mut history.guard {
+                guard.pause = None;
+            }
+        }
+        for stack in self.stacks.values_mut() {
+            stack.migrations.clear();
+            for service in stack.services.values_mut() {
+                service.has_migrated = false;
+                (service.slots.values_mut()).for_each(|slot| slot.moved_version = None);
+            }
+        }
+    }
+
     /// Returns the digests of the secrets and configs that the stacks use.
     pub fn digests(&self) -> impl Iterator<Item = &str> {
         let services = self

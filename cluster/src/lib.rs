@@ -12,6 +12,7 @@
 mod apply;
 mod apply_stack;
 pub mod attributes;
+mod blame;
 mod brought;
 mod bundle;
 mod certificates;
@@ -38,6 +39,7 @@ pub mod limits;
 pub mod load;
 mod managers;
 mod membership;
+mod migration;
 mod needs;
 mod network_spec;
 mod node;
@@ -67,11 +69,13 @@ pub mod trust;
 mod update;
 mod upgrade;
 pub mod view;
+mod watch;
 
 /// The types of [`ServiceSpec::compose`].
 pub use compose_spec;
 
 pub use apply_stack::ApplyStack;
+pub use blame::Outages;
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
@@ -94,6 +98,7 @@ pub use managers::{Managers, ManagersAction};
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
 };
+pub use migration::{FIRST_SLOT, Migration, MigrationKind};
 pub use needs::HostNeed;
 pub use node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
@@ -103,7 +108,9 @@ pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
 pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
 pub use readers::Conceal;
-pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep};
+pub use rollout::{
+    Guard, Pause, PauseCause, RolloutPolicy, RolloutProgress, RolloutStep, Supervision,
+};
 pub use source::*;
 pub use specs::SpecId;
 pub use stack::OneOff;
@@ -124,6 +131,7 @@ pub use time::{Timestamp, age};
 pub use trust::{Trust, TrustAction};
 pub use update::{Update, UpdateState, UpdateStep};
 pub use upgrade::{ClusterVersion, NewerVersion};
+pub use watch::WatchProgress;
 
 /// Returns whether a field has its default, so that its JSON can look like that of a release without the field.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -37,6 +37,18 @@ pub const HISTORY_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 pub const STEADY_MS: u64 = 1_000;
 /// Restarts after which a container that exits again counts as failed.
 pub const LOOP_RESTARTS: u32 = 3;
+/// Milliseconds for which a revision is watched after its services became ready, unless `update_config.monitor` is set.
+pub const WATCH_MS: u64 = 60_000;
+/// Milliseconds for which a watched container may be unhealthy, or wait for its restart.
+pub(crate) const WATCH_DOWN_MS: u64 = 20_000;
+/// Milliseconds until the final exit of a watched container counts. The loss of a node is known by then.
+pub(crate) const WATCH_EXIT_MS: u64 = 5_000;
+/// A container that exits within this many milliseconds has crashed quickly.
+pub(crate) const QUICK_RUN_MS: u64 = 2_000;
+/// Quick crashes that fail a watch. With the restart delays between them, they take more than six seconds.
+pub(crate) const QUICK_CRASHES: u32 = 7;
+/// Milliseconds for which commands keep waiting for a rollout that an outside cause has paused.
+pub(crate) const PAUSE_PATIENCE_MS: u64 = 15_000;
 /// Milliseconds for which a failed rollout waits for the last output of its container.
 pub const LAST_OUTPUT_MS: u64 = 3_000;
 /// Milliseconds until a sync tries again to apply a stack. The time doubles with each failure.

@@ -77,6 +77,22 @@ impl ServiceSpec {
         let cards = (0..COUNTED_GPUS).map(|index| HostNeed::Device(format!("{vendor}gpu={index}")));
         Some((request.count?.try_into().ok()?, cards.collect()))
     }
+
+    /// Returns the number of GPUs that one task uses. A request for all of them counts as many as are ever counted.
+    #[must_use]
+    pub fn gpus_used(&self) -> usize {
+        let (_, requests) = device_requests(&self.compose).unwrap_or_default();
+        let counts = requests
+            .iter()
+            .map(|request| match request.device_ids.len() {
+                0 => request
+                    .count
+                    .and_then(|count| count.try_into().ok())
+                    .unwrap_or(COUNTED_GPUS),
+                ids => ids,
+            });
+        counts.sum()
+    }
 }
 
 impl Node {

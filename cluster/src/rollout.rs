@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::convergence::task::task_progress;
+use crate::convergence::task::{is_retrying, task_progress};
 use crate::convergence::{Class, Goal};
 use crate::{
-    ClusterVersion, Revision, RunState, Service, ServiceKey, StackName, State, Task, Timestamp,
-    UpdateState,
+    ClusterVersion, Gate, History, Phase, Revision, Rollout, RunState, Service, ServiceKey,
+    StackName, State, Task, Timestamp, UpdateState,
 };
 
 /// The rules for a rollout that the engine supervises.
@@ -40,6 +40,72 @@ pub struct Guard {
     pub paused_at: Option<Timestamp>,
     /// Why it has failed.
     pub failure: Option<String>,
+    /// Set while the deadline does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
+}
+
+impl Guard {
+    pub(crate) fn new(policy: RolloutPolicy, now: Timestamp) -> Self {
+        Self {
+            policy,
+            deadline: now.plus_ms(policy.timeout_ms),
+            paused_at: None,
+            failure: None,
+            pause: None,
+        }
+    }
+
+    /// Returns when commands stop waiting for the rollout, if an outside cause has paused it.
+    #[must_use]
+    pub fn stalls_at(&self) -> Option<Timestamp> {
+        let pause = self.pause.as_ref().filter(|pause| pause.is_outside())?;
+        let is_pulling = self.paused_at.is_some();
+        (!is_pulling).then(|| pause.since.plus_ms(crate::limits::PAUSE_PATIENCE_MS))
+    }
+}
+
+/// A wait that does not count against a rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// What the rollout waits for.
+    pub cause: PauseCause,
+    /// The cause as text for users.
+    pub reason: String,
+    /// The service that others may be failing without, if that is the cause.
+    pub needed_service: Option<String>,
+    /// When the wait began.
+    pub since: Timestamp,
+}
+
+/// The kinds of waits that do not count against a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PauseCause {
+    /// A migration is running.
+    Migration,
+    /// Something that the revision did not cause, such as a node that is down.
+    Outside,
+}
+
+impl Pause {
+    /// Returns whether the wait may last until a user helps.
+    #[must_use]
+    pub fn is_outside(&self) -> bool {
+        self.cause == PauseCause::Outside
+    }
+}
+
+/// The scheduler's decisions about a revision that leave its result open, or confirm it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Supervision {
+    /// The revision has worked for the whole time of its watch.
+    EndWatch,
+    /// Suspends the deadline. A revision that is being watched must become ready again.
+    Pause(Pause),
+    /// Starts the deadline again.
+    Resume,
 }
 
 /// A rollout fails in two steps. Between them the engine reads the output of the failed container, which a rollback
@@ -110,7 +176,16 @@ fn must_start(service: &Service, task: &Task) -> bool {
 impl State {
     /// Returns the stacks whose newest revision is still being applied.
     pub fn stacks_rolling_out(&self) -> impl Iterator<Item = &StackName> {
-        self.lookup.rolling_out()
+        self.undecided_stacks().filter(|name| {
+            self.histories
+                .get(*name)
+                .is_some_and(History::is_rolling_out)
+        })
+    }
+
+    /// Returns the stacks whose newest revision is being applied, is being watched, or has failed and may recover.
+    pub fn undecided_stacks(&self) -> impl Iterator<Item = &StackName> {
+        self.lookup.undecided()
     }
 
     /// Returns the supervision of a stack's running rollout.
@@ -122,30 +197,99 @@ impl State {
     /// Returns the progress of a stack at a time. Failures come first, because they explain all other waits.
     #[must_use]
     pub fn rollout_progress(&self, stack: &StackName, now: Timestamp) -> RolloutProgress {
+        self.worst_progress(stack, self.services_of_revision(stack), now)
+    }
+
+    /// Like [`State::rollout_progress`], but without the services that were failing before the revision. The reason for a
+    /// pause explains all failures and waits.
+    #[must_use]
+    pub fn judged_progress(&self, stack: &StackName, now: Timestamp) -> RolloutProgress {
+        let progress = self.worst_progress(stack, self.judged_services(stack), now);
+        match self.guard_of(stack).and_then(|guard| guard.pause.as_ref()) {
+            Some(pause) if progress != RolloutProgress::Ready => RolloutProgress::Starting {
+                look_again: progress.look_again(),
+                reason: pause.reason.clone(),
+            },
+            _ => progress,
+        }
+    }
+
+    /// Returns the worst progress among some services of a stack.
+    #[must_use]
+    pub fn worst_progress<'a>(
+        &self,
+        stack: &StackName,
+        services: impl Iterator<Item = (ServiceKey, &'a Service)>,
+        now: Timestamp,
+    ) -> RolloutProgress {
         let guard = self.guard_of(stack);
         if let Some(failure) = guard.and_then(|guard| guard.failure.clone()) {
             return RolloutProgress::Failed(failure);
         }
-        // A revision of `orc create` must not succeed before its changes have run.
-        let needs_start = guard.is_none()
-            && self
-                .histories
-                .get(stack)
-                .is_some_and(|history| history.is_rolling_out());
-        let services = self
-            .services_of_revision(stack)
-            .map(|(key, service)| match service.run {
-                RunState::Started => self.service_progress(&key, service, now),
-                _ if needs_start && self.is_changed_by_newest(&key, service) => {
-                    starting(&key.service, "stopped", None)
-                }
-                _ => RolloutProgress::Ready,
-            });
+        // A revision of `orc create` must not succeed before its changes have run, nor a failed one because it was stopped.
+        let newest = self
+            .histories
+            .get(stack)
+            .filter(|history| history.removed_at.is_none());
+        let needs_start = match newest
+            .and_then(History::newest)
+            .map(|newest| &newest.rollout)
+        {
+            Some(Rollout::Running(_)) => guard.is_none(),
+            Some(Rollout::Failed(_)) => self.supervises(),
+            _ => false,
+        };
+        let services = services.map(|(key, service)| match service.run {
+            RunState::Started => self.service_progress(&key, service, now),
+            _ if self.awaits_stopped_migration(&key, service) => {
+                self.stopped_migration_progress(&key, service)
+            }
+            _ if needs_start && self.is_changed_by_newest(&key, service) => {
+                starting(&key.service, "stopped", None)
+            }
+            _ => RolloutProgress::Ready,
+        });
         services.max().unwrap_or(RolloutProgress::Ready)
     }
 
+    /// Returns whether a user has stopped a service during a supervised rollout, before the new migration had completed.
+    fn awaits_stopped_migration(&self, key: &ServiceKey, service: &Service) -> bool {
+        let history = self
+            .histories
+            .get(&key.stack)
+            .filter(|history| history.guard().is_some());
+        let is_recent = history
+            .and_then(History::newest)
+            .is_some_and(|newest| service.changed_at > newest.at);
+        let mut tasks = self.tasks_of(key).filter(|task| service.is_current(task));
+        let is_due = match self.is_migration(key, service) {
+            true => !tasks.any(Task::has_completed),
+            false => {
+                service.spec.has_shared_pre_start()
+                    && !service.has_migrated
+                    && !tasks.any(|task| task.status.phase >= Phase::Started)
+            }
+        };
+        self.supervises()
+            && is_recent
+            && is_due
+            && service.size() > 0
+            && self.is_changed_by_newest(key, service)
+    }
+
+    /// Stopping the revision's own migration gives up on that revision. The user may also have stopped an earlier one that
+    /// was in its way.
+    fn stopped_migration_progress(&self, key: &ServiceKey, service: &Service) -> RolloutProgress {
+        let name = &key.service;
+        let has_begun = |task: &Task| service.is_current(task) && task.gate == Gate::Open;
+        match self.tasks_of(key).any(has_begun) && !self.is_migrating(key) {
+            true => RolloutProgress::Failed(format!("the migration of `{name}` was stopped")),
+            false => starting(name, "stopped", None),
+        }
+    }
+
     /// Returns whether the newest revision has given a service another spec or other containers.
-    fn is_changed_by_newest(&self, key: &ServiceKey, service: &Service) -> bool {
+    pub(crate) fn is_changed_by_newest(&self, key: &ServiceKey, service: &Service) -> bool {
         let history = self.histories.get(&key.stack);
         let history = history.filter(|_| self.cluster_version >= ClusterVersion::ANY_ORDER);
         let Some([.., before, newest]) = history.map(|history| &history.revisions[..]) else {
@@ -183,9 +327,9 @@ impl State {
     /// Returns the tasks of a service that have its current spec and should run.
     pub(crate) fn tasks_to_start<'a>(
         &'a self,
-        key: &'a ServiceKey,
+        key: &ServiceKey,
         service: &'a Service,
-    ) -> impl Iterator<Item = &'a Task> {
+    ) -> impl Iterator<Item = &'a Task> + use<'a> {
         self.tasks_of(key).filter(|task| must_start(service, task))
     }
 
@@ -199,8 +343,16 @@ impl State {
     ) -> RolloutProgress {
         let name = &key.service;
         let tasks = || self.tasks_to_start(key, service);
+        let goal = match self.is_migration(key, service) {
+            true => Goal::Completed,
+            false => Goal::Healthy,
+        };
+        let progress = |task: &Task| match self.supervises() && is_retrying(task) {
+            true => starting(name, "starting", None),
+            false => progress_of(task, goal, now),
+        };
         let worst = tasks()
-            .map(|task| progress_of(task, now))
+            .map(progress)
             .max()
             .unwrap_or(RolloutProgress::Ready);
         // Surplus and outdated containers must be gone, too.
@@ -233,9 +385,9 @@ fn starting(service: &str, state: &str, look_again: Option<Timestamp>) -> Rollou
     }
 }
 
-fn progress_of(task: &Task, now: Timestamp) -> RolloutProgress {
+fn progress_of(task: &Task, goal: Goal, now: Timestamp) -> RolloutProgress {
     let name = &task.service.service;
-    let progress = task_progress(task, None, Goal::Healthy, now);
+    let progress = task_progress(task, None, goal, now);
     let reason = || {
         let verb = if task.final_exit().is_some() {
             ""

@@ -157,6 +157,9 @@ pub struct Stack {
     /// The services of all stacks that `orc docker grant` has given full access. Only the standalone stack has them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub docker_grants: BTreeSet<crate::ServiceKey>,
+    /// The tasks that were running a migration when the stack was last changed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub migrations: BTreeMap<crate::TaskId, crate::MigrationKind>,
 }
 
 impl Stack {
@@ -174,6 +177,7 @@ impl Stack {
             origin: None,
             fixed_addresses: BTreeMap::new(),
             docker_grants: BTreeSet::new(),
+            migrations: BTreeMap::new(),
         }
     }
 }
@@ -228,6 +232,10 @@ pub struct Service {
     /// Whether dependents with `restart: true` restart when the first task of the old version was removed.
     #[serde(default)]
     pub restarts_dependents: bool,
+    /// Whether a rollback has restored this version, whose migration had completed before. A run-once service then has
+    /// no replicas, and new tasks of a server skip their shared `pre_start` steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_migrated: bool,
     /// When the user last changed it.
     pub changed_at: Timestamp,
     /// The last change to the service.
@@ -270,6 +278,9 @@ pub struct Slot {
     /// The slot's node, if the service runs once on each node.
     #[serde(default)]
     pub node: Option<NodeId>,
+    /// The version of the service that was running in the slot when its task had to leave its node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_version: Option<String>,
 }
 
 /// The addresses of a slot in a network.

@@ -177,7 +177,10 @@ impl State {
     }
 
     /// Returns the tasks of a service, by slot.
-    pub fn tasks_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Task> {
+    pub fn tasks_of<'a>(
+        &'a self,
+        service: &ServiceKey,
+    ) -> impl Iterator<Item = &'a Task> + use<'a> {
         self.lookup
             .tasks_of_service(service)
             .filter_map(|id| self.tasks.get(id))

@@ -49,6 +49,9 @@ pub struct ImageOrders {
     pub needed: BTreeMap<String, Need>,
     /// The ids of old releases. The node removes those that can be pulled or built again.
     pub retired: Vec<String>,
+    /// For managers: the id of the image that services run under each name. It is used if no manager has that name any longer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, String>,
 }
 
 /// The reason why an image stays on a node.

@@ -63,6 +63,10 @@ impl ClusterVersion {
     pub const VOLUME_IDS: Self = Self(0, 4);
     /// Adds the check of targets, `job stop`, restores from other repositories, and the return from a failed restore.
     pub const CHECKED_BACKUPS: Self = Self(0, 4);
+    /// Watches revisions after their rollout, pauses rollouts for outside causes, and protects migrations.
+    pub const SUPERVISION: Self = Self(0, 4);
+    /// Managers compare their logs before they vote.
+    pub const LOG_CHECKS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -229,6 +233,7 @@ impl ChangeKind {
                 ClusterVersion::BOUNDARIES
             }
             Self::RollBack { .. } => ClusterVersion::DATA_ROLLBACK,
+            Self::Supervise { .. } => ClusterVersion::SUPERVISION,
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
             Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,

@@ -49,6 +49,8 @@ pub(crate) const DECIDE_AGAIN_AFTER_MS: u64 = 1_000;
 /// Ticks without a message from the leader before a manager starts an election. The actual timeout is up to twice as
 /// long.
 pub(crate) const ELECTION_TICKS: usize = 10;
+/// Ticks for which a manager that has started waits for the logs of the others: three election timeouts.
+pub(crate) const COMPARISON_TICKS: u64 = 6 * ELECTION_TICKS as u64;
 /// Ticks without a message after which the leader does not rely on a member.
 pub(crate) const SILENT_AFTER_TICKS: u64 = 20;
 /// Milliseconds without a message after which a standby replaces a voter.

@@ -1,20 +1,36 @@
-//! Decides whether a task may start: its dependencies must meet the conditions of `depends_on`, and a backup with
-//! `before_update` must be done.
+//! Decides whether a task may start: its dependencies must meet the conditions of `depends_on`, a backup with
+//! `before_update` must be done, and no earlier migration may be running.
 
 use cluster::compose_spec::Condition;
 use cluster::{
-    ContainerState, DesiredState, Health, RunState, Service, ServiceKey, State, Task, Update,
-    UpdateState,
+    ContainerState, DesiredState, FIRST_SLOT, Health, RunState, Service, ServiceKey, State, Task,
+    Update, UpdateState,
 };
 
 use crate::wait::WaitReason;
 
-/// A dependency that keeps the tasks of a service from starting.
+/// The reason why a task starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Start {
+    /// Its version is new, or a user has asked for the start.
+    First,
+    /// It continues the work of a task that had to leave its node.
+    Failover,
+}
+
+/// The event that a task waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    Dependency(Condition),
+    Backup,
+    Migration,
+}
+
+/// Another service that keeps the tasks of a service from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Blocker {
     service: String,
-    /// `None` for the backup of the service.
-    condition: Option<Condition>,
+    awaited: Awaited,
     is_stopped: bool,
     /// Why the condition is not met; empty if there is nothing to add.
     detail: String,
@@ -22,18 +38,34 @@ pub(crate) struct Blocker {
 }
 
 impl Blocker {
+    fn migration(service: &str, failure: Option<&str>) -> Self {
+        Self {
+            service: service.to_owned(),
+            awaited: Awaited::Migration,
+            is_stopped: false,
+            detail: failure.unwrap_or_default().to_owned(),
+            permanent: failure.is_some(),
+        }
+    }
+
     pub(crate) fn is_backup(&self) -> bool {
-        self.condition.is_none()
+        self.awaited == Awaited::Backup
+    }
+
+    /// Returns the service in `depends_on` whose condition is not met, if that is the reason.
+    pub(crate) fn dependency(&self) -> Option<&str> {
+        matches!(self.awaited, Awaited::Dependency(_)).then_some(&self.service)
     }
 
     /// Says why a new task waits: ``waiting for `db` to become healthy``.
     pub(crate) fn start_reason(&self) -> WaitReason {
         let name = &self.service;
-        let condition = match self.condition {
-            Some(Condition::Started) => "to start",
-            Some(Condition::Healthy) => "to become healthy",
-            Some(Condition::CompletedSuccessfully) => "to complete",
-            None => "to be backed up",
+        let condition = match self.awaited {
+            Awaited::Dependency(Condition::Started) => "to start",
+            Awaited::Dependency(Condition::Healthy) => "to become healthy",
+            Awaited::Dependency(Condition::CompletedSuccessfully) => "to complete",
+            Awaited::Backup => "to be backed up",
+            Awaited::Migration => "to finish its migration",
         };
         if self.is_stopped {
             let text = format!("waiting for `{name}`, which is stopped; run `orc start {name}`");
@@ -45,11 +77,12 @@ impl Blocker {
     /// Says why an outdated task keeps running: ``will be replaced once `db` is healthy``.
     pub(crate) fn replacement_reason(&self) -> WaitReason {
         let name = &self.service;
-        let condition = match self.condition {
-            Some(Condition::Started) => "has started",
-            Some(Condition::Healthy) => "is healthy",
-            Some(Condition::CompletedSuccessfully) => "has completed",
-            None => "is backed up",
+        let condition = match self.awaited {
+            Awaited::Dependency(Condition::Started) => "has started",
+            Awaited::Dependency(Condition::Healthy) => "is healthy",
+            Awaited::Dependency(Condition::CompletedSuccessfully) => "has completed",
+            Awaited::Backup => "is backed up",
+            Awaited::Migration => "has finished its migration",
         };
         let text = format!("will be replaced once `{name}` {condition}");
         if self.is_stopped {
@@ -87,7 +120,12 @@ enum Progress {
 /// Returns the dependency that the tasks of a service have to wait for, or `None` if they may start.
 /// As in Docker Compose, a dependency that does not exist (`--no-deps`, a disabled profile) or has no
 /// replicas does not block.
-pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Option<Blocker> {
+pub(crate) fn check(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    start: Start,
+) -> Option<Blocker> {
     if let Some((job, has_failed)) = state.awaited_backup(key) {
         let (name, run) = (
             &job.service.service,
@@ -98,13 +136,13 @@ pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Optio
         };
         return Some(Blocker {
             service: name.clone(),
-            condition: None,
+            awaited: Awaited::Backup,
             is_stopped: false,
             detail: run.filter(|_| has_failed).map(failed).unwrap_or_default(),
             permanent: has_failed,
         });
     }
-    let mut pending = None;
+    let mut pending = earlier_migration(state, key, service, start);
     for (name, dependency) in &service.spec.compose.depends_on {
         let target = ServiceKey::new(&key.stack, name);
         let Some(found) = state
@@ -113,6 +151,9 @@ pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Optio
         else {
             continue;
         };
+        if start == Start::Failover && allows_failover(state, &target, dependency.condition) {
+            continue;
+        }
         let is_stopped = found.run != RunState::Started;
         let progress = if is_stopped {
             Progress::Failed(String::new())
@@ -121,7 +162,7 @@ pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Optio
         };
         let blocker = |detail, permanent| Blocker {
             service: name.clone(),
-            condition: Some(dependency.condition),
+            awaited: Awaited::Dependency(dependency.condition),
             is_stopped,
             detail,
             permanent,
@@ -136,6 +177,57 @@ pub(crate) fn check(state: &State, key: &ServiceKey, service: &Service) -> Optio
         }
     }
     pending
+}
+
+/// Returns whether a dependency is good enough for a service that was running already.
+fn allows_failover(state: &State, key: &ServiceKey, condition: Condition) -> bool {
+    condition == Condition::CompletedSuccessfully
+        || (state.tasks_of(key)).any(|task| task.is_ready() && state.is_up(task.node))
+}
+
+/// Keeps a migration from starting while one of an earlier revision runs. That one may have another name or slot.
+fn earlier_migration(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    start: Start,
+) -> Option<Blocker> {
+    let is_outdated = |task: &Task| {
+        let service = state.service(&task.service);
+        service.is_none_or(|service| {
+            service.removing || !service.has_version_of(task) || !service.wants_slot(task.slot)
+        })
+    };
+    let earlier = state.earlier_migrations(&key.stack).find(|migration| {
+        let task = migration.task;
+        migration.is_shared()
+            && is_outdated(task)
+            && (migration.is_working() || !state.is_up(task.node))
+    })?;
+    let runs_steps =
+        service.spec.has_shared_pre_start() && !service.has_migrated && start == Start::First;
+    (runs_steps || state.is_migration(key, service))
+        .then(|| Blocker::migration(&earlier.task.service.service, None))
+}
+
+/// Keeps the other replicas from starting until the first one has run the `pre_start` steps that they share. Only the
+/// scheduler can order replicas on different nodes.
+pub(crate) fn shared_steps(state: &State, key: &ServiceKey, service: &Service) -> Option<Blocker> {
+    if !service.spec.has_shared_pre_start()
+        || service.has_migrated
+        || *service.run_of(FIRST_SLOT) != RunState::Started
+        || state.is_failover(key, service, FIRST_SLOT)
+    {
+        return None;
+    }
+    let first = state
+        .tasks_in_slot(key, FIRST_SLOT)
+        .find(|task| service.has_version_of(task) && task.is_wanted());
+    match first.map(started) {
+        Some(Progress::Met) => None,
+        Some(Progress::Failed(why)) => Some(Blocker::migration(&key.service, Some(&why))),
+        Some(Progress::Pending(_)) | None => Some(Blocker::migration(&key.service, None)),
+    }
 }
 
 fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condition) -> Progress {

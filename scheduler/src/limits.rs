@@ -33,3 +33,7 @@ pub const FURTHER_SUBNETS: usize = 10;
 pub(crate) const IMAGE_COPIES: usize = 2;
 /// The delay up to which a run counts as on time.
 pub const ON_TIME_MS: u64 = 10_000;
+/// Milliseconds after the deadline of a rollout from which it gets its time again instead of failing.
+pub(crate) const MISSED_DEADLINE_MS: u64 = 30_000;
+/// Milliseconds after the start of a service that has returned from an outage, until the rollout that it has paused resumes.
+pub(crate) const WARM_UP_MS: u64 = 10_000;

@@ -224,7 +224,7 @@ fn release(machine: &Machine, name: &str, commands: &str, expect: &str) {
         history
             .lines()
             .nth(1)
-            .is_some_and(|newest| newest.ends_with("succeeded"))
+            .is_some_and(|newest| newest.contains("succeeded"))
     });
 }
 

@@ -18,6 +18,7 @@ mod confinement;
 mod daily;
 mod data;
 mod dependencies;
+mod deployments;
 mod devices;
 mod docker;
 mod doctor;

@@ -3,7 +3,7 @@
 use cluster::{Availability, ChangeKind, ManagersAction, MembershipAction, Role};
 use manager::core::Input;
 
-use crate::world::{World, node_of};
+use crate::world::{World, host_of, node_of};
 
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 
@@ -25,7 +25,7 @@ pub(crate) const MANAGER_FAULTS: [Fault; 6] = named![
 ];
 
 /// All other faults. Some are listed twice, so that they occur more often.
-pub(crate) const FAULTS: [Fault; 23] = named![
+pub(crate) const FAULTS: [Fault; 24] = named![
     f03_engine_is_killed,
     f04_container_is_killed,
     f04_container_is_killed,
@@ -35,6 +35,7 @@ pub(crate) const FAULTS: [Fault; 23] = named![
     f10_node_is_nearly_full,
     f12_write_fails,
     f14_disk_is_wiped,
+    disk_goes_back_in_time,
     f15_network_splits,
     f16_link_is_cut,
     f16_link_is_cut,
@@ -149,6 +150,45 @@ pub(crate) fn f14_disk_is_wiped(world: &mut World) {
     if let Some(host) = world.kill_redundant_manager() {
         world.managers[host].disk = None;
     }
+}
+
+/// The disk of a manager is restored from a snapshot that is some seconds old. No protocol can save an entry of which
+/// it had one of the last copies, so this happens only if the other voters have its whole log.
+pub(crate) fn disk_goes_back_in_time(world: &mut World) {
+    let host = world.choose_manager();
+    let members = |world: &World| {
+        world
+            .redundant_voters()
+            .filter(|voters| world.setup.loses_disks && voters.len() > 1)?;
+        Some(world.leader()?.1.members().clone())
+    };
+    let Some((before, snapshot)) = members(world).zip(world.managers[host].disk.clone()) else {
+        return;
+    };
+    world.within(5_000, move |world| {
+        let end = |host: usize| {
+            let disk = world.managers[host].disk.as_ref()?;
+            let last = disk
+                .entries
+                .last()
+                .map_or((disk.snapshot.term, disk.snapshot.index), |last| {
+                    (last.term, last.index)
+                });
+            Some((disk.vote.term, last))
+        };
+        let is_safe = members(world).as_ref() == Some(&before)
+            && world.managers[host].writing.is_empty()
+            && before
+                .voters
+                .iter()
+                .all(|voter| end(host_of(*voter)) == end(host));
+        if is_safe && world.faults {
+            world.occurred.insert("a disk is restored from a snapshot");
+            world.checks.group.restored_members.insert(snapshot.member);
+            world.kill_engine(host, 1_000);
+            world.managers[host].disk = Some(snapshot);
+        }
+    });
 }
 
 /// The nodes form two halves that cannot reach each other.

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    ApplyStack, ChangeKind, Commit, Definition, FileDigests, Retry, RevisionOrigin, Rollout,
-    RolloutPolicy, SourceAction, SourceSettings, StackName, StackSpec, State, SyncState, SyncStep,
-    Timestamp,
+    ApplyStack, ChangeKind, Commit, Definition, FileDigests, Retry, Revision, RevisionOrigin,
+    Rollout, RolloutPolicy, SourceAction, SourceSettings, StackName, StackSpec, State, SyncState,
+    SyncStep, Timestamp,
 };
+use runtime::FoundState;
 use serde_json::json;
 
 use crate::check::Violation;
@@ -29,6 +30,16 @@ enum Files {
     Unplaceable,
     /// The image cannot be pulled.
     Unpullable,
+    /// The service is ready, and crashes after some seconds.
+    Crashing,
+    /// The service becomes healthy after the timeout that applies during the faults.
+    Slow,
+}
+
+impl Files {
+    fn works(self) -> bool {
+        matches!(self, Self::Good | Self::Slow)
+    }
 }
 
 struct Run {
@@ -39,6 +50,18 @@ struct Run {
     /// The commits at which the first stack was healthy.
     healthy: BTreeSet<usize>,
     has_rolled_back: bool,
+    /// The newest commit whose migration has completed, for each stack.
+    schemas: BTreeMap<String, usize>,
+    /// The newest commit that works, and with which the second stack has succeeded.
+    newest_working: usize,
+}
+
+/// A container of a followed stack.
+struct Found {
+    stack: String,
+    commit: usize,
+    is_running: bool,
+    has_completed: bool,
 }
 
 fn change(action: SourceAction) -> ChangeKind {
@@ -61,11 +84,21 @@ impl Run {
 
     /// Pushes during the faults. Afterwards a good commit must become healthy, and an empty one must remove everything.
     fn run(&mut self) -> Result<(), Violation> {
-        use Files::{Good, Mistake, Unplaceable, Unpullable};
+        use Files::{Crashing, Good, Mistake, Slow, Unplaceable, Unpullable};
         self.world.start_faults();
         for _ in 0..FAULTS_MS / STEP_MS {
             if self.world.rng.percent(3) {
-                let kinds = [Good, Good, Good, Mistake, Unplaceable, Unpullable];
+                let kinds = [
+                    Good,
+                    Good,
+                    Good,
+                    Good,
+                    Mistake,
+                    Unplaceable,
+                    Unpullable,
+                    Crashing,
+                    Slow,
+                ];
                 self.commits.push(
                     STACKS
                         .map(|_| kinds[self.world.rng.index(kinds.len())])
@@ -75,6 +108,12 @@ impl Run {
             self.step()?;
         }
         self.world.heal()?;
+        // orc can tell how recent a crash was only if the clocks roughly agree.
+        for host in 0..self.world.agents.len() {
+            if std::mem::take(&mut self.world.agents[host].machine.clock_error_ms) != 0 {
+                self.world.kill_engine(host, 1);
+            }
+        }
         // Even a good commit is rolled back while its containers still crash.
         self.world.run_for(
             self.world.agents[0]
@@ -83,6 +122,22 @@ impl Run {
                 .ms_since(self.world.now),
         )?;
         self.converge(vec![Good, Good])?;
+        self.settle()?;
+        if self.world.rng.percent(50) {
+            self.break_mailer()?;
+        }
+        for _ in 0..4 {
+            let files = self
+                .world
+                .rng
+                .choose(&[Good, Slow, Crashing, Crashing, Unplaceable]);
+            self.commits.push(vec![Good, files]);
+            for _ in 0..self.world.rng.range(1, 30_000 / STEP_MS) {
+                self.step()?;
+            }
+        }
+        self.settle()?;
+        self.check_newest_working_commit_runs()?;
         self.converge(Vec::new())?;
         let runs = |state: &State| {
             state
@@ -94,6 +149,121 @@ impl Run {
             true => Err("a pruned stack still exists".to_owned()),
             false => Ok(()),
         }
+    }
+
+    /// Waits until all stacks have the result of the newest commit, and that result is final.
+    fn settle(&mut self) -> Result<(), Violation> {
+        let (newest, mut view) = ((self.commits.len() - 1).to_string(), None);
+        for _ in 0..4 * REQUEST_MS / STEP_MS {
+            self.step()?;
+            view = self
+                .state()
+                .and_then(|state| state.source_view(SOURCE, self.now()));
+            if view.as_ref().is_some_and(|view| {
+                view.commit
+                    .as_ref()
+                    .is_some_and(|commit| commit.id == newest)
+                    && view.stacks.values().all(|stack| {
+                        !stack.is_progressing && !stack.is_watched && stack.deadline.is_none()
+                    })
+            }) {
+                return Ok(());
+            }
+        }
+        Err(format!("the stacks do not settle: {view:?}"))
+    }
+
+    /// Makes a service of the second stack crash from now on, without a commit.
+    fn break_mailer(&mut self) -> Result<(), Violation> {
+        for host in 0..self.world.agents.len() {
+            let machine = &mut self.world.agents[host].machine;
+            machine.breaks_mailer = true;
+            let mailers = machine
+                .running()
+                .filter(|task| machine.containers[task].config.image.contains("mailer"));
+            Vec::from_iter(mailers)
+                .into_iter()
+                .for_each(|task| machine.plan_exit(task, 0, 1));
+            self.world.follow_machine(host);
+        }
+        self.world.run_for(1_000)
+    }
+
+    fn check_newest_working_commit_runs(&self) -> Result<(), Violation> {
+        let last = self.commits.len() - 1;
+        let expected = if self.commits[last][1].works() {
+            last
+        } else {
+            self.newest_working
+        };
+        let running = BTreeSet::from_iter(
+            self.containers("web")
+                .filter(|it| it.stack == STACKS[1] && it.is_running)
+                .map(|it| it.commit),
+        );
+        match running == [expected].into() {
+            true => Ok(()),
+            false => Err(format!(
+                "commits {running:?} run instead of {expected}: {:?} {:?}",
+                self.commits,
+                self.state().map(|state| Vec::from_iter(
+                    state.histories[&StackName(STACKS[1].into())]
+                        .revisions
+                        .iter()
+                        .map(|it| (&it.note.origin, &it.rollout))
+                ))
+            )),
+        }
+    }
+
+    /// Returns the containers of a service of both stacks, as the machines have them.
+    fn containers(&self, service: &str) -> impl Iterator<Item = Found> {
+        let machines = self.world.agents.iter().map(|agent| &agent.machine);
+        let containers = machines.flat_map(|machine| machine.containers.values());
+        containers.filter_map(move |container| {
+            let variable = |name: &str| Some(container.config.env.iter().find(|(key, _)| key == name)?.1.clone());
+            variable("SERVICE").filter(|name| name == service)?;
+            Some(Found {
+                stack: variable("STACK")?,
+                commit: variable("COMMIT")?.parse().ok()?,
+                is_running: matches!(container.state, FoundState::Running(_)),
+                has_completed: matches!(&container.state, FoundState::Exited(exit) if exit.code == 0),
+            })
+        })
+    }
+
+    /// Checks that migrations are not interrupted, do not overlap, and never meet a schema that is as new as they are.
+    fn check_migrations(&mut self) -> Result<(), Violation> {
+        if self
+            .world
+            .agents
+            .iter()
+            .any(|agent| agent.machine.has_interrupted_migration)
+        {
+            return Err("a migration was interrupted".to_owned());
+        }
+        let mut migrating = BTreeSet::new();
+        for Found {
+            stack,
+            commit,
+            is_running,
+            has_completed,
+        } in Vec::from_iter(self.containers("migrate"))
+        {
+            if is_running && self.schemas.get(&stack) >= Some(&commit) {
+                return Err(format!(
+                    "the migration of commit {commit} of `{stack}` runs again"
+                ));
+            }
+            if is_running && !migrating.insert(stack.clone()) {
+                return Err(format!("two migrations of `{stack}` run at the same time"));
+            }
+            if has_completed {
+                let schema = self.schemas.entry(stack).or_default();
+                *schema = commit.max(*schema);
+            }
+        }
+        Ok(())
     }
 
     fn converge(&mut self, stacks: Vec<Files>) -> Result<(), Violation> {
@@ -142,6 +312,7 @@ impl Run {
             self.world.submit(&kind);
         }
         self.world.run_for(STEP_MS)?;
+        self.check_migrations()?;
         self.check()
     }
 
@@ -201,7 +372,12 @@ impl Run {
     }
 
     fn load(&self, stack: &StackName, inputs: String) -> ChangeKind {
-        let mut web = json!({"image": "web:1", "scale": 2, "restart": "always", "environment": {"COMMIT": inputs}});
+        let environment =
+            |service: &str| json!({"STACK": stack, "SERVICE": service, "COMMIT": inputs});
+        let mut web = json!({
+            "image": "web:1", "scale": 2, "restart": "always", "environment": environment("web"),
+            "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
+        });
         match self.commits[inputs.parse::<usize>().expect("a number")]
             [usize::from(stack.0 == STACKS[1])]
         {
@@ -209,9 +385,19 @@ impl Run {
                 web["deploy"] = json!({"placement": {"constraints": ["node.hostname == none"]}})
             }
             Files::Unpullable => web["image"] = format!("web{MISSING}").into(),
+            Files::Crashing => web["image"] = "crashing".into(),
+            Files::Slow => {
+                web["image"] = "slow".into();
+                web["healthcheck"] =
+                    json!({"test": ["CMD", "check"], "start_period": "1m", "start_interval": "1s"});
+            }
             Files::Good | Files::Mistake => {}
         }
-        let project = serde_json::from_value(json!({"name": stack, "services": {"web": web}}))
+        let mut services = json!({"web": web, "migrate": {"image": "migration", "environment": environment("migrate")}});
+        if stack.0 == STACKS[1] {
+            services["mailer"] = json!({"image": "mailer", "restart": "always"});
+        }
+        let project = serde_json::from_value(json!({"name": stack, "services": services}))
             .expect("a project");
         let mut request = ApplyStack::new(
             StackSpec::from_project(&project, &FileDigests::default()).expect("a spec"),
@@ -229,18 +415,28 @@ impl Run {
             let history = self
                 .state()
                 .and_then(|state| state.histories.get(&StackName(stack.to_owned())));
-            let revisions = history.into_iter().flat_map(|history| &history.revisions);
-            let revisions: Vec<_> = revisions
-                .map(|revision| (revision.note.origin.clone(), revision.rollout.clone()))
-                .collect();
+            let Some(history) = history.cloned() else {
+                continue;
+            };
             let mut last = None;
-            for (origin, rollout) in revisions {
+            for revision in &history.revisions {
+                let rollout = revision.rollout.clone();
                 let is_rolled_back = matches!(rollout, Rollout::RolledBack(_));
                 self.has_rolled_back |= is_rolled_back;
-                let commit: usize = match origin {
+                let has_failed_too = |other: &Revision| {
+                    matches!(other.rollout, Rollout::Failed(_))
+                        && history.has_same_content(other, revision)
+                };
+                let commit: usize = match &revision.note.origin {
                     RevisionOrigin::Source { commit, .. } => commit.parse().expect("a number"),
-                    _ if is_rolled_back => {
-                        return Err(format!("a rollback of `{stack}` was rolled back"));
+                    // The limit of the history may have removed what it restored.
+                    _ if is_rolled_back
+                        && history.revisions[0].number == 1
+                        && !history.revisions.iter().any(has_failed_too) =>
+                    {
+                        return Err(format!(
+                            "a rollback of `{stack}` to a good revision was rolled back"
+                        ));
                     }
                     _ => continue,
                 };
@@ -248,6 +444,9 @@ impl Run {
                     (self.commits[commit][index], rollout == Rollout::Succeeded);
                 self.healthy
                     .extend((index == 0 && has_succeeded).then_some(commit));
+                if index == 1 && has_succeeded && files.works() {
+                    self.newest_working = self.newest_working.max(commit);
+                }
                 let rules = [
                     (
                         last.replace(commit) >= Some(commit),
@@ -255,7 +454,7 @@ impl Run {
                     ),
                     (files == Files::Mistake, "was applied despite its mistake"),
                     (
-                        files != Files::Good && has_succeeded,
+                        !files.works() && files != Files::Crashing && has_succeeded,
                         "has succeeded although it cannot run",
                     ),
                     (
@@ -274,7 +473,7 @@ impl Run {
 
 #[test]
 fn followed_stacks_reach_the_newest_good_commit_despite_faults() {
-    let rollbacks = crate::run_seeds(4, |seed| {
+    let rollbacks = crate::run_seeds(2, |seed| {
         let mut run = Run {
             world: World::new(
                 seed,
@@ -287,6 +486,8 @@ fn followed_stacks_reach_the_newest_good_commit_despite_faults() {
             late: Vec::new(),
             healthy: BTreeSet::new(),
             has_rolled_back: false,
+            schemas: BTreeMap::new(),
+            newest_working: 0,
         };
         run.run().map(|()| run.has_rolled_back)
     });

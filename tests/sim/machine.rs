@@ -17,6 +17,8 @@ use crate::rng::Rng;
 
 /// The time in milliseconds until a server passes its health check.
 const SERVER_READY_MS: u64 = 300;
+/// The same for the image `slow`.
+const SLOW_READY_MS: u64 = 20_000;
 const SIGKILL: i32 = 9;
 /// The exit code that stands for the end of a lease.
 const LEASE_CODE: i32 = 99;
@@ -78,6 +80,10 @@ pub(crate) struct Machine {
     pub(crate) clock_error_ms: i64,
     /// Until when containers exit right after their start.
     pub(crate) crashes_until: Timestamp,
+    /// Whether the image `mailer` crashes, as if its provider were down.
+    pub(crate) breaks_mailer: bool,
+    /// Whether the agent has told a running container of the image `migration` to stop.
+    pub(crate) has_interrupted_migration: bool,
 }
 
 impl Machine {
@@ -251,6 +257,8 @@ impl Machine {
             }
             Action::Signal(task, signal) => {
                 let after_ms = rng.range(0, 300);
+                self.has_interrupted_migration |= self.is_running(*task)
+                    && self.containers[task].config.image.contains("migration");
                 // One container in ten ignores the signal, and exits only after SIGKILL.
                 if *signal == SIGKILL || rng.percent(90) {
                     self.plan_exit(*task, after_ms, 128 + signal);
@@ -307,7 +315,13 @@ impl Machine {
             });
         }
         self.runs += 1;
-        (container.run, container.ready_at) = (self.runs, now.plus_ms(SERVER_READY_MS));
+        let image = container.config.image.clone();
+        let ready_ms = if image.contains("slow") {
+            SLOW_READY_MS
+        } else {
+            SERVER_READY_MS
+        };
+        (container.run, container.ready_at) = (self.runs, now.plus_ms(ready_ms));
         let pid = u32::try_from(self.runs).unwrap_or(u32::MAX);
         let started = Started {
             pid,
@@ -315,12 +329,16 @@ impl Machine {
             joined: JoinedRuns::default(),
         };
         container.state = FoundState::Running(started);
-        let job = container.config.image.contains("job");
         self.seen.push(Seen::Started(task));
         if now < self.crashes_until {
             self.plan_exit(task, 10, 1);
-        } else if job {
+        } else if image.contains("job") {
             self.plan_exit(task, rng.range(20, 400), 0);
+        } else if image.contains("migration") {
+            let longest_ms = rng.choose(&[1_000, 1_000, 15_000]);
+            self.plan_exit(task, rng.range(500, longest_ms), 0);
+        } else if image.contains("crashing") || image.contains("mailer") && self.breaks_mailer {
+            self.plan_exit(task, rng.range(1_500, 8_000), 1);
         }
         Ok(Outcome::Started(started))
     }

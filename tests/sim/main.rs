@@ -124,6 +124,32 @@ fn a_cluster_with_one_manager_survives_all_faults() {
 }
 
 #[test]
+fn managers_whose_disks_go_back_in_time_catch_up() {
+    let restores = run_seeds(2, |seed| {
+        let mut world = World::new(
+            seed,
+            Setup {
+                managers: 3,
+                loses_disks: true,
+                ..Setup::SMALL
+            },
+        );
+        world.faults = true;
+        world.create_secrets();
+        for _ in 0..10 {
+            faults::disk_goes_back_in_time(&mut world);
+            world.run_for(6_000)?;
+        }
+        world.heal()?;
+        Ok(world.checks.group.restored_members.len())
+    });
+    assert!(
+        restores.iter().any(|count| *count > 0),
+        "no disk was restored"
+    );
+}
+
+#[test]
 fn each_proxy_knows_the_ready_replicas_after_all_faults() {
     run_seeds(4, |seed| {
         let setup = Setup {

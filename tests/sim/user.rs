@@ -314,7 +314,11 @@ fn project(stack: usize, web: u32, image: u8, has_routes: bool) -> Project {
             "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
             "deploy": {"placement": {"constraints": ["node.labels.disk==true"]}},
         },
-        "seed": {"image": "job", "restart": "on-failure", "depends_on": {"store": needs("service_healthy")}},
+        // A migration waits for its node, so it must be on one that returns.
+        "seed": {
+            "image": "job", "restart": "on-failure", "depends_on": {"store": needs("service_healthy")},
+            "deploy": {"placement": {"constraints": ["node.labels.disk==true"]}},
+        },
         "web": {
             "image": format!("web:{image}"), "restart": "always", "scale": web,
             "ports": [{"target": 80, "published": port}],

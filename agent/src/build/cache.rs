@@ -155,6 +155,7 @@ impl Builder {
             true => self.trim_older(bytes, since).map_err(failed)?.removed,
             false => 0,
         };
+        self.prune_records();
         Ok(ImagePruneReply {
             steps: steps.try_into().unwrap_or(u32::MAX),
             images: images.try_into().unwrap_or(u32::MAX),

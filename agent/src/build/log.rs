@@ -91,7 +91,12 @@ impl Builder {
 
 /// Returns the file in which the builder keeps one kind of data about an image.
 pub(super) fn record_path(directory: &Path, kind: &str, name: &str) -> PathBuf {
+    directory.join(kind).join(record_name(name))
+}
+
+/// Returns the name of the files with data about an image.
+pub(super) fn record_name(name: &str) -> String {
     let full = name.parse::<Reference>().map(|name| name.to_string());
     let full = full.unwrap_or_else(|_| name.to_owned());
-    directory.join(kind).join(Digest::of(full.as_bytes()).hex())
+    Digest::of(full.as_bytes()).hex().to_owned()
 }

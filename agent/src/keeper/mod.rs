@@ -58,6 +58,7 @@ impl Keeper {
     /// Takes new orders of the leader.
     pub(crate) fn receive(&self, orders: ImageOrders) {
         self.0.node.images.keep(kept(&orders));
+        self.0.node.peers.set_names(&orders.names);
         self.0.orders.send_replace(Some(orders));
         self.note_assignments();
     }

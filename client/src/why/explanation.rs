@@ -62,6 +62,7 @@ impl Explanation {
             ("docker", _) => "needs more access to Docker's API",
             ("placed", _) => "is waiting for a node",
             ("dependencies", _) => "is waiting for its dependencies",
+            ("update", _) => "is waiting to be replaced",
             ("image", StageState::Failed) => "cannot be prepared",
             ("image", _) => "is being prepared",
             ("started", StageState::Failed) => "cannot start",

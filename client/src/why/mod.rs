@@ -140,10 +140,11 @@ impl Explainer<'_> {
         found
     }
 
-    /// Returns whether an outdated task on a lost node is all that its slot has.
+    /// Returns whether an outdated task that waits is all that its slot has. Unless its node is lost, that matters only if no
+    /// replica of the new version shows what happens.
     fn blocks_its_slot(&self, view: &TaskView) -> bool {
         let (slot, mut all) = (view.task.slot, self.service.tasks.values());
-        view.is_node_down
+        (view.is_node_down || all.clone().all(|other| !other.current))
             && view.waits.is_some()
             && !self.service.pending.contains_key(&slot)
             && !all.any(|other| other.current && other.task.slot == slot)
@@ -168,6 +169,13 @@ impl Explainer<'_> {
                 Failed,
                 "its containers were removed; recreate them with `orc up -d`".to_owned(),
             ),
+            (RunState::Started, 0) if self.may_be_skipped() => (
+                Failed,
+                format!(
+                    "skipped by a rollback, or scaled to 0; `orc scale {}=1` runs it",
+                    self.name
+                ),
+            ),
             (RunState::Started, 0) => (
                 Failed,
                 "scaled to 0; use `orc scale` to start some".to_owned(),
@@ -178,6 +186,12 @@ impl Explainer<'_> {
             }
         };
         stage("requested", state, text)
+    }
+
+    fn may_be_skipped(&self) -> bool {
+        let mut others = self.view.services.values();
+        self.service.spec.replicas() > 0
+            && others.any(|other| other.spec.awaits_completion_of(self.name))
     }
 
     /// Adds the stages of a task, up to the one that it has reached.
@@ -196,12 +210,13 @@ impl Explainer<'_> {
         match &view.waits {
             Some(wait) if view.is_node_down => stages.push(self.wait_stage("placed", wait)),
             waits => {
+                let name = if view.current {
+                    "dependencies"
+                } else {
+                    "update"
+                };
                 stages.push(stage("placed", StageState::Ok, placed));
-                stages.extend(
-                    waits
-                        .iter()
-                        .map(|wait| self.wait_stage("dependencies", wait)),
-                );
+                stages.extend(waits.iter().map(|wait| self.wait_stage(name, wait)));
             }
         }
         if let Some(problem) = task.problem() {
@@ -263,6 +278,8 @@ impl Explainer<'_> {
             } else if let Some(at) = container.started_at {
                 let text = format!("started {} ago{}", ago(at), restarts(container));
                 stage("started", StageState::Ok, text)
+            } else if task.gate == cluster::Gate::Open && !task.spec.compose.pre_start.is_empty() {
+                stage("started", Waiting, "running its `pre_start` commands")
             } else {
                 stage("started", Waiting, "not started yet")
             },

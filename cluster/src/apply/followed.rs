@@ -150,6 +150,24 @@ impl Step<'_> {
         });
     }
 
+    /// Makes sources apply their commits again. An earlier release may have ignored keys that this one knows, and unchanged
+    /// services keep their containers.
+    pub(super) fn reload_followed_stacks(&mut self) {
+        let mut stacks = Vec::new();
+        for (source_name, source) in &self.state.sources {
+            for (name, stack) in source.stacks.iter().filter(|(_, stack)| stack.is_owned) {
+                // A commit that has failed must not get another try just because of an upgrade.
+                let state = self.state.rollout_status(name, stack, self.at).state;
+                if !matches!(state, SyncState::RolledBack | SyncState::Failed) {
+                    stacks.push((source_name.clone(), name.clone()));
+                }
+            }
+        }
+        for (source, name) in stacks {
+            self.change_followed(source, &name, |stack| stack.is_outdated = true);
+        }
+    }
+
     pub(super) fn change_followed(
         &mut self,
         source: String,
@@ -198,10 +216,13 @@ fn manual_change<'a>(
             .service(key)
             .is_some_and(|service| service.spec.one_off.is_none())
     };
+    // No commit can end a migration that hangs, so a user must be able to.
+    let ends_migration =
+        |key: &&ServiceKey| matches!(action, RunAction::Stop(_)) && state.is_migrating(key);
     (
         services
             .into_iter()
-            .filter(is_in_spec)
+            .filter(|key| is_in_spec(key) && !ends_migration(key))
             .map(|key| &key.stack)
             .collect(),
         command,

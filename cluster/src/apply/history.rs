@@ -11,21 +11,31 @@ use crate::{
     ServiceSpec, StackName, State, Timestamp, limits,
 };
 
+/// What a stack was like before a change.
+#[derive(Default)]
+pub(super) struct Before {
+    /// The progress of its newest revision, if that was being applied or watched.
+    progress: Option<RolloutProgress>,
+    /// See [`State::broken_services`].
+    broken: BTreeMap<String, String>,
+}
+
 impl Step<'_> {
-    /// Returns the progress of the newest revision while it is being applied. Call this before a change.
-    pub(super) fn rollout_before(&self, name: &StackName) -> Option<RolloutProgress> {
-        let history = self.state.histories.get(name)?;
-        let is_rolling_out = history.is_rolling_out();
-        is_rolling_out.then(|| self.state.rollout_progress(name, self.at))
+    /// Records the facts that a change will overwrite, but that decide the results of revisions.
+    pub(super) fn before_change(&self, name: &StackName) -> Before {
+        let state = &*self.state;
+        let progress = match state.histories.get(name) {
+            Some(history) if history.is_rolling_out() => Some(state.judged_progress(name, self.at)),
+            _ => state.suspicion(name, self.at).map(RolloutProgress::Failed),
+        };
+        Before {
+            progress,
+            broken: state.broken_services(name, self.at),
+        }
     }
 
-    /// Adds a revision if a request has changed the spec of its stack. Returns whether it did. `before` is the progress
-    /// of the previous revision.
-    pub(super) fn record_request(
-        &mut self,
-        request: &ApplyStack,
-        before: Option<RolloutProgress>,
-    ) -> bool {
+    /// Adds a revision if a request has changed the spec of its stack. Returns whether it did.
+    pub(super) fn record_request(&mut self, request: &ApplyStack, before: Before) -> bool {
         let name = &request.spec.name;
         let content = content(self.state, name);
         let new_images = &request.newer_images;
@@ -69,7 +79,7 @@ impl Step<'_> {
             content,
             &BTreeSet::new(),
             RevisionNote::default(),
-            None,
+            Before::default(),
         );
         let history = self.state.histories.entry(name.clone()).or_default();
         (history.config_files, history.removed_at) = (config_files, None);
@@ -85,7 +95,12 @@ impl Step<'_> {
     pub(super) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
-        self.add_revision(name, content, &BTreeSet::new(), note, None);
+        let mut before = self.before_change(name);
+        // Only the service that is rolled back has changed, so the others keep their excuse or their blame.
+        before
+            .broken
+            .retain(|service, _| self.state.is_excused(&ServiceKey::new(name, service)));
+        self.add_revision(name, content, &BTreeSet::new(), note, before);
         self.events.insert(Event::Stack(name.clone()));
     }
 
@@ -95,19 +110,24 @@ impl Step<'_> {
         content: Content,
         new_images: &BTreeSet<String>,
         note: RevisionNote,
-        before: Option<RolloutProgress>,
+        before: Before,
     ) {
         self.forget_old_histories();
         let images = running_images(self.state, name);
+        let supervises = self.state.supervises();
+        let unchanged = before.broken.into_iter().filter(|(service, version)| {
+            let service = self.state.service(&ServiceKey::new(name, service));
+            service.is_some_and(|service| service.version_id() == *version)
+        });
+        let excused = unchanged.map(|(service, _)| service).collect();
         let history = self.state.histories.entry(name.clone()).or_default();
         record_images(history, images);
-        if let Some(last) = history.revisions.last_mut() {
-            match &note.failure {
-                Some(failure) => last.rollout = Rollout::RolledBack(failure.clone()),
-                None => end_rollout(&mut last.rollout, before),
-            }
+        if let Some((last, failure)) = history.revisions.last_mut().zip(note.failure.clone()) {
+            last.rollout = Rollout::RolledBack(failure);
         }
+        end_rollout(history, before.progress, supervises);
         history.add(content, new_images, note, self.at);
+        history.assessment.excused = excused;
         self.state
             .lookup
             .update_history(name, self.state.histories.get(name));
@@ -120,9 +140,12 @@ impl Step<'_> {
         revision: u64,
     ) -> Result<(), Refusal> {
         let images = running_images(self.state, name);
+        let watch = self.new_watch(name);
+        let may_recover = self.state.supervises();
         let history = self.state.histories.get_mut(name);
         let is_current = |history: &&mut History| {
-            history.is_rolling_out()
+            let has_failed = history.is_undecided() && history.assessment.watch.is_none();
+            (history.is_rolling_out() || may_recover && has_failed)
                 && history
                     .newest()
                     .is_some_and(|newest| newest.number == revision)
@@ -136,6 +159,7 @@ impl Step<'_> {
         if let Some(last) = history.revisions.last_mut() {
             last.rollout = Rollout::Succeeded;
         }
+        history.assessment.watch = watch;
         self.state
             .lookup
             .update_history(name, self.state.histories.get(name));
@@ -146,7 +170,8 @@ impl Step<'_> {
     /// Records that a stack will be removed. Its history remains for a while, unless the user removes all data.
     /// Returns whether there was a history to remove.
     pub(super) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
-        let (images, before) = (running_images(self.state, name), self.rollout_before(name));
+        let (images, before) = (running_images(self.state, name), self.before_change(name));
+        let supervises = self.state.supervises();
         let at = self.at;
         if forget {
             let removed = self.state.histories.remove(name).is_some();
@@ -155,9 +180,7 @@ impl Step<'_> {
         }
         if let Some(history) = self.state.histories.get_mut(name) {
             record_images(history, images);
-            if let Some(last) = history.revisions.last_mut() {
-                end_rollout(&mut last.rollout, before);
-            }
+            end_rollout(history, before.progress, supervises);
             history.guard = None;
             history.removed_at.get_or_insert(at);
         }
@@ -187,25 +210,37 @@ impl State {
             if let Some(Rollout::Running(text)) =
                 history.revisions.last_mut().map(|last| &mut last.rollout)
             {
-                self.rollout_progress(name, now).reason().clone_into(text);
+                self.judged_progress(name, now).reason().clone_into(text);
             }
         }
         Some(history)
     }
 }
 
-/// Records that the rollout of a revision has ended. `before` is its last progress.
-fn end_rollout(rollout: &mut Rollout, before: Option<RolloutProgress>) {
-    if matches!(rollout, Rollout::Running(_)) {
-        *rollout = match before {
-            Some(
-                RolloutProgress::Failed(reason)
-                | RolloutProgress::Blocked(reason)
-                | RolloutProgress::Restarting(reason),
-            ) => Rollout::Failed(reason),
-            Some(RolloutProgress::Ready) => Rollout::Succeeded,
-            _ => Rollout::Replaced,
-        };
+/// Records that the newest revision no longer runs. `progress` is its last progress.
+fn end_rollout(history: &mut History, progress: Option<RolloutProgress>, supervises: bool) {
+    let was_watched = history.assessment.watch.take().is_some();
+    history.assessment.excused.clear();
+    let Some(last) = history.revisions.last_mut() else {
+        return;
+    };
+    match last.rollout {
+        Rollout::Running(_) => {}
+        Rollout::Succeeded if was_watched => {}
+        _ => return,
+    }
+    last.rollout = match progress {
+        Some(
+            RolloutProgress::Failed(reason)
+            | RolloutProgress::Blocked(reason)
+            | RolloutProgress::Restarting(reason),
+        ) => Rollout::Failed(reason),
+        Some(RolloutProgress::Ready) => Rollout::Succeeded,
+        None if was_watched => Rollout::Succeeded,
+        _ => Rollout::Replaced,
+    };
+    if supervises && last.rollout == Rollout::Succeeded {
+        history.assessment.unproven.insert(last.number);
     }
 }
 
@@ -262,14 +297,19 @@ fn running_images(state: &State, name: &StackName) -> BTreeMap<(String, String),
         .histories
         .get(name)
         .and_then(|history| history.newest());
-    // In a mixed cluster, a container has only one of the images that its revision names.
-    let is_for_several = |service: &String| {
+    // In a mixed cluster, a container has only one of the images that its revision names. And an id that a manager has
+    // chosen must not give way to a worker's claim, because managers later trust it for the name of the image.
+    let is_fixed = |service: &String| {
         let image = newest.and_then(|newest| newest.services.get(service)?.image.as_ref());
         state.cluster_version >= crate::ClusterVersion::PLATFORMS
-            && image.is_some_and(|image| image.contains('@') || crate::pinned::has_several(image))
+            && image.is_some_and(|image| {
+                image.contains('@')
+                    || crate::pinned::has_several(image)
+                    || state.supervises() && state.cluster.is_some()
+            })
     };
     let mut images = BTreeMap::new();
-    for service in services.filter(|service| !is_for_several(service)) {
+    for service in services.filter(|service| !is_fixed(service)) {
         let mut tasks: Vec<_> = state.tasks_of(&ServiceKey::new(name, service)).collect();
         tasks.sort_by_key(|task| (task.created_at, task.id));
         for task in tasks {

@@ -11,8 +11,8 @@ use crate::import::Import;
 use crate::index::Index;
 use crate::view::PublishedPort;
 use crate::{
-    Event, Node, NodeId, Refusal, Role, Service, StackName, State, Task, Timestamp, Touched,
-    Version,
+    Candidate, Event, Node, NodeId, Refusal, Role, Service, StackName, State, Task, Timestamp,
+    Touched, Version,
 };
 
 impl Step<'_> {
@@ -46,6 +46,9 @@ impl Step<'_> {
     fn import(&mut self, mut import: Import) {
         if !self.state.tracks_data() {
             import.drop_tracking();
+        }
+        if !self.state.supervises() {
+            import.drop_supervision();
         }
         // Most machines bring nothing, and then the lookup tables can stay.
         if import == Import::default() {
@@ -207,6 +210,39 @@ pub(super) fn check_import(
         format!("its stacks do not fit: {}", conflicts.join("; ")),
         "`--recreate STACK` gives a stack new containers and subnets; take stacks with a taken name, port or declared subnet down first",
     ))
+}
+
+/// Refuses a machine whose address the nodes would route to containers instead.
+pub(super) fn check_address(state: &State, candidate: &Candidate) -> Result<(), Refusal> {
+    let Some(cluster) = state.cluster.as_ref().filter(|_| state.supervises()) else {
+        return Ok(());
+    };
+    let description = &candidate.description;
+    for address in description
+        .control
+        .iter()
+        .chain(&description.data)
+        .map(std::net::SocketAddr::ip)
+    {
+        if ipnet::IpNet::from(cluster.node_subnet).contains(&address) {
+            return Err(conflict_with_hint(
+                format!(
+                    "its address {address} is in {}, which the nodes use in the overlay network",
+                    cluster.node_subnet
+                ),
+                "join with another address of the machine: `orc join --advertise ADDRESS`",
+            ));
+        }
+        for (name, network) in &state.networks {
+            if let Some(subnet) = network.subnets().find(|subnet| subnet.contains(&address)) {
+                return Err(conflict_with_hint(
+                    format!("its address {address} is in subnet {subnet} of network `{name}`"),
+                    "give the network another subnet with `ipam` in its Compose file, or join with another address: `orc join --advertise ADDRESS`",
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks the declared subnets, too, because `--recreate` keeps them.

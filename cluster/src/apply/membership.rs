@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use crate::apply::import::check_import;
+use crate::apply::import::{check_address, check_import};
 use crate::apply::token::{check_token, refused_token, time_of};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::{
@@ -121,6 +121,7 @@ impl Step<'_> {
             self.check_name_attracts_nothing(&candidate.name)?;
         }
         let overlay = self.overlay_address(former)?;
+        check_address(self.state, &candidate)?;
         check_import(self.state, (candidate.node, token.role), &candidate.import)?;
         // A refused request must not use up the token, so everything was checked before.
         if let Some(token) = self.cluster()?.tokens.get_mut(&id) {

@@ -21,6 +21,7 @@ mod kept;
 mod lost_node;
 mod managers;
 mod membership;
+mod migration;
 mod new_task;
 mod node;
 mod one_off;
@@ -45,6 +46,7 @@ mod update;
 mod volume;
 mod volume_ids;
 mod volume_move;
+mod watch;
 mod writers;
 
 use std::collections::BTreeSet;
@@ -213,6 +215,11 @@ impl Step<'_> {
                 step,
             } => self.step_rollout(&stack, revision, step),
             ChangeKind::FinishRollout { stack, revision } => self.finish_rollout(&stack, revision),
+            ChangeKind::Supervise {
+                stack,
+                revision,
+                step,
+            } => self.supervise(&stack, revision, step),
             ChangeKind::OpenGate { task, version } => self.open_gate(task, version),
             ChangeKind::SetOutdated {
                 task,

@@ -32,17 +32,10 @@ impl Step<'_> {
             RunState::Started | RunState::Absent => DesiredState::Run,
         };
         let id = TaskId::numbered(self.state.salt, self.state.task_count);
-        let (spec, volumes) = expand(self.state, key, service, (id, &new));
+        let (mut spec, volumes) = expand(self.state, key, service, (id, &new));
         check_data(self.state, key, service, &spec, new.node)?;
-        let stack = self.state.stacks.get(&key.stack);
-        let origin = stack.and_then(|stack| stack.origin);
-        // No other node has the directory of a template, and the scheduler has checked the other paths.
-        let is_templated = |(mount, _): (&compose_spec::Mount, _)| {
-            mount.source.as_deref().is_some_and(has_template)
-        };
-        let has_own_path =
-            spec != service.spec && !spec.is_global() && service.spec.binds().any(is_templated);
-        let foreign = origin.is_some_and(|origin| origin != new.node) && !has_own_path;
+        let foreign = is_foreign(self.state, key, service, &spec, new.node);
+        (self.state).drop_completed_steps(key, service, new.slot, &mut spec);
         let task = Task {
             id,
             service: key.clone(),
@@ -121,6 +114,23 @@ impl Step<'_> {
             }
         }
     }
+}
+
+/// Returns the value for [`Task::foreign`]. `spec` is the service's spec with its templates expanded.
+fn is_foreign(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    spec: &ServiceSpec,
+    node: NodeId,
+) -> bool {
+    let origin = state.stacks.get(&key.stack).and_then(|stack| stack.origin);
+    // No other node has the directory of a template, and the scheduler has checked the other paths.
+    let is_templated =
+        |(mount, _): (&compose_spec::Mount, _)| mount.source.as_deref().is_some_and(has_template);
+    let has_own_path =
+        !spec.is_global() && service.spec.binds().any(is_templated) && *spec != *service.spec;
+    origin.is_some_and(|origin| origin != node) && !has_own_path
 }
 
 /// Returns the spec of a new task, and those of its volumes that must be created.

@@ -119,6 +119,9 @@ impl Step<'_> {
                     self.sync_jobs(&crate::jobs::JobKey::of_target(&target).service);
                 }
             }
+            if self.state.supervises() {
+                self.reload_followed_stacks();
+            }
             self.events.insert(Event::Membership);
         }
         Ok(())

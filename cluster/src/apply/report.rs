@@ -96,6 +96,10 @@ impl Step<'_> {
         services
             .iter()
             .for_each(|service| self.touch_related(service));
+        let tasks = self.state.tasks_on(node);
+        for (stack, id) in Vec::from_iter(tasks.map(|task| (task.service.stack.clone(), task.id))) {
+            self.touch_waiters(&stack, id);
+        }
         let networks = self
             .state
             .networks

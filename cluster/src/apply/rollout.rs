@@ -12,27 +12,30 @@ use crate::{
 impl Step<'_> {
     /// Gives the newest revision a deadline, unless it has one or has succeeded. Returns whether it did.
     pub(super) fn guard_rollout(&mut self, name: &StackName, mut policy: RolloutPolicy) -> bool {
+        let monitor_ms = self.longest_monitor_ms(name);
         let Some(history) = self.state.histories.get_mut(name) else {
             return false;
         };
+        // A failed rollback is reported, not repeated, unless it has restored a revision that was never known to work.
+        let is_rollback = history
+            .newest()
+            .is_some_and(|newest| newest.note.failure.is_some());
+        let requested = policy;
+        policy.rolls_back &= !is_rollback || !history.unproven_twins().is_empty();
+        if let Some(watch) = &mut history.assessment.watch {
+            return watch.policy.replace(policy) != Some(policy);
+        }
         let has_guard = history
             .guard()
-            .is_some_and(|guard| guard.failure.is_none() && guard.policy == policy);
+            .is_some_and(|guard| guard.failure.is_none() && guard.policy == requested);
         let newest = history.revisions.last_mut();
         let Some(newest) =
             newest.filter(|newest| !has_guard && newest.rollout != Rollout::Succeeded)
         else {
             return false;
         };
-        // A failed rollback is reported, not repeated.
-        policy.rolls_back &= newest.note.failure.is_none();
         newest.rollout = Rollout::Running(String::new());
-        history.guard = Some(Guard {
-            policy,
-            deadline: self.at.plus_ms(policy.timeout_ms),
-            paused_at: None,
-            failure: None,
-        });
+        history.guard = Some(Guard::new(policy, self.at.plus_ms(monitor_ms)));
         self.state.lookup.update_history(name, Some(history));
         true
     }
@@ -84,6 +87,9 @@ impl Step<'_> {
                 "revision r{revision} of stack `{name}` is not being applied"
             ))
         };
+        if matches!(step, RolloutStep::Fail(_)) {
+            self.reopen_rollout(name, revision, true);
+        }
         let history = self.state.histories.get_mut(name).filter(|history| {
             history.is_rolling_out()
                 && history
@@ -95,7 +101,7 @@ impl Step<'_> {
             .ok_or_else(stale)?;
         match (step, guard.failure.clone()) {
             (RolloutStep::Fail(reason), None) => {
-                (guard.failure, guard.paused_at) = (Some(reason), None);
+                (guard.failure, guard.paused_at, guard.pause) = (Some(reason), None, None);
                 guard.deadline = self.at.plus_ms(limits::LAST_OUTPUT_MS);
             }
             (RolloutStep::End { output }, Some(mut reason)) => {
@@ -111,6 +117,18 @@ impl Step<'_> {
 
     /// Restores the last successful revision if there is one and the policy asks for it. Otherwise records the failure.
     fn end_failed_rollout(&mut self, name: &StackName, policy: RolloutPolicy, mut reason: String) {
+        if let Some(history) = self.state.histories.get_mut(name) {
+            // They were replaced before the same failure could show.
+            let twins = history.unproven_twins();
+            for twin in history
+                .revisions
+                .iter_mut()
+                .filter(|old| twins.contains(&old.number))
+            {
+                twin.rollout = Rollout::Failed(reason.clone());
+                history.assessment.unproven.remove(&twin.number);
+            }
+        }
         let history = self
             .state
             .history(name, self.at)

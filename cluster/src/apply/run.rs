@@ -193,23 +193,10 @@ impl Step<'_> {
                 RunAction::Start => {
                     self.set_service_run(key, RunState::Started);
                     self.request_start(key);
+                    self.retry_crashed(key);
                     self.start_former(key);
                 }
-                RunAction::Stop(options) => match self.state.service(key).cloned() {
-                    Some(old) if old.removing && old.stop_options != *options => {
-                        self.store_service(
-                            key,
-                            Service {
-                                stop_options: options.clone(),
-                                ..old
-                            },
-                        );
-                    }
-                    Some(old) if !old.removing && old.run != RunState::Absent => {
-                        self.set_service_run(key, RunState::Stopped(options.clone()));
-                    }
-                    _ => {}
-                },
+                RunAction::Stop(options) => self.stop(key, options),
                 RunAction::Restart(options) | RunAction::RestartNoDeps(options) => {
                     self.restart(key, options);
                     self.skip_dependencies(key, action, |_| true);
@@ -270,7 +257,29 @@ impl Step<'_> {
         }
     }
 
+    fn stop(&mut self, key: &ServiceKey, options: &StopOptions) {
+        let Some(old) = self.state.service(key).cloned() else {
+            return;
+        };
+        // A migration is the only container that keeps running while its service is being removed.
+        let must_stop = !old.removing || self.state.is_migrating(key);
+        if old.removing && old.stop_options != *options {
+            let stop_options = options.clone();
+            self.store_service(
+                key,
+                Service {
+                    stop_options,
+                    ..old.clone()
+                },
+            );
+        }
+        if must_stop && old.run != RunState::Absent {
+            self.set_service_run(key, RunState::Stopped(options.clone()));
+        }
+    }
+
     fn restart(&mut self, key: &ServiceKey, options: &StopOptions) {
+        self.disarm_watch(key);
         self.set_service_run(key, RunState::Started);
         self.change_tasks(key, |task| {
             task.generation += 1;
@@ -356,6 +365,7 @@ impl Step<'_> {
                 },
                 run: RunState::Started,
                 stopped_slots: BTreeMap::new(),
+                has_migrated: false,
                 ..old.clone()
             };
             if new != old {

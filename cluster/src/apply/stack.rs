@@ -24,7 +24,8 @@ impl Step<'_> {
         self.check_homes(&request)?;
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
-        let rollout = self.rollout_before(&name);
+        let before = self.before_change(&name);
+        let migrations = self.state.migration_kinds(&name);
         let update = self.update_of_request(&request);
         let keeps_addresses = self.state.tracks_data();
         let stack = self
@@ -60,11 +61,12 @@ impl Step<'_> {
         changed |= update.is_some_and(|update| self.await_backups(&request, &update));
         changed |= self.apply_networks(&request);
         changed |= self.apply_volumes(&request);
-        changed |= self.record_request(&request, rollout);
+        changed |= self.record_request(&request, before);
         changed |= request
             .rollout
             .is_some_and(|policy| self.guard_rollout(&name, policy));
         if changed {
+            self.record_migrations(&request, migrations);
             if let Some(stack) = self.state.stacks.get_mut(&name) {
                 stack.version = self.version;
             }
@@ -96,16 +98,8 @@ impl Step<'_> {
             None => new_service(spec.clone(), request),
         };
         let scaled = request.scale.get(&key.service).copied();
-        new.replicas = match (scaled, old) {
-            // The scheduler assigns the slots to nodes.
-            (_, Some(old)) if spec.is_global() && old.spec.is_global() => old.replicas,
-            (Some(0), _) => 0,
-            (Some(replicas), _) => spec.within_range(replicas),
-            (None, Some(old)) if spec.autoscale().is_some() && !old.removing => {
-                spec.within_range(old.replicas)
-            }
-            (None, _) => kept.map_or_else(|| spec.replicas(), |kept| kept.replicas),
-        };
+        new.replicas = existing::replicas(old, spec, scaled, kept);
+        self.skip_migration(key, old, &mut new, request);
         if !old.is_some_and(|old| old.spec.is_global()) {
             new.skipped.clear();
         }
@@ -147,7 +141,7 @@ impl Step<'_> {
         }
         changed |= home.is_some_and(|home| self.move_home(key, home));
         if request.starts(&key.service) {
-            changed |= self.request_start(key);
+            changed |= self.start_for(key, spec, &request.note.origin);
         }
         changed
     }
@@ -282,6 +276,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         update: None,
         former: None,
         restarts_dependents: false,
+        has_migrated: false,
         changed_at: Default::default(),
         version: Default::default(),
     }

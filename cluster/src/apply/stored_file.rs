@@ -57,7 +57,8 @@ impl Step<'_> {
     /// Gives existing services new specs, and changes nothing else about them.
     fn replace_specs(&mut self, request: &ApplyStack) {
         let name = &request.spec.name;
-        let rollout = self.rollout_before(name);
+        let stack_before = self.before_change(name);
+        let migrations = self.state.migration_kinds(name);
         for (service, spec) in &request.spec.services {
             let key = ServiceKey::new(name, service);
             let before = self
@@ -77,7 +78,8 @@ impl Step<'_> {
                 .and_then(|history| Some(history.newest()?.number))
         };
         let before = newest(self.state);
-        self.record_request(request, rollout);
+        self.record_request(request, stack_before);
+        self.record_migrations(request, migrations);
         let mut sources = self.state.sources.iter();
         let owner =
             sources.find(|(_, source)| source.stacks.get(name).is_some_and(|stack| stack.is_owned));

@@ -33,6 +33,7 @@ impl Step<'_> {
     /// Records that a task was created, changed or removed.
     pub(super) fn touch_task(&mut self, id: TaskId, service: &ServiceKey, node: NodeId) {
         self.touch_related(service);
+        self.touch_waiters(&service.stack, id);
         self.state.touched.nodes.insert(node);
         let spec = self.state.tasks.get(&id).map(|task| {
             self.state.lookup.update_task(task, &self.state.tasks);

@@ -105,6 +105,7 @@ impl Step<'_> {
                 update.failed.clear();
                 let failed = update.previous_spec.clone();
                 self.return_to_spec(key, &mut service, &failed);
+                self.skip_previous_migration(key, &mut service);
             }
             UpdateStep::Finish => {
                 service.update = match service.update.take() {

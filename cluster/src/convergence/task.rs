@@ -125,6 +125,9 @@ pub(super) fn view_progress(
         _ if is_recovering && goal.is_start() && view.task.problem().is_none() => {
             TaskProgress::new(Class::Working, "restarting")
         }
+        None if is_retrying(&view.task) && goal.is_start() => {
+            TaskProgress::new(Class::Working, "starting")
+        }
         wait => task_progress(&view.task, wait.as_ref(), goal, now),
     }
 }
@@ -210,6 +213,15 @@ fn restarting(container: &ContainerStatus, goal: Goal) -> TaskProgress {
         count => format!("{note}, restarted {count} times"),
     };
     TaskProgress::new(class, "restarting").note(&note).bad()
+}
+
+/// Returns whether a new start was requested for a container that was waiting for its restart. Its old exits no longer count.
+pub(crate) fn is_retrying(task: &Task) -> bool {
+    task.problem().is_none()
+        && task.container().is_some_and(|container| {
+            container.generation < task.generation
+                && matches!(container.state, ContainerState::Restarting { .. })
+        })
 }
 
 /// Returns whether a container keeps exiting.

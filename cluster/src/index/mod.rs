@@ -40,7 +40,8 @@ pub(crate) struct Index {
     pub(crate) specs: UsedSpecs,
     pub(crate) routes: routes::Routes,
     updating: BTreeSet<ServiceKey>,
-    rolling_out: BTreeSet<StackName>,
+    /// See `History::is_undecided`.
+    undecided: BTreeSet<StackName>,
 }
 
 impl Index {
@@ -220,16 +221,16 @@ impl Index {
         set(&mut self.updating, key, updating);
     }
 
-    /// Updates whether the newest revision of a stack is being applied.
+    /// Updates whether the result of a stack's newest revision can still change.
     pub(crate) fn update_history(&mut self, stack: &StackName, history: Option<&History>) {
-        if history.is_some_and(History::is_rolling_out) {
-            self.rolling_out.insert(stack.clone());
-        } else {
-            self.rolling_out.remove(stack);
-        }
+        let is_undecided = history.is_some_and(History::is_undecided);
+        set(&mut self.undecided, stack, is_undecided);
     }
 
-    pub(crate) fn tasks_of_service(&self, service: &ServiceKey) -> impl Iterator<Item = &TaskId> {
+    pub(crate) fn tasks_of_service(
+        &self,
+        service: &ServiceKey,
+    ) -> impl Iterator<Item = &TaskId> + use<'_> {
         let tasks = self.by_service.get(service).into_iter().flatten();
         tasks.map(|(_, id)| id)
     }
@@ -268,8 +269,8 @@ impl Index {
         self.vacant.keys()
     }
 
-    pub(crate) fn rolling_out(&self) -> impl Iterator<Item = &StackName> {
-        self.rolling_out.iter()
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = &StackName> {
+        self.undecided.iter()
     }
 
     pub(crate) fn updating(&self) -> impl Iterator<Item = &ServiceKey> {

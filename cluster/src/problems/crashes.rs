@@ -82,7 +82,8 @@ impl Streak {
     }
 }
 
-fn is_crash(task: &Task, state: ContainerState, exit: &Exit) -> bool {
+/// Returns whether an exit is a fault of the program. `state` is the state that followed it.
+pub(crate) fn is_crash(task: &Task, state: ContainerState, exit: &Exit) -> bool {
     // A server that forks into the background exits with 0 at once. The restart back-off gives it away.
     let is_backing_off = matches!(state, ContainerState::Restarting { at } if at.ms_since(exit.at) >= CRASH_LOOP_BACKOFF_MS);
     !exit.was_caused_by_host()

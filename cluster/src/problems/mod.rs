@@ -17,6 +17,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::crashes::Crashes;
+pub(crate) use self::crashes::is_crash;
 pub use self::kind::{Alert, Kind};
 pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;

@@ -53,7 +53,7 @@ impl Survey {
         for (node, reason) in &group.problems {
             let name = group.names([*node]);
             let message = format!("{name} {reason}");
-            let hint = format!("free disk space on {name}");
+            let hint = crate::view::ManagerFault::hint_for(reason, &name);
             self.add(
                 Problem::new(
                     Kind::ManagerCannotWrite,

@@ -36,6 +36,13 @@ impl Survey {
                 SyncState::RolledBack => "was rolled back",
                 SyncState::Failed => "has failed",
                 SyncState::Unconfirmed => "needs confirmation",
+                // A paused rollout never times out, so nothing else would draw attention to it.
+                SyncState::Updating
+                    if followed.pause.is_some()
+                        && followed.deadline.is_some_and(|at| self.has_passed(at)) =>
+                {
+                    "is still paused"
+                }
                 _ => continue,
             };
             let message = format!("the sync of stack {stack} from source `{name}` {result}");
@@ -48,11 +55,10 @@ impl Survey {
                 message,
             );
             problem.detail.clone_from(&followed.detail);
-            self.add(
-                problem
-                    .hint(&hint)
-                    .only_warn_if(followed.state == SyncState::Unconfirmed),
-            );
+            self.add(problem.hint(&hint).only_warn_if(matches!(
+                followed.state,
+                SyncState::Unconfirmed | SyncState::Updating
+            )));
         }
     }
 }

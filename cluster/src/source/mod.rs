@@ -4,6 +4,7 @@
 //! follow from the state alone (`sync`), so another manager can continue at any moment.
 
 pub(crate) mod permit;
+mod rollout;
 mod settings;
 mod sync;
 #[cfg(test)]

@@ -92,6 +92,12 @@ pub struct FollowedView {
     pub look_again: Option<Timestamp>,
     /// When its running rollout fails.
     pub deadline: Option<Timestamp>,
+    /// Whether its commit has succeeded, but can still fail because the engine is watching it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_watched: bool,
+    /// What its running rollout waits for without a deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<crate::Pause>,
     /// The commit that it runs, and since when.
     pub running: Option<(String, Timestamp)>,
     /// The number of replicas that are ready or have completed, and the number of all.
@@ -185,6 +191,8 @@ impl State {
             look_again: status.look_again,
             running: self.running_commit(name, stack),
             deadline: self.guard_of(name).map(|guard| guard.deadline),
+            is_watched: history.is_some_and(|history| history.assessment.watch.is_some()),
+            pause: self.guard_of(name).and_then(|guard| guard.pause.clone()),
             replicas,
             images,
             depends_on: stack.definition.depends_on.clone(),

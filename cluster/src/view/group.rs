@@ -37,6 +37,60 @@ pub struct MemberView {
     pub is_voter: bool,
 }
 
+/// Why a manager takes no part in decisions. [`GroupView::problems`] holds the text, which all releases understand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ManagerFault {
+    /// It has no space for its log.
+    DiskFull,
+    /// Its checksum differs from that of the majority.
+    WrongState,
+    /// It lacks entries that it has confirmed to the leader.
+    LostEntries,
+    /// It is the only voter, and a standby has committed entries that it lacks.
+    OlderThanStandby,
+    /// It has committed entries that the leader lacks.
+    Diverged,
+}
+
+impl ManagerFault {
+    /// Returns the end of a sentence that begins with the name of the manager.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::DiskFull => "cannot write its log: the disk is full",
+            Self::WrongState => "has another state than most managers, and is fetching theirs",
+            Self::LostEntries => "has lost part of its log, and is fetching the state again",
+            Self::OlderThanStandby => {
+                "has an older state than its standby; its disk was probably restored from a snapshot"
+            }
+            Self::Diverged => {
+                "has changes that the leader lacks; a manager's disk was probably restored from a snapshot"
+            }
+        }
+    }
+
+    /// Returns the advice for the manager with this name, which has reported this text.
+    pub(crate) fn hint_for(text: &str, name: &str) -> String {
+        if text == Self::DiskFull.text() {
+            format!("free disk space on {name}")
+        } else if text == Self::OlderThanStandby.text() {
+            format!(
+                "run `orc cluster recover` on the standby to continue with the newer state, and then `orc join STANDBY` on {name}"
+            )
+        } else if text == Self::Diverged.text() {
+            format!(
+                "to continue with the state of {name}, run `orc cluster recover` there; to continue with that of the leader, \
+                 run `orc node demote {name}` and `orc node promote {name}`"
+            )
+        } else {
+            format!(
+                "this resolves itself while the other managers have a quorum; see `orc engine logs` on {name}"
+            )
+        }
+    }
+}
+
 impl GroupView {
     /// Returns `leader`, `voter` or `standby`; `None` for a node outside the group.
     #[must_use]

@@ -23,7 +23,7 @@ use crate::{
 
 pub use assignments::host_names;
 pub use delta::WrongVersion;
-pub use group::{GroupView, MemberView};
+pub use group::{GroupView, ManagerFault, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use outlook::Outlook;
 pub use ports::{PortChoice, host_port_key, host_port_range, host_port_slot, port_choice};

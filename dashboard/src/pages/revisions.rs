@@ -51,6 +51,7 @@ impl View<'_> {
             article.card.revision data-revision=(name) {
                 header {
                     h3 { (name) } (badge(tone, result))
+                    @for remark in history::remarks(history, revision) { span.tag { (prose(&remark)) } }
                     strong { (if revision.note.message.is_empty() { &revision.change } else { &revision.note.message }) }
                     span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
                     div.actions {

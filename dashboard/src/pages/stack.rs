@@ -58,6 +58,7 @@ impl View<'_> {
                     p.muted {
                         (commit.author) " · source " (source.name)
                         @if let Some((running, since)) = &followed.running { " · runs " (short_commit(running)) " for " (span(self.now, *since)) }
+                        @if followed.is_watched { " · still watching" }
                         @if !followed.detail.is_empty() { " · " (prose(&followed.detail)) }
                     }
                 }

@@ -1,16 +1,20 @@
 //! Adapts a node to changes that no local command makes: other managers, a new role, a new address.
 
 use std::net::{IpAddr, UdpSocket};
+use std::sync::Arc;
 
-use api::managers::CertifyRequest;
+use api::SharedIdentity;
+use api::managers::{CertifyRequest, RosterRequest};
 use api::pki::NodeKey;
+use api::tls::{self, Expected};
 use cluster::{NodeDescription, Role};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::address::{only_address, towards};
 use super::{MembershipService, Refused};
-use crate::limits::{OLD_ADDRESS_WAIT, ROLE_RETRY};
+use crate::limits::{OLD_ADDRESS_WAIT, ROLE_RETRY, TWIN_HANDSHAKE_WAIT};
 use crate::node_file::{Interface, NodeFile, Roster};
 use crate::uplink::Uplink;
 
@@ -25,7 +29,7 @@ impl MembershipService {
                 Ok(()) => drop(rosters.changed().await),
                 Err(refused) => {
                     tracing::warn!("cannot update the role of this node: {}", refused.reason);
-                    let _ = tokio::time::timeout(ROLE_RETRY, rosters.changed()).await;
+                    let _ = timeout(ROLE_RETRY, rosters.changed()).await;
                 }
             }
         }
@@ -142,10 +146,12 @@ impl MembershipService {
             )
             .into());
         }
-        if let Ok(Ok(_)) =
-            tokio::time::timeout(OLD_ADDRESS_WAIT, TcpStream::connect(file.control)).await
-        {
-            return Err(format!("another engine answers at {}", file.control).into());
+        if has_twin(&file).await {
+            return Err(format!(
+                "another engine answers at {} with the key of this node",
+                file.control
+            )
+            .into());
         }
         tracing::info!("this node moves from {} to {new}", file.control.ip());
         file.move_to(new);
@@ -167,6 +173,28 @@ impl MembershipService {
     fn current_file(&self) -> Result<Option<NodeFile>, Refused> {
         Ok(NodeFile::read(&self.data, self.node)?.filter(|_| !*self.restart.borrow()))
     }
+}
+
+/// Returns whether this machine is a copy of one that still runs at the node's address. After a power cut, DHCP may just as well
+/// have given that address to another node.
+async fn has_twin(file: &NodeFile) -> bool {
+    let Ok(Ok(_)) = timeout(OLD_ADDRESS_WAIT, TcpStream::connect(file.control)).await else {
+        return false;
+    };
+    let identity = SharedIdentity::from(Arc::new(file.identity.clone()));
+    let channel = tls::connect(
+        &identity,
+        vec![file.control],
+        Expected::Node(file.identity.node),
+    );
+    let answer = timeout(
+        TWIN_HANDSHAKE_WAIT,
+        api::epoch_client(channel).get(RosterRequest {}),
+    )
+    .await;
+    // Even a refusal shows that the handshake has succeeded.
+    answer
+        .is_ok_and(|answer| !answer.is_err_and(|status| status.code() == tonic::Code::Unavailable))
 }
 
 fn role_with(number: Option<u64>) -> Role {

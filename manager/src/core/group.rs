@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::view::{MemberView, Waits};
+use cluster::view::{ManagerFault, MemberView, Waits};
 use cluster::{ChangeKind, ManagersAction, NodeId, State, Timestamp, Touched};
 
 use super::batch::Origin;
@@ -38,6 +38,13 @@ impl ManagerCore {
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.group.leader()
+    }
+
+    /// Returns why this manager cannot take part in decisions, as far as the core knows.
+    #[must_use]
+    pub fn fault(&self) -> Option<ManagerFault> {
+        let wrong_state = self.has_wrong_state().then_some(ManagerFault::WrongState);
+        self.group.fault().or(wrong_state)
     }
 
     /// Returns the members with the names and addresses of their nodes.
@@ -91,6 +98,10 @@ impl ManagerCore {
             return;
         };
         let wanted = self.state.wanted_members();
+        for number in self.group.take_forgetful_members().intersection(&wanted) {
+            let renumber = ChangeKind::Managers(ManagersAction::Renumber(*number));
+            self.queue.push(renumber, Origin::Manager);
+        }
         let has_left = |id: &&u64| !wanted.contains(id) && self.members().all().all(|m| m != **id);
         if let Some(number) = managers.numbers.values().find(has_left)
             && self.in_flight.is_none()

@@ -23,7 +23,7 @@ mod stored;
 
 use cluster::rows::{KnownRows, RowsError};
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, Refusal, State, Timestamp};
+use cluster::{Change, ChangeKind, ClusterVersion, Refusal, State, Timestamp};
 
 use self::batch::{InFlight, Origin, Queue};
 pub use self::io::{
@@ -107,12 +107,20 @@ impl ManagerCore {
         })
     }
 
-    /// Starts the manager. It becomes leader immediately if it is the only voter.
+    /// Starts the manager. The only voter becomes the leader as soon as it has compared its log with the standbys.
     pub fn start(&mut self, now: Timestamp) -> Vec<Output> {
         let mut out = Vec::new();
         let committed = self.group.drain();
         self.handle_raft_outputs(committed, &mut out);
-        match self.group.start() {
+        let started =
+            match self.is_alone() || self.state.cluster_version < ClusterVersion::LOG_CHECKS {
+                true => self.group.start(),
+                false => {
+                    self.group.compare_logs();
+                    Ok(())
+                }
+            };
+        match started {
             Ok(()) => self.run_until_idle(now, &mut out),
             Err(e) => self.stop(format!("cannot become leader: {e}"), &mut out),
         }
@@ -150,6 +158,9 @@ impl ManagerCore {
                 self.handle_raft_outputs(outputs, &mut out);
             }
             Input::Wake => {}
+        }
+        if let Err(e) = self.group.finish_start(now) {
+            self.stop(format!("cannot become leader: {e}"), &mut out);
         }
         self.run_until_idle(now, &mut out);
         out

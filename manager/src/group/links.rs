@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::managers::{Batch, Delivered};
+use cluster::view::ManagerFault;
 use cluster::{NodeId, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -22,7 +23,7 @@ pub(crate) struct Links {
     queues: BTreeMap<NodeId, mpsc::Sender<PeerMessage>>,
     tasks: JoinSet<()>,
     /// The reason why this manager cannot accept changes.
-    problem: Option<&'static str>,
+    problem: Option<ManagerFault>,
     /// The facts that the published view depends on. Most steps of the core change none of them.
     published: Option<(u64, Option<u64>, bool, bool)>,
 }
@@ -44,15 +45,14 @@ impl Links {
     /// Publishes the core's view of the group, and connects to new members.
     pub(crate) fn update(&mut self, core: &ManagerCore, is_disk_full: bool) {
         let problem = match is_disk_full {
-            true => Some("cannot write its log: the disk is full"),
-            false => core
-                .has_wrong_state()
-                .then_some("has another state than most managers, and is fetching theirs"),
+            true => Some(ManagerFault::DiskFull),
+            false => core.fault(),
         };
         if set(&mut self.problem, problem) {
-            problem.inspect(|problem| tracing::error!("this manager {problem}"));
+            let text = problem.map(ManagerFault::text);
+            text.inspect(|text| tracing::error!("this manager {text}"));
             self.group
-                .set_problem(self.group.node(), problem.map(str::to_owned));
+                .set_problem(self.group.node(), text.map(str::to_owned));
         }
         let progress = (
             core.applied(),

@@ -175,7 +175,7 @@ impl Group {
     /// Records why a manager cannot accept changes, or that it can.
     fn set_problem(&self, node: NodeId, problem: Option<String>) {
         self.0.view.send_if_modified(|view| match problem {
-            Some(problem) => view.problems.insert(node, problem).is_none(),
+            Some(problem) => view.problems.insert(node, problem.clone()) != Some(problem),
             None => view.problems.remove(&node).is_some(),
         });
     }

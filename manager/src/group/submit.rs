@@ -80,6 +80,10 @@ impl Group {
             .copied()
             .max()
             .unwrap_or(view.leader_since);
+        // The manager has had no leader since it started.
+        if since == Default::default() {
+            return format!("this answer may be outdated: {reason}");
+        }
         let seconds = self.0.clock.now().ms_since(since).div_ceil(1_000);
         format!("this answer is at least {seconds}s old: {reason}")
     }
@@ -161,7 +165,7 @@ impl Group {
         match view.problems.get(&self.node()) {
             Some(problem) => Err(Refusal::Conflict {
                 message: format!("this manager {problem}"),
-                hint: Some("run the command on another manager".to_owned()),
+                hint: Some("run the command on another manager; `orc cluster status` shows how to repair this one".to_owned()),
             }),
             None => view.check_quorum(),
         }

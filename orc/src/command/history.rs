@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use client::cluster::{Revision, Rollout, Timestamp, age};
+use client::cluster::{History, Revision, Rollout, Timestamp, age};
 use serde_json::{Value, json};
 
 use super::ps;
@@ -12,7 +12,7 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
 use client::failure::{Failure, Outcome};
-use client::history::{origin_text, result_parts};
+use client::history::{origin_text, remarks, result_parts};
 
 /// Flags of `orc history`.
 #[derive(Debug, clap::Args)]
@@ -57,6 +57,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let history = history.ok_or_else(|| no_history(&stack))?;
     let revisions = history.revisions.iter().rev();
+    let object = |revision| object(&history, revision);
     if args.quiet {
         revisions.for_each(|revision| output.line(&format!("r{}", revision.number)));
         return Ok(());
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     origin_text(&revision.note.origin),
                     revision.change.clone(),
                     revision.note.message.clone(),
-                    result(&revision.rollout),
+                    result(&revision.rollout, &remarks(&history, revision)),
                 ]);
             }
             output.data(&table.without_empty_columns().render_within(output.width()));
@@ -95,14 +96,18 @@ pub(super) fn no_history(stack: &str) -> Failure {
         .hint("it begins with the first `orc up`; `orc ls -a` lists the stacks")
 }
 
-fn result(rollout: &Rollout) -> String {
-    match result_parts(rollout) {
+fn result(rollout: &Rollout, remarks: &[String]) -> String {
+    let text = match result_parts(rollout) {
         (word, "") => word.to_owned(),
         (word, reason) => format!("{word}: {reason}"),
+    };
+    match remarks {
+        [] => text,
+        _ => format!("{text} ({})", remarks.join("; ")),
     }
 }
 
-fn object(revision: &Revision) -> Value {
+fn object(history: &History, revision: &Revision) -> Value {
     let (result, reason) = result_parts(&revision.rollout);
     json!({
         "Revision": format!("r{}", revision.number),
@@ -113,6 +118,7 @@ fn object(revision: &Revision) -> Value {
         "Message": revision.note.message,
         "Result": result,
         "Reason": reason,
+        "Watched": history.is_watched(revision),
     })
 }
 
@@ -131,7 +137,7 @@ mod tests {
 
     #[test]
     fn results_contain_their_reason() {
-        let check = |rollout: Rollout, expect: &str| assert_eq!(result(&rollout), expect);
+        let check = |rollout: Rollout, expect: &str| assert_eq!(result(&rollout, &[]), expect);
         check(Rollout::Succeeded, "succeeded");
         check(
             Rollout::RolledBack("`web` exited (1)".into()),

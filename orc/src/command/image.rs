@@ -112,6 +112,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 images.extend(found.map(|image| (node.to_owned(), image)));
             }
             images.sort_by(|(one, _), (other, _)| one.cmp(other));
+            name_copies(&mut images, &mut client).await;
             list(&images, *quiet, *format, output);
             output.missing(&nodes.failures("cannot list all images"))
         }
@@ -148,6 +149,23 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             }
             Ok(())
         }
+    }
+}
+
+/// Gives the images that nodes have copied by their id the repository of their service. The tag may have moved on.
+async fn name_copies(images: &mut [(String, Image)], client: &mut client::Client) {
+    if !client.site().is_node() || images.iter().all(|(_, image)| !image.references.is_empty()) {
+        return;
+    }
+    let names = client.names_of_running_images().await;
+    for (_, image) in images
+        .iter_mut()
+        .filter(|(_, image)| image.references.is_empty())
+    {
+        let repository = names.get(&image.id).map(|name| repository_and_tag(name).0);
+        image
+            .references
+            .extend(repository.map(|repository| format!("{repository}:<none>")));
     }
 }
 

@@ -19,6 +19,9 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let start = Instant::now();
     let mut client = global.connect().await?;
+    if !args.force {
+        client.hand_over_images(None, output).await;
+    }
     let left = client.leave_cluster(args.force).await?;
     let text = format!("left {}", left.cluster);
     show_done(&left.name, &text, &elapsed(start), output);

@@ -217,6 +217,7 @@ async fn promote(client: &mut Client, node: &Node, output: &Output) -> Outcome {
 
 async fn demote(client: &mut Client, node: &Node, output: &Output) -> Outcome {
     let doing = format!("cannot demote {}", node.name());
+    client.hand_over_images(Some(node.id), output).await;
     let note = match client.set_role(node.id, Role::Worker, &doing).await? {
         true => "it is a worker",
         false => "it keeps its vote until the quorum allows the change",

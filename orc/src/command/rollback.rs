@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::{History, Revision, RevisionOrigin};
+use client::cluster::view::StackView;
+use client::cluster::{ApplyStack, History, Revision, RevisionOrigin};
 use serde_json::json;
 
 use super::backup::restore::RevisionData;
@@ -67,15 +68,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => None,
     };
     data.iter().for_each(|data| data.show(output));
-    for (name, service) in watch.view().into_iter().flat_map(|view| &view.services) {
-        let restored = put.spec.services.get(name).filter(|_| put.selects(name));
-        if service.spec.backup().is_some() && restored.is_some_and(|spec| spec.backup().is_none()) {
-            output.warning(&format!(
-                "r{} has no `x-backup` for `{name}`, so its backups end with this rollback",
-                target.number
-            ));
-        }
-    }
+    warn_of_ended_backups(&put, watch.view(), target, output);
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         output.data(up::plan_text(&reply));
@@ -105,6 +98,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let reply = client.apply(&request.put, false).await?;
         watch.wait_for_version(reply.version).await?;
     }
+    for name in skipped_migrations(&request.put, watch.view()) {
+        changed.remove(name);
+        output.note(&format!(
+            "`{name}` does not run again, because it had completed in r{}; `orc scale {name}=1` runs it",
+            target.number
+        ));
+    }
     if !args.detach && !changed.is_empty() {
         let condition = WaitCondition::new(changed, Goal::Healthy);
         wait::until_converged(
@@ -121,6 +121,36 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let newest = newest.filter(|new| found.newest().is_none_or(|old| old.number != new.number));
     show_result(args, &stack, newest, target, output);
     Ok(())
+}
+
+fn warn_of_ended_backups(
+    put: &ApplyStack,
+    view: Option<&StackView>,
+    target: &Revision,
+    output: &Output,
+) {
+    for (name, service) in view.into_iter().flat_map(|view| &view.services) {
+        let restored = put.spec.services.get(name).filter(|_| put.selects(name));
+        if service.spec.backup().is_some() && restored.is_some_and(|spec| spec.backup().is_none()) {
+            output.warning(&format!(
+                "r{} has no `x-backup` for `{name}`, so its backups end with this rollback",
+                target.number
+            ));
+        }
+    }
+}
+
+/// Returns the run-once services that a rollback has left without a container.
+fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<&'a String> {
+    let services = &put.spec.services;
+    let is_skipped = |name: &&String| {
+        let service = view.and_then(|view| view.services.get(*name));
+        service.is_some_and(|service| service.replicas == 0 && service.spec.replicas() > 0)
+            && services
+                .values()
+                .any(|other| other.awaits_completion_of(name))
+    };
+    services.keys().filter(is_skipped).collect()
 }
 
 /// Returns the revision to restore.

@@ -19,7 +19,8 @@ pub(crate) struct Args {
     services: Vec<(String, u32)>,
 }
 
-/// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services.
+/// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services, unless a
+/// rollback has restored them.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output)?;
     let scope = Scope::with_file(stack.clone(), &project::request(global, &[])?);
@@ -34,8 +35,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .iter()
             .all(|name| scope.stack().declared.contains(name))
         && client.followed(&stack.name).await.is_none();
+    let affected = match &view {
+        Some(view) if !args.no_deps => {
+            Vec::from_iter(client::pick::with_dependencies(view, &names))
+        }
+        _ => names.clone(),
+    };
+    let keeps_rollback = follows_file
+        && client
+            .keeps_rollback(&stack.name, &affected, output)
+            .await?;
     // Only the file knows services that were never started, and only `up` can print a plan.
-    if !follows_file
+    if (!follows_file || keeps_rollback)
         && !global.dry_run
         && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
     {
@@ -44,7 +55,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let others = view.map(|view| scope.sizes_of_dependencies(&view, &names));
     let sizes = [args.services.clone(), others.unwrap_or_default()].concat();
     up::run(
-        &up::Args::of_scale(names, sizes, args.no_deps),
+        &up::Args::of_scale(names, sizes, args.no_deps, keeps_rollback),
         global,
         output,
     )

@@ -179,6 +179,12 @@ impl<'a> Round<'a> {
             .map(|wait| wait.reason.as_str())
     }
 
+    /// Returns whether a reconciled service waits until a node returns, joins or gets room.
+    pub(crate) fn needs_node(&self, service: &ServiceKey) -> bool {
+        let mut waits = self.blocked.get(service).into_iter().flatten();
+        waits.any(|blocked| blocked.wait.needs_node && !blocked.wait.permanent)
+    }
+
     /// Records why a slot or its task waits.
     pub(crate) fn add_wait(
         &mut self,

@@ -72,11 +72,20 @@ impl<'a> Images<'a> {
             let needed = own.map(|(image, need)| (image.clone(), need.clone()));
             orders.entry(*node).or_default().needed = needed.collect();
         }
+        let names = self.names();
         let single = state.nodes.keys().filter(|_| state.cluster.is_none());
         for node in state.ready_managers().chain(single.copied()) {
             let retired = retired.iter().map(|id| (*id).to_owned()).collect();
             let needed = all.clone();
-            orders.insert(node, ImageOrders { needed, retired });
+            let names = names.clone();
+            orders.insert(
+                node,
+                ImageOrders {
+                    needed,
+                    retired,
+                    names,
+                },
+            );
         }
         for wanted in self.shared() {
             let keepers = self.keepers(wanted).into_iter().flatten();
@@ -146,6 +155,24 @@ impl<'a> Images<'a> {
                 .filter(|all| all.len() == 1)?;
             Some((&wanted.key, *holders.first()?))
         })
+    }
+
+    /// Returns the value for [`ImageOrders::names`]. If services disagree about a name, the last one to change is right.
+    fn names(&self) -> BTreeMap<String, String> {
+        let is_named = |wanted: &&Wanted<'_>| {
+            let spec = wanted.spec;
+            wanted.reason == Use::Runs
+                && wanted.is_id()
+                && spec.image_id.as_deref() == Some(wanted.image)
+                && spec.compose.platform.is_none()
+                && !spec.is_built_from_commit()
+        };
+        let mut named = Vec::from_iter(self.shared().filter(is_named));
+        named.sort_by_key(|wanted| Some(self.round.state.service(&wanted.key)?.changed_at));
+        let entry = |wanted: &Wanted<'_>| {
+            Some((wanted.spec.compose.image.clone()?, wanted.image.to_owned()))
+        };
+        named.into_iter().filter_map(entry).collect()
     }
 
     fn shared(&self) -> impl Iterator<Item = &Wanted<'a>> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, btree_set};
 use std::ops::Bound;
 
-use cluster::{NodeId, State, Usage};
+use cluster::{DesiredState, NodeId, ServiceKey, State, Usage};
 
 /// A node after the number of its tasks.
 pub(super) type Position = (usize, NodeId);
@@ -17,6 +17,8 @@ pub(crate) struct Load<'a> {
     order: BTreeSet<Position>,
     unread: btree_set::Iter<'a, Position>,
     nothing: Usage,
+    /// The GPUs of the tasks that this round creates.
+    new_gpus: BTreeMap<NodeId, usize>,
 }
 
 impl<'a> Load<'a> {
@@ -27,6 +29,7 @@ impl<'a> Load<'a> {
             order: BTreeSet::new(),
             unread: state.nodes_by_load().iter(),
             nothing: Usage::default(),
+            new_gpus: BTreeMap::new(),
         }
     }
 
@@ -37,6 +40,26 @@ impl<'a> Load<'a> {
             .get(&node)
             .or_else(|| self.state.usage_of(node));
         usage.unwrap_or(&self.nothing)
+    }
+
+    /// Returns the GPUs that the tasks of other services, and new tasks, use on each node.
+    pub(super) fn gpus_beside(&self, key: &ServiceKey) -> BTreeMap<NodeId, usize> {
+        let mut gpus = self.new_gpus.clone();
+        for (other, service) in self.state.services().filter(|(other, _)| other != key) {
+            let count = service.spec.gpus_used();
+            let tasks = self.state.tasks_of(&other).filter(|task| {
+                count > 0
+                    && task.desired == DesiredState::Run
+                    && !task.has_finished()
+                    && self.state.is_counted(task)
+            });
+            tasks.for_each(|task| *gpus.entry(task.node).or_default() += count);
+        }
+        gpus
+    }
+
+    pub(super) fn add_gpus(&mut self, node: NodeId, count: usize) {
+        *self.new_gpus.entry(node).or_default() += count;
     }
 
     /// Changes the totals of a node. Returns the number of its tasks before and afterwards.

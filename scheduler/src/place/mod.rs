@@ -253,5 +253,6 @@ pub(crate) fn commit(
         }
     }
     ranking.count(load, node, &requirements.demand, 1);
+    load.add_gpus(node, ranking.gpus_per_task);
     *no_node = None;
 }

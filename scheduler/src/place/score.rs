@@ -1,5 +1,5 @@
 //! Ranks the nodes that can run a task. The tasks of a service are spread over the values of its placement preferences,
-//! then over nodes. Nodes with a GPU that the service does not use yet come first, and then those with fewer tasks.
+//! then over nodes. Nodes with a GPU that no task uses yet come first, and then those with fewer tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +24,11 @@ pub(super) struct Ranking<'a> {
     alike: Vec<(String, BTreeMap<Option<&'a str>, usize>)>,
     /// The node that comes first if it fits.
     preferred: Option<NodeId>,
-    /// See `ServiceSpec::counted_gpus`.
-    gpus: Option<(usize, Vec<HostNeed>)>,
+    pub(super) gpus_per_task: usize,
+    /// The cards that a node may have, if the service asks for a number of them.
+    cards: Vec<HostNeed>,
+    /// The GPUs that other services use on each node, if this one uses any.
+    other_gpus: BTreeMap<NodeId, usize>,
     /// The candidates, grouped by their values for the preferences.
     groups: BTreeMap<Vec<Option<&'a str>>, BTreeSet<Rank>>,
     /// The last node that has entered the list.
@@ -50,6 +53,7 @@ impl<'a> Ranking<'a> {
     ) -> Self {
         // The paths that a service writes to are probably on the node where the user started it.
         let origin = state.stacks.get(&key.stack).and_then(|stack| stack.origin);
+        let gpus_per_task = service.spec.gpus_used();
         let mut ranking = Self {
             state,
             replicas: BTreeMap::new(),
@@ -61,7 +65,16 @@ impl<'a> Ranking<'a> {
             preferred: origin
                 .filter(|_| state.keeps_paths(&service.spec))
                 .or_else(|| unclaimed_directory(state, service)),
-            gpus: service.spec.counted_gpus(),
+            gpus_per_task,
+            cards: service
+                .spec
+                .counted_gpus()
+                .map(|(_, cards)| cards)
+                .unwrap_or_default(),
+            other_gpus: match gpus_per_task {
+                0 => BTreeMap::new(),
+                _ => load.gpus_beside(key),
+            },
             groups: BTreeMap::new(),
             last: None,
         };
@@ -88,16 +101,16 @@ impl<'a> Ranking<'a> {
         self.staying.get(&node).copied().unwrap_or(0)
     }
 
-    /// Returns whether one more task on a node would share a GPU with another task of the service.
+    /// Returns whether one more task on a node would share a GPU with another task.
     pub(super) fn shares_gpu(&self, node: NodeId) -> bool {
-        let (Some((each, cards)), Some(found)) = (&self.gpus, self.state.nodes.get(&node)) else {
+        let others = self.other_gpus.get(&node).copied().unwrap_or(0);
+        let used = others + self.replicas_on(node) * self.gpus_per_task;
+        let Some(found) = self.state.nodes.get(&node).filter(|_| used > 0) else {
             return false;
         };
-        let cards = cards
-            .iter()
-            .filter(|card| found.provides(card) == Some(true));
-        let replicas = self.replicas_on(node);
-        replicas > 0 && (replicas + 1) * each > cards.count()
+        let cards = self.cards.iter();
+        let cards = cards.filter(|card| found.provides(card) == Some(true));
+        used + self.gpus_per_task > cards.count()
     }
 
     /// Leaves a task out of the spread, or counts it again. It keeps its resources. Returns whether that is a change.
@@ -216,7 +229,9 @@ impl<'a> Ranking<'a> {
                 .iter()
                 .filter_map(|(values, group)| Some((self.tasks_alike(values), *group.first()?)));
             let first = firsts.min().map(|(_, rank)| rank);
-            let is_unbeatable = |rank: Rank| rank.replicas == 0 && Some(rank.position) <= self.last;
+            let is_unbeatable = |rank: Rank| {
+                rank.replicas == 0 && !rank.shares_gpu && Some(rank.position) <= self.last
+            };
             if !first.is_some_and(is_unbeatable)
                 && let Some(next) = load.after(self.last)
             {

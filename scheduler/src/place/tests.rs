@@ -89,3 +89,28 @@ fn messages_explain_why_no_node_fits() {
     assert_eq!(bench.waits(), "");
     assert_eq!(bench.task("web", 1).node, NodeId(3));
 }
+
+#[test]
+fn services_get_the_gpus_that_no_other_service_uses() {
+    for count in [1, -1] {
+        let mut bench = Bench::with_nodes(0);
+        let cards = (0..8).map(|index| (format!("gpu={index}"), index == 0));
+        let cards = cards.chain([("gpu=all".to_owned(), true)]);
+        let cards = Vec::from_iter(cards.map(|(name, has)| (cluster::HostNeed::Device(name), has)));
+        (1..=2).for_each(|id| bench.node(id, |node| node.provides.clone_from(&cards)));
+        let on_b = json!({"placement": {"constraints": ["node.hostname==b"]}});
+        let model = json!({"image": "x", "gpus": [{"count": count}]});
+        let services =
+            json!({"busy": {"image": "x", "scale": 3, "deploy": on_b}, "one": model, "two": model});
+        bench
+            .up(crate::testing::stack(
+                json!({"name": "hello", "services": services}),
+            ))
+            .unwrap();
+        bench.converge();
+        assert_eq!(
+            crate::testing::places(&bench)[3..],
+            ["one-1 on a", "two-1 on b"]
+        );
+    }
+}

@@ -23,6 +23,8 @@ use crate::limits::PLANNED_ROUNDS;
 use crate::update;
 
 pub use simulate::simulated_reports;
+#[cfg(test)]
+pub(crate) use simulate::started_or_stopped;
 
 /// The steps that a change would cause, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,9 +126,12 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
         let touched = planner.state.take_touched();
         let mut decision = decide(&planner.state, &touched, now);
         // The plan shows why a service cannot start, not the rollback that follows.
-        decision
-            .changes
-            .retain(|kind| !matches!(kind, ChangeKind::FailRollout { .. }));
+        decision.changes.retain(|kind| {
+            !matches!(
+                kind,
+                ChangeKind::FailRollout { .. } | ChangeKind::Supervise { .. }
+            )
+        });
         let reports = simulated_reports(&planner.state, now);
         if decision.changes.is_empty() && reports.is_empty() {
             let updating = planner.state.services_updating().next().is_some();

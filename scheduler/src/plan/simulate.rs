@@ -77,6 +77,22 @@ fn answers(state: &State) -> impl Iterator<Item = ChangeKind> {
 }
 
 fn outcome(state: &State, task: &Task, now: Timestamp) -> TaskStatus {
+    let mut status = started_or_stopped(task, now);
+    if let Some(container) = &mut status.container
+        && container.state == ContainerState::Running
+        && (&task.desired, &task.gate) == (&DesiredState::Run, &Gate::Open)
+    {
+        if is_waited_for(state, task, Condition::CompletedSuccessfully) {
+            end(container, 0, now);
+        } else if is_waited_for(state, task, Condition::Healthy) {
+            container.health = Health::Healthy;
+        }
+    }
+    status
+}
+
+/// Returns the status of a task after its agent has done what the manager wants.
+pub(crate) fn started_or_stopped(task: &Task, now: Timestamp) -> TaskStatus {
     let mut status = task.status.clone();
     match (&task.desired, &task.gate) {
         (DesiredState::Remove(_), _) => {
@@ -95,15 +111,6 @@ fn outcome(state: &State, task: &Task, now: Timestamp) -> TaskStatus {
             if !task.is_running() && task.final_exit().is_none() {
                 status.phase = Phase::Started;
                 status.container = Some(running(task, now));
-            }
-            if let Some(container) = &mut status.container
-                && container.state == ContainerState::Running
-            {
-                if is_waited_for(state, task, Condition::CompletedSuccessfully) {
-                    end(container, 0, now);
-                } else if is_waited_for(state, task, Condition::Healthy) {
-                    container.health = Health::Healthy;
-                }
             }
         }
     }

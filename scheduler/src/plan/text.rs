@@ -74,6 +74,11 @@ fn line(state: &State, change: &ChangeKind) -> String {
         }
         ChangeKind::FinishRollout { stack, revision } => format!("finish r{revision} of {stack}"),
         ChangeKind::FailRollout { stack, .. } => format!("fail the rollout of {stack}"),
+        ChangeKind::Supervise { stack, step, .. } => match step {
+            cluster::Supervision::EndWatch => format!("end the watch of {stack}"),
+            cluster::Supervision::Pause(_) => format!("pause the rollout of {stack}"),
+            cluster::Supervision::Resume => format!("resume the rollout of {stack}"),
+        },
         ChangeKind::OpenGate { task: id, .. } => format!("open {}", task(id)),
         ChangeKind::SetDesired {
             task: id, desired, ..

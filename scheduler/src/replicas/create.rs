@@ -85,7 +85,11 @@ impl ServicePass<'_> {
             round.allocations.place_volume(name, node);
         }
         let is_started = *self.service.run_of(slot) == RunState::Started;
-        let blocker = if is_started { self.gate(round) } else { None };
+        let blocker = if is_started {
+            self.gate(round, slot)
+        } else {
+            None
+        };
         let starts = is_started
             && blocker.is_none()
             && replaces.is_none()

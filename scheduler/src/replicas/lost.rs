@@ -64,7 +64,8 @@ impl ServicePass<'_> {
         match self.other_in_slot(round, task) {
             None => _ = self.create_task(round, task.slot, Vacancy::Replacing(task)),
             Some(next)
-                if next.is_successor() && (!next.is_prepared() || self.gate(round).is_some()) =>
+                if next.is_successor()
+                    && (!next.is_prepared() || self.gate(round, task.slot).is_some()) =>
             {
                 let text = format!("its node `{}` is down", round.name_of(task.node));
                 self.add_task_wait(round, task, WaitReason::transient(text));

@@ -4,6 +4,7 @@ mod create;
 mod data;
 mod global;
 mod lost;
+mod migration;
 mod place;
 mod replace;
 
@@ -49,7 +50,7 @@ pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {
         rollout,
         pins: data_pins(round, &key, service),
         selector: Selector::of(round, &service.spec),
-        gate: None,
+        gates: BTreeMap::new(),
         allocated: NewAllocations::default(),
         created: BTreeMap::new(),
     };
@@ -116,8 +117,8 @@ struct ServicePass<'a> {
     /// The nodes that the service is bound to by its data.
     pins: Vec<Pin>,
     selector: Selector,
-    /// The result of [`gate::check`], which is the same for all tasks; `None` until it is needed.
-    gate: Option<Option<gate::Blocker>>,
+    /// The results of [`gate::check`] that were needed so far. They are the same for all tasks.
+    gates: BTreeMap<gate::Start, Option<gate::Blocker>>,
     /// Addresses and ports that this pass allocated.
     allocated: NewAllocations,
     /// Tasks that this pass creates, by slot.
@@ -131,7 +132,10 @@ impl ServicePass<'_> {
             self.follow_removal(round, task, options);
             return false;
         }
-        if self.follow_volumes(round, task) || self.reconcile_place(round, task) {
+        if self.is_held_by_migration(round, task)
+            || self.follow_volumes(round, task)
+            || self.reconcile_place(round, task)
+        {
             return false;
         }
         let current = self.service.is_current(task);
@@ -261,7 +265,7 @@ impl ServicePass<'_> {
         }
         // The backup before an update may need the old version to run.
         let blocker = self
-            .gate(round)
+            .gate(round, task.slot)
             .filter(|own| !(own.is_backup() && self.is_former(task)));
         if let Some(blocker) = blocker {
             let reason = blocker.start_reason();
@@ -293,11 +297,20 @@ impl ServicePass<'_> {
         round.changes.extend(self.created.into_values());
     }
 
-    fn gate(&mut self, round: &Round<'_>) -> Option<gate::Blocker> {
-        let (key, service) = (self.key, self.service);
-        self.gate
-            .get_or_insert_with(|| gate::check(round.state, key, service))
-            .clone()
+    /// Returns what keeps the up-to-date task of a slot from starting.
+    fn gate(&mut self, round: &Round<'_>, slot: u32) -> Option<gate::Blocker> {
+        let (state, key, service) = (round.state, self.key, self.service);
+        let mut tasks = state.tasks_in_slot(key, slot);
+        let is_requested = tasks
+            .any(|task| service.is_current(task) && task.generation > 1 && task.gate == Gate::Held);
+        let start = match !is_requested && state.is_failover(key, service, slot) {
+            true => gate::Start::Failover,
+            false => gate::Start::First,
+        };
+        let check = || gate::check(state, key, service, start);
+        let blocker = self.gates.entry(start).or_insert_with(check).clone();
+        let follows_first = slot != cluster::FIRST_SLOT && start == gate::Start::First;
+        blocker.or_else(|| follows_first.then(|| gate::shared_steps(state, key, service))?)
     }
 
     fn set_removed(&self, round: &mut Round<'_>, task: &Task) {

@@ -68,7 +68,7 @@ impl ServicePass<'_> {
         if task.is_serving()
             && replacement != Replacement::Prepare
             && (successor_starts_later || !self.has_successor(round, task))
-            && let Some(blocker) = self.gate(round)
+            && let Some(blocker) = self.gate(round, task.slot)
         {
             return self.add_task_wait(round, task, blocker.replacement_reason());
         }

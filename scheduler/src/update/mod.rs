@@ -62,7 +62,8 @@ pub(crate) fn plan_rollout(
         state,
         service,
         policy: Policy::of(service),
-        is_exclusive: state.is_exclusive(service),
+        is_exclusive: state.is_exclusive(service) || state.is_migration(key, service),
+        first_slot_leads: crate::gate::shared_steps(state, key, service).is_some(),
         now,
         slots: slots_of(state, key, service),
     };
@@ -140,6 +141,8 @@ struct RolloutPass<'a> {
     policy: Policy,
     /// Whether the old task of a slot must stop before the new one starts.
     is_exclusive: bool,
+    /// Whether the other slots wait for the `pre_start` steps of the first one, which must therefore not wait for them.
+    first_slot_leads: bool,
     now: Timestamp,
     slots: BTreeMap<u32, Slot<'a>>,
 }
@@ -178,13 +181,20 @@ impl RolloutPass<'_> {
             }
         }
         in_progress += missing;
+        let is_leading = |slot: u32| self.first_slot_leads && slot == cluster::FIRST_SLOT;
+        replaceable.retain(|(_, slot, _)| !is_leading(*slot));
         replaceable.sort_unstable();
         let stopping = self.policy.parallelism.saturating_sub(missing);
         for (.., id) in replaceable.iter().skip(stopping) {
             replacements.insert(*id, Replacement::Wait(QUEUED));
         }
         let capacity = self.policy.parallelism.saturating_sub(in_progress);
-        replacements.extend(self.start_replacing(candidates, capacity));
+        let (leading, others): (Vec<_>, Vec<_>) = candidates
+            .into_iter()
+            .partition(|(_, slot, _)| is_leading(*slot));
+        let capacity = capacity.saturating_sub(leading.len());
+        replacements.extend(self.start_replacing(leading, 1));
+        replacements.extend(self.start_replacing(others, capacity));
         replacements
     }
 

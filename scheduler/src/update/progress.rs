@@ -81,7 +81,11 @@ impl RolloutPass<'_> {
         if self.was_monitored(task) {
             return None;
         }
-        if let Some(container) = task.container() {
+        // The exits of an earlier generation were before a user's request to try again.
+        if let Some(container) = task
+            .container()
+            .filter(|container| container.generation >= task.generation)
+        {
             if let Some(exit) = container.exit.as_ref().filter(|exit| {
                 container.restarts > 0
                     || exit.error.is_some()

@@ -4,6 +4,7 @@ mod images;
 mod networks;
 mod one_machine;
 mod random;
+mod releases;
 mod status;
 mod writer;
 

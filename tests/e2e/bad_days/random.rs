@@ -1,5 +1,5 @@
-//! Runs PostgreSQL, a built, a pulled and a global service on three managers and a worker, without a registry. Random
-//! commands meet random faults, on one machine at a time.
+//! Runs PostgreSQL, a built, a pulled and a global service on three managers and a worker, without a registry. Each release
+//! is a commit with an Alembic migration. Random commands meet random faults, on one machine at a time.
 //!
 //! `ORC_BAD_STEPS=300 ORC_BAD_SEED=7` takes more steps, and other ones. Only such a run has the processors to itself, so only
 //! it checks how soon the services return.
@@ -9,37 +9,18 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::releases::{Release as Kind, Repository};
 use super::writer::Writer;
 use super::{nodes_of, problems};
 use crate::support::{Cluster, Machine, Outcome, Random, alone, eventually, number_from};
 
-const SHOP: &str = "name: shop
-x-web: &web
-  restart: always
-  healthcheck: {test: 'exit 0', interval: 1m, start_period: 1m, start_interval: 100ms}
-services:
-  db:
-    image: postgres:17
-    userns_mode: auto:optional
-    restart: always
-    environment: [POSTGRES_PASSWORD=x]
-    volumes: ['data:/var/lib/postgresql/data']
-    ports: ['5432:5432']
-    x-backup: {to: vault, schedule: '0 0 29 2 *'}
-    healthcheck: {test: pg_isready -h 127.0.0.1, interval: 2s, start_period: 1m, start_interval: 200ms}
-  built: {<<: *web, build: app, userns_mode: 'auto:optional', ports: ['8081:80'], x-routes: [{host: shop.localhost, allow: [10.0.0.0/24]}], deploy: {replicas: 2, update_config: {order: start-first, monitor: 1ms}}}
-  pulled: {<<: *web, image: 'nginx:1', ports: ['8082:80']}
-  global: {<<: *web, image: 'nginx:1', ports: ['8083:80'], deploy: {mode: global}}
-volumes: {data: }
-";
-/// Other commands do not get the file. With it, `scale` would apply the release that a rollback has undone.
-const FILE: &str = "-f shop/compose.yaml";
 const NODES: usize = 4;
 const BACK_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     Release,
+    BadRelease,
     Rollback,
     Scale,
     Drain,
@@ -51,17 +32,22 @@ enum Step {
     FullDisk,
 }
 
-use Step::{Backup, Drain, FullDisk, Move, Partition, PowerCut, Prune, Release, Rollback, Scale};
+use Step::{
+    Backup, BadRelease, Drain, FullDisk, Move, Partition, PowerCut, Prune, Release, Rollback, Scale,
+};
 
-struct Scenario {
+struct Scenario<'a> {
     cluster: Cluster,
-    outside: Machine,
+    outside: &'a Machine,
+    repository: Repository<'a>,
     writer: Writer,
     random: Random,
     /// The machine that is out of order, and its fault.
     broken: Option<(usize, Step)>,
-    /// The pages of the last release, and of the one before it.
-    pages: [String; 2],
+    /// The page of the release that should run.
+    page: String,
+    /// Whether that is not the release of the newest commit.
+    is_rolled_back: bool,
     /// The replicas of `built`.
     replicas: usize,
 }
@@ -78,7 +64,7 @@ pub(super) fn free_disk(machine: &Machine) {
     machine.shell("rm \"$ORC_DATA_DIR/ballast\"").ok();
 }
 
-impl Scenario {
+impl Scenario<'_> {
     /// Returns one of the first machines that is in order.
     fn working(&mut self, among: usize) -> usize {
         let nodes = Vec::from_iter(
@@ -110,23 +96,51 @@ impl Scenario {
             .is_some_and(|(node, _)| home.ok() == format!("n{node}"))
     }
 
-    fn release(&mut self, services: &str) {
+    /// Pushes a commit, and waits for its result. Returns its page.
+    fn release(&mut self, kind: Kind) -> String {
         let page = self.random.below(1 << 30).to_string();
-        (1..=3).for_each(|node| _ = self.cluster.on(node).file("shop/app/index.html", &page));
-        self.run(&format!("{FILE} up -d --build --wait {services}"))
-            .ok();
-        self.pages = [page, std::mem::take(&mut self.pages[0])];
-        self.replicas = 2;
+        self.repository.push(&page, kind);
+        // The migration needs the database, and the leader needs room to build. The rollout must then go on by itself.
+        let is_blocked =
+            self.is_database_broken() || self.broken.is_some_and(|(_, fault)| fault == FullDisk);
+        let sync = self.run("git sync");
+        if is_blocked {
+            self.repair();
+        } else if kind == Kind::Good {
+            sync.ok();
+        }
+        let (manager, expected) = (
+            self.working(3),
+            if kind == Kind::Good {
+                "healthy"
+            } else {
+                "rolled back"
+            },
+        );
+        eventually(&format!("the commit is {expected}"), || {
+            let row = self
+                .cluster
+                .on(manager)
+                .run("git ls infra --format {{.State}},{{.Deadline}}");
+            row.stdout.starts_with(&format!("{expected},")) && !row.stdout.contains("UTC")
+        });
+        let schema = sql(self.cluster.on(manager), "table alembic_version");
+        assert_eq!(schema.ok(), self.repository.migrations.to_string());
+        self.is_rolled_back = kind != Kind::Good;
+        page
     }
 
     fn take(&mut self, step: Step) {
         let node = self.working(NODES);
         match step {
-            Release => self.release("built"),
+            Release => self.page = self.release(Kind::Good),
+            BadRelease => _ = self.release(Kind::Crashing),
             Rollback => {
-                self.release("built");
-                self.run("-p shop rollback").ok();
-                self.pages.swap(0, 1);
+                self.release(Kind::Good);
+                self.run("-p shop rollback")
+                    .exits(0)
+                    .says("`migrate` does not run again");
+                self.is_rolled_back = true;
             }
             Scale => {
                 self.replicas = self.random.below(4) + 1;
@@ -206,7 +220,7 @@ impl Scenario {
                     let nodes = nodes_of(&self.cluster, manager, service);
                     let answers = |_| {
                         let page = self.outside.get(&format!("10.0.0.1{node}:{port}"), "/");
-                        page.is_ok_and(|page| service != "built" || page.body == self.pages[0])
+                        page.is_ok_and(|page| service != "built" || page.body == self.page)
                     };
                     nodes.len() >= replicas
                         && lost.iter().all(|lost| !nodes.contains(lost))
@@ -216,7 +230,7 @@ impl Scenario {
         }
         // One attempt is enough: the proxy waits, and tries another replica.
         let ask = format!("curl -fsS -H 'Host: shop.localhost' 10.0.0.1{node}");
-        assert_eq!(self.outside.shell(&ask).ok(), self.pages[0]);
+        assert_eq!(self.outside.shell(&ask).ok(), self.page);
     }
 
     fn status_is_true(&mut self) {
@@ -229,7 +243,10 @@ impl Scenario {
         eventually(
             "the status names the broken machine, and nothing else",
             || {
-                let found = problems(&self.cluster, manager);
+                let mut found = problems(&self.cluster, manager);
+                let rollbacks = found
+                    .extract_if(.., |problem| problem.contains("was rolled back"))
+                    .count();
                 let is_true = match &broken {
                     Some(node) => {
                         let mut others = found.iter().filter(|problem| !problem.contains(node));
@@ -243,7 +260,7 @@ impl Scenario {
                 if std::mem::replace(&mut last, found) != last {
                     println!("  n{manager} says {last:?}");
                 }
-                is_true
+                is_true && (rollbacks > 0) == self.is_rolled_back
             },
         );
         // The next fault may come only when the cluster has recovered from this one.
@@ -262,7 +279,7 @@ impl Scenario {
         eventually("`forward` leads to the last release", || {
             manager
                 .get("127.0.0.1:9000", "/")
-                .is_ok_and(|page| page.body == self.pages[0])
+                .is_ok_and(|page| page.body == self.page)
         });
         eventually("a search has all nodes, or names the lost one", || {
             let found = manager.run("-p shop logs --all db --grep accept.connections");
@@ -290,7 +307,7 @@ impl Scenario {
     }
 }
 
-impl Drop for Scenario {
+impl Drop for Scenario<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;
@@ -300,11 +317,12 @@ impl Drop for Scenario {
             "-p shop ps -a",
             "-p shop why",
             "-p shop history",
+            "git ls infra",
         ] {
             let shown = self.run(line);
             println!("{}{}", shown.stdout, shown.stderr);
         }
-        println!("the expected page, and the one before: {:?}", self.pages);
+        println!("the expected page: {}", self.page);
         for node in 1..=NODES {
             let ask = |()| self.outside.get(&format!("10.0.0.1{node}:8081"), "/");
             let pages = [(); 4].map(ask).map(|page| page.map(|page| page.body));
@@ -330,56 +348,60 @@ fn sql(machine: &Machine, text: &str) -> Outcome {
     crate::support::eventually_some(text, || Some(psql()).filter(|answer| answer.code == 0))
 }
 
-fn start() -> Scenario {
-    let mut cluster = Cluster::machines("bad-steps", NODES + 1);
-    let outside = cluster.take_last();
+fn start(cluster: Cluster, outside: &Machine) -> Scenario<'_> {
     for machine in (1..=NODES).map(|node| cluster.on(node)) {
         crate::survive::disk::mount_disk(machine, 4_000, "");
         machine.install_restic();
-        machine.file("shop/compose.yaml", SHOP).file(
-            "shop/app/Dockerfile",
-            "FROM nginx:1\nCOPY index.html /usr/share/nginx/html/\n",
-        );
     }
     cluster.on(1).serve_images();
     cluster.create_with_managers(3, 1);
     crate::jobs::add_directory(cluster.on(1), "vault");
     cluster
         .on(1)
-        .run(&format!("{FILE} up -d --wait db pulled global"))
+        .run("image pull postgres:17 nginx:1 python:3")
+        .ok();
+    let mut repository = Repository::new(outside, &format!("10.0.0.1{}:3000", NODES + 1));
+    repository.push("first", Kind::Good);
+    cluster
+        .on(1)
+        .run(&format!(
+            "git add {} --insecure --interval 1h",
+            repository.url()
+        ))
         .ok();
     let trust = "copy (select 'host all all all trust') to '/var/lib/postgresql/data/pg_hba.conf'; select pg_reload_conf()";
     sql(
         cluster.on(1),
         &format!("create table rows (n bigint); {trust}"),
     );
-    // A name stays on the managers that have used it.
-    cluster
-        .on(2)
-        .file("shop/app/index.html", "")
-        .run(&format!("{FILE} build"))
-        .ok();
     let mut scenario = Scenario {
-        writer: Writer::start(&outside, NODES as u8),
+        writer: Writer::start(outside, NODES as u8),
         cluster,
         outside,
+        repository,
         random: Random::new(number_from("ORC_BAD_SEED").unwrap_or(1)),
         broken: None,
-        pages: Default::default(),
+        page: "first".to_owned(),
+        is_rolled_back: false,
         replicas: 2,
     };
-    scenario.release("built");
+    scenario.check(false);
     scenario
 }
 
 #[test]
 #[ignore = "downloads Debian packages for images"]
 fn services_and_rows_survive_random_bad_days() {
-    const STEPS: [Step; 10] = [
-        Release, Rollback, Scale, Drain, Move, Prune, Backup, PowerCut, Partition, FullDisk,
+    const STEPS: [Step; 11] = [
+        Release, BadRelease, Rollback, Scale, Drain, Move, Prune, Backup, PowerCut, Partition,
+        FullDisk,
     ];
     let steps = number_from("ORC_BAD_STEPS");
-    let (alone, mut scenario, mut open) = (steps.map(|_| alone()), start(), Vec::new());
+    let alone = steps.map(|_| alone());
+    let mut cluster = Cluster::machines("bad-steps", NODES + 1);
+    let outside = cluster.take_last();
+    let mut scenario = start(cluster, &outside);
+    let mut open = Vec::new();
     // This ends the registry, too.
     scenario.break_machine(1, PowerCut);
     for number in 1..=steps.unwrap_or(STEPS.len() as u64) {

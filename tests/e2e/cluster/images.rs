@@ -3,7 +3,7 @@
 use crate::support::{Cluster, Registry, eventually};
 
 /// Writes an archive with the image `acme/box:1`, which contains only the file `/etc/hello`.
-const CREATE_IMAGE: &str = r#"
+pub(super) const CREATE_IMAGE: &str = r#"
     mkdir etc && echo hello > etc/hello && tar -cf layer.tar etc
     sum=$(sha256sum layer.tar | cut -d' ' -f1)
     echo '{"os": "linux", "config": {}, "rootfs": {"type": "layers", "diff_ids": ["sha256:'$sum'"]}}' > config.json
@@ -12,7 +12,7 @@ const CREATE_IMAGE: &str = r#"
 "#;
 
 /// Returns a stack whose service brings the program, because the image has none. No registry can be reached.
-fn stack(image: &str, command: &str, deploy: &str) -> String {
+pub(super) fn stack(image: &str, command: &str, deploy: &str) -> String {
     format!(
         "services:
   box:

@@ -18,6 +18,7 @@ mod managers;
 mod moves;
 mod refusals;
 mod renewal;
+mod returning;
 mod swarm;
 mod troubles;
 mod volumes;

@@ -1,8 +1,9 @@
 //! Checks that the managers agree, and keep their promises.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::State;
+use cluster::view::ManagerFault;
 use manager::core::{Applied, Failure, ManagerCore, Members, Stored};
 
 use super::Violation;
@@ -19,6 +20,8 @@ pub(crate) struct GroupChecks {
     pub(crate) acknowledged: u64,
     /// Whether the only manager never restarts. No entry is applied twice then, so states cannot be compared.
     pub(crate) applies_entries_once: bool,
+    /// The members whose disk has gone back in time.
+    pub(crate) restored_members: BTreeSet<u64>,
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// The first state and members that were seen after each entry.
@@ -34,6 +37,11 @@ impl GroupChecks {
         let (term, index) = (disk.vote.term, core.applied());
         if core.has_wrong_state() {
             return Err("the checksums of equal states differ".to_owned());
+        }
+        match core.fault() {
+            Some(ManagerFault::LostEntries) if self.restored_members.contains(&disk.member) => {}
+            Some(fault) => return Err(format!("a manager {}", fault.text())),
+            None => {}
         }
         if core.is_leading() {
             if !core.members().voters.contains(&disk.member) {

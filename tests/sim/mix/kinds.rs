@@ -58,6 +58,7 @@ impl Kind {
             | ChangeKind::AssignSlots { .. }
             | ChangeKind::Update { .. }
             | ChangeKind::FinishRollout { .. }
+            | ChangeKind::Supervise { .. }
             | ChangeKind::OpenGate { .. }
             | ChangeKind::SetOutdated { .. }
             | ChangeKind::SetDesired { .. }

@@ -101,7 +101,10 @@ impl LocalTask {
             Container::Absent | Container::Created => {
                 self.prepare_start(context)?;
                 self.check_out(Files::Current)?;
-                self.run_pre_start(context)?;
+                // The manager knows if the steps have run for a container that this node has lost.
+                if generation > 1 || self.report.sent.phase < cluster::Phase::Started {
+                    self.run_pre_start(context)?;
+                }
                 if is_requested {
                     self.start(first_start)
                 } else {

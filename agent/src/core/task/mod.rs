@@ -202,6 +202,9 @@ impl LocalTask {
             (DesiredState::Remove(options), _) => Goal::Removed(options.clone()),
             (DesiredState::Stop(options), _) => Goal::Stopped(options.clone()),
             (DesiredState::Run, Gate::Held) => Goal::Prepared,
+            (DesiredState::Run, Gate::Open) if self.forgotten_completion().is_some() => {
+                Goal::Prepared
+            }
             (DesiredState::Run, Gate::Open) => Goal::Running,
         }
     }

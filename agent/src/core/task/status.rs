@@ -44,7 +44,8 @@ impl LocalTask {
         let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
-            container: self.container_status(synced),
+            container: (self.forgotten_completion().cloned())
+                .or_else(|| self.container_status(synced)),
             // The generation shows which start the problem belongs to. Without a problem, a report
             // is not worthwhile.
             generation: if problem.is_some() {
@@ -72,6 +73,21 @@ impl LocalTask {
         // From here, texts reach the history, notifications and readers.
         (status.texts_mut()).for_each(|text| task.spec.mask(text, &self.preparation.secrets));
         Some(status)
+    }
+
+    /// Returns the manager's record of a run that has completed here, if this node has lost its container. That happens when its
+    /// disk is restored from a snapshot, and must not repeat a migration.
+    pub(super) fn forgotten_completion(&self) -> Option<&ContainerStatus> {
+        let task = self.task.as_ref().filter(|task| task.is_wanted())?;
+        self.report.sent.container.as_ref().filter(|known| {
+            matches!(self.container, Container::Absent | Container::Created)
+                && known.generation >= task.generation
+                && known.state == ContainerState::Exited
+                && known
+                    .exit
+                    .as_ref()
+                    .is_some_and(|exit| exit.code == 0 && exit.error.is_none())
+        })
     }
 
     /// Returns the networks of a standalone container. They change when its interfaces and names are ready.

@@ -170,3 +170,35 @@ fn stopping_or_removing_a_task_stops_its_pre_start_step() {
         );
     }
 }
+
+#[test]
+fn a_node_that_has_lost_its_containers_repeats_no_migration() {
+    let mut first = Bench::new();
+    first.task("migrate", 1, json!({}));
+    first.up();
+    first.exit(1, 0);
+    let view = first.stacks().remove(0);
+    let completed = &view.services["migrate"]
+        .tasks
+        .values()
+        .next()
+        .unwrap()
+        .task
+        .status;
+
+    let mut restored = Bench::new();
+    restored.task("migrate", 1, json!({})).status = completed.clone();
+    restored.up();
+    assert!(!restored.has_seen("do start 1"));
+    restored.change(1, |task| task.generation += 1);
+    restored.work();
+    assert!(restored.has_seen("do start 1"));
+
+    let mut restored = Bench::new();
+    restored
+        .task("web", 1, json!({"pre_start": [{"command": ["one"]}]}))
+        .status
+        .phase = cluster::Phase::Started;
+    restored.up();
+    assert!(restored.has_seen("do start 1") && !restored.has_seen("do run pre_start"));
+}

@@ -19,7 +19,7 @@ pub(super) fn policy(seconds: Option<u64>) -> RolloutPolicy {
 }
 
 impl super::Up {
-    /// Shows the progress until a supervised rollout and its rollback have ended. Returns whether there was such a rollout.
+    /// Shows the progress until a supervised rollout and its rollback have ended. Returns whether that replaces [`Self::wait`].
     pub async fn wait_for_rollout(
         &mut self,
         condition: &WaitCondition,
@@ -42,9 +42,17 @@ impl super::Up {
         }
         let mut renderer = output.progress();
         watch.follow_pulls().await?;
-        while history.guard().is_some() {
+        while let Some(guard) = history.guard() {
             condition.show(watch, renderer.as_mut());
-            wait::changed(watch, renderer.as_mut()).await?;
+            let patience = guard.stalls_at().map(|at| at.ms_since(api::now()));
+            if let (Some(0), Some(pause)) = (patience, &guard.pause) {
+                renderer.finish();
+                return Err(Failure::new(format!("the rollout is {}", pause.reason))
+                    .hint("it resumes automatically once that is resolved; `orc history` shows its result"));
+            }
+            let patience = patience.map_or(Duration::MAX, Duration::from_millis);
+            let changed = tokio::time::timeout(patience, wait::changed(watch, renderer.as_mut()));
+            changed.await.unwrap_or(Ok(()))?;
             history = client.history(&stack).await?.unwrap_or_default();
         }
         // The history can be ahead of the watch.
@@ -53,6 +61,18 @@ impl super::Up {
         condition.show(&last, renderer.as_mut());
         renderer.finish();
         result(&history, &cluster::StackName(stack), own)?;
+        if history
+            .revision(own)
+            .is_some_and(|revision| history.is_watched(revision))
+        {
+            output.note(&format!(
+                "orc keeps watching r{own}, and rolls it back if it crashes soon"
+            ));
+        }
+        if !history.excused().is_empty() {
+            // The revision stays, but `--wait` still has to report the services that were failing before.
+            return Ok(false);
+        }
         super::routes::wait(client, last.view(), condition, output).await?;
         Ok(true)
     }
@@ -62,22 +82,25 @@ fn result(history: &History, stack: &cluster::StackName, own: u64) -> Outcome {
     let logs = stack.logs_command(own);
     let failed = |reason: &str| Failure::new(format!("cannot start all services: {reason}"));
     let rollout = |number| history.revision(number).map(|revision| &revision.rollout);
-    Err(match (rollout(own), rollout(own + 1)) {
-        (Some(Rollout::Succeeded), _) => return Ok(()),
-        (Some(Rollout::RolledBack(reason)), Some(Rollout::Failed(second))) => failed(reason).hint(
-            format!("the rollback failed, too: {second}; `{logs}` prints the logs of r{own}"),
-        ),
-        (Some(Rollout::RolledBack(reason)), _) => {
-            let restored = history
-                .last_success_before(own)
-                .map_or(0, |revision| revision.number);
-            failed(reason).hint(format!(
-                "r{own} was rolled back to r{restored}; `{logs}` prints its logs"
-            ))
-        }
-        (Some(Rollout::Failed(reason)), _) => failed(reason).hint(format!(
-            "r{own} stays for inspection; see `orc why` and `{logs}`"
-        )),
-        _ => failed("another command has changed the stack"),
-    })
+    Err(
+        match (rollout(own), history.newest().map(|newest| &newest.rollout)) {
+            (Some(Rollout::Succeeded), _) => return Ok(()),
+            (Some(Rollout::RolledBack(reason)), Some(Rollout::Failed(second))) => failed(reason)
+                .hint(format!(
+                    "the rollback failed, too: {second}; `{logs}` prints the logs of r{own}"
+                )),
+            (Some(Rollout::RolledBack(reason)), _) => {
+                let restored = history
+                    .last_success_before(own)
+                    .map_or(0, |revision| revision.number);
+                failed(reason).hint(format!(
+                    "r{own} was rolled back to r{restored}; `{logs}` prints its logs"
+                ))
+            }
+            (Some(Rollout::Failed(reason)), _) => failed(reason).hint(format!(
+                "r{own} stays for inspection; see `orc why` and `{logs}`"
+            )),
+            _ => failed("another command has changed the stack"),
+        },
+    )
 }

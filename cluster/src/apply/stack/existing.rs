@@ -13,6 +13,25 @@ pub(super) struct Kept {
     pub(super) replicas: u32,
 }
 
+/// Returns the number of replicas of a service with a new spec. `scaled` is the number that the request asks for.
+pub(super) fn replicas(
+    old: Option<&Service>,
+    spec: &ServiceSpec,
+    scaled: Option<u32>,
+    kept: Option<Kept>,
+) -> u32 {
+    match (scaled, old) {
+        // The scheduler assigns the slots to nodes.
+        (_, Some(old)) if spec.is_global() && old.spec.is_global() => old.replicas,
+        (Some(0), _) => 0,
+        (Some(replicas), _) => spec.within_range(replicas),
+        (None, Some(old)) if spec.autoscale().is_some() && !old.removing => {
+            spec.within_range(old.replicas)
+        }
+        (None, _) => kept.map_or_else(|| spec.replicas(), |kept| kept.replicas),
+    }
+}
+
 impl Step<'_> {
     fn knows_any_order(&self) -> bool {
         self.state.cluster_version >= ClusterVersion::ANY_ORDER
@@ -32,7 +51,7 @@ impl Step<'_> {
             spec: old.spec.clone(),
             replicas: old.replicas,
         };
-        if !self.knows_any_order() {
+        if !self.knows_any_order() || old.is_skipped() {
             return Some(kept);
         }
         kept.replicas = old.wanted_slots().next_back()?;

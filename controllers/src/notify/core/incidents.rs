@@ -207,7 +207,9 @@ fn has_reported_cause(problem: &Problem, services: &TroubledServices<'_>, state:
     let is_guarded = state
         .histories
         .get(&key.stack)
-        .is_some_and(|history| history.guard().is_some());
+        .and_then(|history| history.guard())
+        // A paused rollout may not end for days.
+        .is_some_and(|guard| guard.pause.is_none());
     let is_deploying_commit = is_guarded && state.owner_of(&key.stack).is_some();
     let mut dependencies = state
         .service(key)

@@ -5,6 +5,7 @@
 //! simulations are reproducible.
 
 mod leader;
+mod lost_log;
 mod snapshots;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -50,6 +51,7 @@ pub(super) struct Group {
     stalled_ticks: u64,
     /// While the state is wrong: the last term in which this manager has requested a snapshot.
     repair_term: Option<u64>,
+    doubts: lost_log::Doubts,
 }
 
 struct Writing {
@@ -90,6 +92,7 @@ impl Group {
             silent_ticks: BTreeMap::new(),
             stalled_ticks: 0,
             repair_term: None,
+            doubts: lost_log::Doubts::default(),
         };
         group.set_election_timeout();
         Ok(group)
@@ -118,7 +121,9 @@ impl Group {
     }
 
     pub(super) fn tick(&mut self) {
-        if self.waits_for_snapshot() {
+        let may_lead = self.is_leader() || self.may_lead(self.log_end());
+        self.tick_comparison();
+        if self.waits_for_snapshot() || !may_lead {
             return self.tick_without_election();
         }
         let has_timed_out = self.node.tick();
@@ -132,8 +137,13 @@ impl Group {
     /// Handles a message. Invalid and outdated messages are dropped, as if they were lost.
     pub(super) fn receive(&mut self, message: PeerMessage) {
         // The message may be for a former member on the same node.
-        if let Some(message) = peer_message::decode(message).filter(|m| m.to == self.id())
+        if message.to != self.id() {
+            return;
+        }
+        self.receive_report(&message);
+        if let Some(message) = peer_message::decode(message)
             && !self.disturbs_repair(&message)
+            && self.admits(&message)
         {
             self.silent_ticks.remove(&message.from);
             let _ = self.node.step(message);
@@ -212,7 +222,7 @@ impl Group {
 
     /// Returns all outputs of raft. The caller must apply committed entries before any other call.
     pub(super) fn drain(&mut self) -> Vec<RaftOutput> {
-        let mut outputs = Vec::new();
+        let mut outputs = Vec::from_iter(self.doubts.outbox.drain(..).map(RaftOutput::Send));
         while self.node.has_ready() {
             self.drain_once(&mut outputs);
         }

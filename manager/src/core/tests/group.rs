@@ -4,9 +4,9 @@ use super::*;
 use crate::limits::{COMPARE_AFTER_ENTRIES, KEPT_ENTRIES};
 
 /// Three managers whose messages arrive immediately, except those of a disconnected one.
-struct Group3 {
-    benches: Vec<Bench>,
-    cut: Option<usize>,
+pub(super) struct Group3 {
+    pub(super) benches: Vec<Bench>,
+    pub(super) cut: Option<usize>,
     trace: Vec<String>,
     /// The manager whose disk does not complete the write of a snapshot.
     stalled: Option<usize>,
@@ -27,12 +27,7 @@ impl Group3 {
                 }
             })
             .collect();
-        let mut group = Self {
-            benches,
-            cut: None,
-            stalled: None,
-            trace: Vec::new(),
-        };
+        let mut group = Self::of(benches);
         for at in 0..3 {
             let outputs = group.benches[at].core.start(Timestamp(1_000));
             group.deliver(at, outputs);
@@ -40,7 +35,16 @@ impl Group3 {
         group
     }
 
-    fn deliver(&mut self, from: usize, outputs: Vec<Output>) {
+    pub(super) fn of(benches: Vec<Bench>) -> Self {
+        Self {
+            benches,
+            cut: None,
+            stalled: None,
+            trace: Vec::new(),
+        }
+    }
+
+    pub(super) fn deliver(&mut self, from: usize, outputs: Vec<Output>) {
         let messages: Vec<PeerMessage> = outputs
             .iter()
             .filter_map(|o| {
@@ -75,7 +79,7 @@ impl Group3 {
         }
     }
 
-    fn input(&mut self, at: usize, input: Input) {
+    pub(super) fn input(&mut self, at: usize, input: Input) {
         let now = self.benches[at].now;
         let outputs = self.benches[at].core.step(input, now);
         self.deliver(at, outputs);
@@ -91,7 +95,7 @@ impl Group3 {
     }
 
     /// Ticks all managers, also those of a group that grows, and completes their writes.
-    fn tick_each(&mut self) {
+    pub(super) fn tick_each(&mut self) {
         for at in 0..self.benches.len() {
             self.benches[at].now = self.benches[at].now.plus_ms(100);
             self.input(at, Input::Tick);
@@ -245,7 +249,7 @@ fn the_same_seed_gives_the_same_outputs() {
 }
 
 /// Adds a manager to the cluster of the first one, as `orc join` with a manager's token does.
-fn admit(id: u64) -> ChangeKind {
+pub(super) fn admit(id: u64) -> ChangeKind {
     let candidate = cluster::Candidate {
         secret_hash: "secret".into(),
         node: NodeId(id),
@@ -275,12 +279,7 @@ fn a_second_manager_gets_a_vote_when_a_third_one_joins() {
             now: Timestamp(1_000),
             replies: Vec::new(),
         });
-        let mut group = Group3 {
-            benches: std::iter::once(first).chain(others).collect(),
-            cut: None,
-            stalled: None,
-            trace: Vec::new(),
-        };
+        let mut group = Group3::of(std::iter::once(first).chain(others).collect());
         for _ in 0..50 {
             group.tick_each();
         }

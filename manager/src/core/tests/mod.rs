@@ -1,6 +1,7 @@
 //! Tests of a single manager, with its outputs as text.
 
 mod group;
+mod lost_log;
 mod membership;
 mod sessions;
 

@@ -111,6 +111,7 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
             view.commit.clone().unwrap_or_default(),
             summary(view, now),
         );
+        let is_watched = view.stacks.values().any(is_on_trial);
         let checked = Some(Timestamp(view.check.at_ms)).filter(|at| at.0 > 0);
         objects.push(json!({
             "Source": view.name,
@@ -121,6 +122,7 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
             "CheckedAt": checked.map(time),
             "Stacks": view.stacks.len(),
             "State": state,
+            "Watched": is_watched,
             "Suspension": view.suspension.as_ref().map(suspension_object),
         }));
         table.row([
@@ -135,7 +137,7 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
                 |at| format!("{} ago", age(now.ms_since(at) / 1000)),
             ),
             view.stacks.len().to_string(),
-            state,
+            with_watch(state, is_watched),
         ]);
     }
     (table, objects)
@@ -154,6 +156,7 @@ fn list_stacks(view: &SourceView, places: &[Value], now: Timestamp) -> (Table, V
             "Detail": detail(stack),
             "Warnings": stack.warnings,
             "Data": Vec::from_iter(places.iter().filter(|place| place["Stack"] == name.0)),
+            "Watched": is_on_trial(stack),
             "Deadline": stack.deadline.map(time),
             "Suspension": stack.suspension.as_ref().map(suspension_object),
         }));
@@ -161,11 +164,23 @@ fn list_stacks(view: &SourceView, places: &[Value], now: Timestamp) -> (Table, V
             name.0.clone(),
             commit.as_deref().map_or("-", short_commit).to_owned(),
             since.map_or_else(|| "-".to_owned(), |at| age(now.ms_since(at) / 1000)),
-            stack.state.to_string(),
+            with_watch(stack.state.to_string(), is_on_trial(stack)),
             detail(stack),
         ]);
     }
     (table, objects)
+}
+
+/// Returns whether the newest commit of a stack runs, but can still fail.
+fn is_on_trial(stack: &FollowedView) -> bool {
+    stack.is_watched && matches!(stack.state, SyncState::Healthy | SyncState::Unhealthy)
+}
+
+fn with_watch(state: String, is_watched: bool) -> String {
+    match is_watched {
+        true => format!("{state} (still watching)"),
+        false => state,
+    }
 }
 
 fn suspension_object(suspension: &Suspension) -> Value {

@@ -38,6 +38,11 @@ pub(super) async fn stack(
     put.spec.services.retain(|_, _| !args.no_deps);
     let dependencies = Vec::from_iter(put.spec.services.keys().cloned());
 
+    put.no_recreate = client
+        .clone()
+        .keeps_rollback(&project.name, &dependencies, output)
+        .await?;
+
     let mut up = Up::check(client.clone(), &request, output).await?;
     let put = &mut request.put;
     if !dependencies.is_empty() {

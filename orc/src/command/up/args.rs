@@ -164,9 +164,11 @@ impl Args {
         services: Vec<String>,
         scale: Vec<(String, u32)>,
         no_deps: bool,
+        no_recreate: bool,
     ) -> Self {
         Self {
             detach: true,
+            no_recreate,
             scale,
             no_deps,
             services,

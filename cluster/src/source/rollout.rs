@@ -1,0 +1,116 @@
+//! The state of a followed stack whose commit has been applied.
+
+use super::sync::Status;
+use super::{Followed, SyncState, short_commit};
+use crate::{Guard, Rollout, RolloutProgress, StackName, State, Timestamp};
+
+impl State {
+    /// Describes a service whose only containers are on nodes that are down. Their last statuses still say that they run.
+    fn stranded_service(&self, name: &StackName) -> Option<String> {
+        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
+        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        services.find_map(|(key, service)| {
+            let mut tasks = self.tasks_to_start(&key, service).peekable();
+            let node = self.name_of_node(tasks.peek()?.node)?;
+            let is_stranded = tasks.all(|task| !self.is_up(task.node) && !task.has_completed());
+            is_stranded.then(|| format!("`{}` is on node {node}, which is down", key.service))
+        })
+    }
+
+    /// Describes a service that cannot start before a node returns.
+    fn service_without_data(&self, name: &StackName) -> Option<String> {
+        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
+        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        services.find_map(|(key, service)| {
+            let node = self.lost_home(&key, &service.spec)?.name();
+            let is_waiting = service.started_slots().count()
+                > self
+                    .tasks_to_start(&key, service)
+                    .filter(|task| self.is_up(task.node) || task.has_completed())
+                    .count();
+            is_waiting.then(|| {
+                format!(
+                    "`{}` waits for its data on node {node}, which is down",
+                    key.service
+                )
+            })
+        })
+    }
+
+    /// Returns the result of the last commit that was applied to a stack.
+    pub(crate) fn rollout_status(
+        &self,
+        name: &StackName,
+        stack: &Followed,
+        now: Timestamp,
+    ) -> Status {
+        let history = self.histories.get(name);
+        let newest = history.and_then(|history| history.newest());
+        let (Some(applied), Some(history), Some(newest)) = (&stack.applied, history, newest) else {
+            return Status::new(SyncState::Failed, "it does not exist");
+        };
+        let commit = short_commit(&applied.commit);
+        let own = history.revision(applied.revision);
+        if own.is_none_or(|own| !history.has_same_content(own, newest)) {
+            let mut detail = match &newest.note.failure {
+                Some(failure) => format!("{commit}: {failure}"),
+                None => format!("{commit}: by {}", newest.note.author),
+            };
+            if let Rollout::Failed(reason) = &newest.rollout {
+                detail += &format!("; the rollback failed: {reason}");
+            }
+            let stalls_at = history.guard().and_then(Guard::stalls_at);
+            return Status {
+                is_progressing: history.guard().is_some() && stalls_at.is_none_or(|at| now < at),
+                look_again: stalls_at.filter(|at| now < *at),
+                ..Status::new(SyncState::RolledBack, detail)
+            };
+        }
+        if let Rollout::Failed(reason) = &newest.rollout {
+            return Status::new(SyncState::Failed, reason);
+        }
+        let is_guarded = history.guard().is_some();
+        // A sync that only starts containers again has no rollout, and so no guard.
+        let patience = applied.at.plus_ms(stack.definition.policy.timeout_ms);
+        let mut progress = match is_guarded {
+            true => self.judged_progress(name, now),
+            false => self.rollout_progress(name, now),
+        };
+        if let RolloutProgress::Starting { .. } = progress
+            && let Some(reason) = self.service_without_data(name)
+        {
+            progress = RolloutProgress::Blocked(reason);
+        }
+        match progress {
+            RolloutProgress::Ready if is_guarded => Status::new(SyncState::Updating, ""),
+            RolloutProgress::Ready => match self.stranded_service(name) {
+                Some(reason) => Status::new(SyncState::Unhealthy, reason),
+                None => Status::new(SyncState::Healthy, ""),
+            },
+            RolloutProgress::Blocked(reason) if is_guarded => Status {
+                is_progressing: false,
+                ..Status::new(SyncState::Updating, reason)
+            },
+            progress if is_guarded => {
+                let stalls_at = history.guard().and_then(Guard::stalls_at);
+                Status {
+                    is_progressing: stalls_at.is_none_or(|at| now < at),
+                    look_again: stalls_at.filter(|at| now < *at),
+                    ..Status::new(SyncState::Updating, progress.reason())
+                }
+            }
+            RolloutProgress::Starting { reason, look_again }
+                if now < patience && history.excused().is_empty() =>
+            {
+                Status {
+                    look_again: look_again.or(Some(patience)),
+                    ..Status::new(SyncState::Updating, reason)
+                }
+            }
+            progress => Status {
+                look_again: progress.look_again(),
+                ..Status::new(SyncState::Unhealthy, progress.reason())
+            },
+        }
+    }
+}

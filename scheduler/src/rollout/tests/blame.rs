@@ -1,0 +1,180 @@
+//! Rollouts beside faults that they did not cause, and failovers.
+
+use super::*;
+use crate::testing::lose;
+
+fn with_mailer(web: &str) -> Value {
+    json!({"web": {"image": web}, "mailer": {"image": "mailer"}})
+}
+
+fn settled(nodes: u64, services: Value) -> Shop {
+    let mut shop = Shop::new(nodes);
+    shop.deploy(services);
+    shop.run_for(65_000);
+    assert_eq!(shop.results(), ["succeeded"]);
+    shop
+}
+
+#[test]
+fn a_service_that_was_already_failing_does_not_count() {
+    let mut shop = settled(1, with_mailer("one"));
+    shop.failing = vec!["mailer"];
+    shop.run_for(5_000);
+    for web in ["two", "three"] {
+        shop.deploy(with_mailer(web));
+        shop.run_for(1_200);
+    }
+    shop.run_for(100_000);
+    assert_eq!(shop.results(), ["succeeded"; 3]);
+    assert!(shop.history().excused().contains("mailer"));
+
+    shop.deploy(with_mailer("crash-3000"));
+    shop.run_for(100_000);
+    assert_eq!(shop.results()[3..], ["rolled back", "succeeded"]);
+    assert_eq!(shop.running("web"), ["three"]);
+}
+
+#[test]
+fn an_unchanged_service_that_a_release_breaks_counts() {
+    let mut shop = settled(1, with_mailer("one"));
+    shop.deploy(with_mailer("two"));
+    shop.failing = vec!["mailer"];
+    shop.run_for(20_000);
+    assert!(shop.reason(2).starts_with("`mailer`"));
+    assert_eq!(shop.running("web"), ["one"]);
+}
+
+#[test]
+fn a_rollout_waits_for_a_dependency_that_was_already_failing() {
+    let services = |web: &str| {
+        json!({
+            "db": {"image": "slow-0"},
+            "web": {"image": web, "depends_on": {"db": {"condition": "service_healthy"}}},
+        })
+    };
+    let mut shop = settled(1, services("one"));
+    shop.failing = vec!["db"];
+    shop.bench.report("db", 1, |status| {
+        status.container.as_mut().unwrap().health = Health::Unhealthy {
+            failing_streak: 3,
+            output: String::new(),
+        };
+    });
+    shop.run_for(3_000);
+    shop.deploy(services("two"));
+    shop.bench.report("db", 1, |status| {
+        status.container.as_mut().unwrap().health = Health::Unhealthy {
+            failing_streak: 3,
+            output: String::new(),
+        };
+    });
+    shop.run_for(2 * TIMEOUT_MS);
+    assert_eq!(
+        shop.reason(2),
+        "paused because `web` needs `db`, which was already failing"
+    );
+    assert_eq!(shop.running("web"), ["one"]);
+    shop.failing.clear();
+    shop.run_for(5_000);
+    assert_eq!(shop.results(), ["succeeded", "watched"]);
+}
+
+#[test]
+fn a_lost_database_pauses_a_rollout_or_its_watch_until_it_returns() {
+    for ready_ms in [0, 10_000] {
+        let services = |web: &str| {
+            let mut db = database();
+            db["deploy"] = placed("==b");
+            json!({"db": db, "web": {"image": web, "deploy": placed("==a")}})
+        };
+        let mut shop = settled(2, services("one"));
+        shop.deploy(services("two"));
+        shop.run_for(ready_ms);
+        lose(&mut shop.bench, 2);
+        shop.failing = vec!["web"];
+        shop.run_for(3 * TIMEOUT_MS);
+        assert_eq!(shop.results(), ["succeeded", "running"]);
+        shop.failing.clear();
+        shop.bench.node(2, |_| {});
+        shop.run_for(70_000);
+        assert_eq!(shop.results(), ["succeeded", "succeeded"]);
+        assert_eq!(shop.running("web"), ["two"]);
+    }
+}
+
+#[test]
+fn a_node_that_is_down_delays_a_rollout_but_excuses_no_crash() {
+    for (web, result) in [("two", "running"), ("crash-0", "rolled back")] {
+        let mut shop = settled(2, json!({"web": {"image": "one"}}));
+        lose(&mut shop.bench, 2);
+        shop.deploy(
+            json!({"web": {"image": web}, "worker": {"image": "x", "deploy": placed("==b")}}),
+        );
+        shop.run_for(3 * TIMEOUT_MS);
+        assert_eq!(shop.results()[1], result);
+        shop.bench.node(2, |_| {});
+        shop.run_for(70_000);
+        assert_eq!(shop.results().last(), Some(&"succeeded"));
+    }
+}
+
+#[test]
+fn a_rollout_gets_its_time_again_if_no_leader_ran_at_its_deadline() {
+    let mut shop = settled(1, with_mailer("one"));
+    shop.deploy(with_mailer("two"));
+    shop.bench.report("web", 1, |status| {
+        status.container.as_mut().unwrap().health = Health::Starting
+    });
+    shop.bench.now = shop.bench.now.plus_ms(10 * TIMEOUT_MS);
+    shop.run_for(TIMEOUT_MS / 2);
+    assert_eq!(shop.results(), ["succeeded", "running"]);
+    shop.run_for(TIMEOUT_MS);
+    assert_eq!(shop.results()[1], "rolled back");
+}
+
+#[test]
+fn a_failover_needs_only_one_ready_replica_of_a_dependency() {
+    let after = |service: &str| json!({service: {"condition": "service_started"}});
+    let mut db = database();
+    db["deploy"] = placed("==b");
+    let mut shop = settled(
+        2,
+        json!({
+            "db": db,
+            "web": {"image": "web", "scale": 2, "depends_on": after("db")},
+            "proxy": {"image": "proxy", "scale": 2, "depends_on": after("web")},
+        }),
+    );
+    lose(&mut shop.bench, 2);
+    shop.run_for(1_000);
+    assert_eq!(shop.running("web"), ["web"]);
+    assert_eq!(shop.running("proxy"), ["proxy"; 2]);
+}
+
+#[test]
+fn a_rollout_resumes_only_when_a_stopped_dependency_has_warmed_up() {
+    let services = |web: &str| json!({"db": {"image": "db"}, "web": {"image": web, "depends_on": {"db": {"condition": "service_started"}}}});
+    let set_run = |shop: &mut Shop, action| {
+        shop.bench
+            .apply(ChangeKind::SetRun {
+                services: vec![key("db")],
+                action,
+            })
+            .unwrap();
+    };
+    let mut shop = settled(1, services("one"));
+    shop.deploy(services("two"));
+    shop.run_for(5_000);
+    set_run(&mut shop, cluster::RunAction::Stop(Default::default()));
+    shop.failing = vec!["web"];
+    shop.run_for(30_000);
+    assert_eq!(
+        shop.reason(2),
+        "paused because `db` is stopped; run `orc start db`"
+    );
+    set_run(&mut shop, cluster::RunAction::Start);
+    shop.run_for(9_000);
+    shop.failing.clear();
+    shop.run_for(80_000);
+    assert_eq!(shop.results(), ["succeeded", "succeeded"]);
+}

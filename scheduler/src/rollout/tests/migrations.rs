@@ -1,0 +1,194 @@
+//! Migrations are not interrupted, repeated, or run twice at the same time.
+
+use cluster::{MembershipAction, NodeId, RunAction};
+
+use super::*;
+use crate::testing::lose;
+
+/// Returns a stack whose `web` waits for the migration with this name.
+fn release(name: &str, migration: &str, web: &str) -> Value {
+    json!({
+        "db": {"image": "db"},
+        name: {"image": migration, "depends_on": {"db": {"condition": "service_started"}}},
+        "web": {"image": web, "depends_on": {name: {"condition": "service_completed_successfully"}}},
+    })
+}
+
+fn with_steps(image: &str) -> Value {
+    json!({"web": {"image": image, "scale": 2, "pre_start": [{"command": ["migrate"]}], "deploy": {"update_config": {}}}})
+}
+
+fn established(nodes: u64, services: Value) -> Shop {
+    let mut shop = Shop::new(nodes);
+    shop.deploy(services);
+    shop.run_for(70_000);
+    assert_eq!(shop.results(), ["succeeded"]);
+    shop.starts.clear();
+    shop
+}
+
+fn first_release(nodes: u64) -> Shop {
+    established(nodes, release("migrate", "job-0:1", "one"))
+}
+
+#[test]
+fn a_newer_revision_waits_for_a_running_migration_and_spares_its_database() {
+    for name in ["migrate", "renamed"] {
+        let mut shop = first_release(2);
+        shop.deploy(release("migrate", "job-500000:2", "two"));
+        let mut third = release(name, "job-0:3", "three");
+        third["db"]["image"] = "db:2".into();
+        shop.deploy(third);
+        shop.run_for(490_000);
+        assert_eq!(shop.starts, ["migrate job-500000:2"]);
+        assert_eq!(shop.reason(3), "waiting for the migration of `migrate`");
+        assert_eq!(shop.running("web"), ["one"]);
+        shop.run_for(15_000);
+        assert_eq!(
+            shop.starts[1..],
+            ["db db:2", &format!("{name} job-0:3"), "web three"]
+        );
+        assert_eq!(shop.results(), ["succeeded", "replaced", "watched"]);
+    }
+}
+
+#[test]
+fn a_server_that_becomes_a_migration_is_replaced() {
+    let mut shop = established(1, json!({"migrate": {"image": "server"}}));
+    shop.deploy(release("migrate", "job-0", "one"));
+    assert_eq!(shop.running("web"), ["one"]);
+}
+
+fn set_run(shop: &mut Shop, services: &[&str], action: RunAction) {
+    let services = services.iter().map(|name| key(name)).collect();
+    shop.bench
+        .apply(ChangeKind::SetRun { services, action })
+        .unwrap();
+    shop.run_for(15_000);
+}
+
+fn stop(shop: &mut Shop, services: &[&str]) {
+    set_run(shop, services, RunAction::Stop(Default::default()));
+}
+
+#[test]
+fn stopping_a_migration_fails_its_revision() {
+    for services in [&["migrate"][..], &["db", "migrate", "web"]] {
+        let mut shop = first_release(1);
+        shop.deploy(release("migrate", "job-500000:2", "two"));
+        stop(&mut shop, services);
+        assert_eq!(shop.results()[1], "rolled back");
+        assert_eq!(shop.reason(2), "the migration of `migrate` was stopped");
+        assert!(services.iter().all(|name| shop.running(name).is_empty()));
+        shop.deploy(release("migrate", "job-0:3", "three"));
+        assert_eq!(shop.running("web"), ["three"]);
+    }
+    let mut shop = established(1, with_steps("steps-0:1"));
+    shop.deploy(with_steps("steps-500000:2"));
+    stop(&mut shop, &["web"]);
+    assert_eq!(shop.results()[1], "rolled back");
+    set_run(&mut shop, &["web"], RunAction::Start);
+    assert_eq!(shop.running("web"), ["steps-0:1"; 2]);
+}
+
+#[test]
+fn stopping_an_earlier_migration_only_pauses_the_revision_that_waits_for_it() {
+    let mut shop = first_release(1);
+    shop.deploy(release("migrate", "job-500000:2", "two"));
+    shop.deploy(release("migrate", "job-0:3", "three"));
+    stop(&mut shop, &["migrate"]);
+    assert_eq!(
+        shop.reason(3),
+        "paused because `migrate` is stopped; run `orc start migrate`"
+    );
+    set_run(&mut shop, &["migrate"], RunAction::Start);
+    assert_eq!(shop.results(), ["succeeded", "replaced", "watched"]);
+    assert_eq!(shop.running("web"), ["three"]);
+}
+
+#[test]
+fn a_rollback_does_not_run_the_old_migration_again() {
+    for is_automatic in [true, false] {
+        let mut shop = first_release(1);
+        shop.deploy(release(
+            "migrate",
+            "job-0:2",
+            if is_automatic { "crash-3000" } else { "two" },
+        ));
+        shop.run_for(100_000);
+        if !is_automatic {
+            shop.roll_back();
+            shop.run_for(70_000);
+        }
+        assert_eq!(shop.starts[2..], ["web one"]);
+        assert_eq!(shop.results().last(), Some(&"succeeded"));
+        shop.up(release("migrate", "job-0:3", "three"));
+        assert_eq!(shop.starts[3..], ["migrate job-0:3", "web three"]);
+    }
+}
+
+#[test]
+fn a_migration_on_a_lost_node_runs_nowhere_else_until_that_node_is_removed() {
+    let mut shop = Shop::new(3);
+    crate::testing::found_cluster(&mut shop.bench);
+    let mut services = release("migrate", "job-5000", "one");
+    (services["db"]["deploy"], services["migrate"]["deploy"]) = (placed("==a"), placed("!=a"));
+    shop.deploy(services.clone());
+    let node = shop.node_of("migrate");
+    lose(&mut shop.bench, node);
+    shop.run_for(2 * TIMEOUT_MS);
+    services["migrate"]["image"] = "job-5000:2".into();
+    shop.deploy(services);
+    shop.run_for(2 * TIMEOUT_MS);
+    assert_eq!(shop.starts, ["db db", "migrate job-5000"]);
+    assert!(
+        shop.bench
+            .waits()
+            .contains("the migration may still be running there")
+    );
+    let removal = MembershipAction::RemoveNode {
+        node: NodeId(node),
+        lose_volumes: false,
+        force: true,
+        leaving: false,
+    };
+    shop.bench.apply(ChangeKind::Membership(removal)).unwrap();
+    shop.run_for(10_000);
+    assert_eq!(shop.starts[2..], ["migrate job-5000:2", "web one"]);
+}
+
+#[test]
+fn all_replicas_wait_for_the_steps_of_the_first_which_no_revision_interrupts() {
+    let mut shop = established(2, with_steps("steps-1000:1"));
+    shop.deploy(with_steps("steps-300000:2"));
+    shop.run_for(1_000);
+    shop.deploy(with_steps("steps-1000:3"));
+    shop.run_for(290_000);
+    assert_eq!(shop.running("web"), ["steps-1000:1"]);
+    shop.run_for(30_000);
+    assert_eq!(
+        shop.starts,
+        ["web steps-300000:2", "web steps-1000:3", "web steps-1000:3"]
+    );
+}
+
+#[test]
+fn neither_a_rollback_nor_a_failover_repeats_shared_steps() {
+    let has_steps = |shop: &Shop| !shop.bench.task("web", 1).spec.compose.pre_start.is_empty();
+    let mut shop = established(2, with_steps("steps-1000:1"));
+    shop.deploy(with_steps("steps-1000:2"));
+    shop.run_for(70_000);
+    assert!(has_steps(&shop));
+    let node = shop.node_of("web");
+    lose(&mut shop.bench, node);
+    shop.run_for(0);
+    assert_eq!(shop.running("web"), ["steps-1000:2"; 2]);
+    assert!(!has_steps(&shop));
+    shop.roll_back();
+    shop.run_for(10_000);
+    assert_eq!(shop.running("web"), ["steps-1000:1"; 2]);
+    assert!(!has_steps(&shop));
+    shop.deploy(with_steps("steps-1000:3"));
+    shop.run_for(10_000);
+    assert!(has_steps(&shop));
+}
