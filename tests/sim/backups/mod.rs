@@ -92,7 +92,10 @@ impl Life {
             promised: BTreeMap::new(),
         };
         life.driver.vault = Some(Vault::default());
-        life.wait("the worker has joined", |state| state.nodes.len() == 2)?;
+        // A target is refused until the leader has committed the cluster version.
+        life.wait("the cluster is complete", |state| {
+            state.nodes.len() == 2 && state.cluster_version == cluster::ClusterVersion::CURRENT
+        })?;
         life.vault().now = life.world.now.plus_ms(24 * HOUR_MS);
         let target = crate::jobs::toggle_target(life.world.leader_state()?);
         life.world.submit(&ChangeKind::SetResource(target));
