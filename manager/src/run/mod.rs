@@ -106,6 +106,10 @@ impl Loop {
         self.publish_members();
         let now = self.clock.now();
         let outputs = self.core.start(now);
+        // The links must know the epoch before the first message, or its answer would seem to come from a recovered cluster.
+        if let Some(links) = &mut self.links {
+            links.update(&self.core, self.is_disk_full);
+        }
         self.perform(outputs);
         while self.stop.is_none() {
             let event = tokio::select! {

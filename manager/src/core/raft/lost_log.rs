@@ -30,6 +30,8 @@ pub(super) struct Doubts {
     comparison: Option<Comparison>,
     /// Whether [`Group::start`] must be called after the comparison.
     defers_campaign: bool,
+    /// Whether the comparison has ended with enough answers for an election, but not from all members.
+    may_repeat_term: bool,
     /// Why the manager takes no part in the group, with the term in which it has found that out.
     fault: Option<(ManagerFault, u64)>,
     /// Messages that wait to be sent.
@@ -87,13 +89,20 @@ impl Group {
         let raft = &self.node.raft;
         // A leader of the present term has checked this log.
         let is_current = self.leader().is_some() && raft.commit_to_current_term();
-        if let Some(comparison) = &mut self.doubts.comparison {
-            comparison.ticks_left -= 1;
-            if comparison.ticks_left == 0 || is_current {
-                self.doubts.comparison = None;
-            }
+        let has_leader = self.leader().is_some();
+        let Some(mut comparison) = self.doubts.comparison.take() else {
+            return;
+        };
+        comparison.ticks_left -= 1;
+        if comparison.ticks_left == 0 || is_current {
+            let voters = &self.members().voters;
+            let answers = voters.iter().filter(|id| !comparison.silent.contains(id));
+            self.doubts.may_repeat_term =
+                !has_leader && !comparison.silent.is_empty() && answers.count() > voters.len() / 2;
+        } else {
+            self.doubts.comparison = Some(comparison);
+            self.greet();
         }
-        self.greet();
     }
 
     /// Makes the only voter the leader once it has heard from its standbys, or has waited long enough.
@@ -102,9 +111,9 @@ impl Group {
             return Ok(());
         }
         self.doubts.defers_campaign = false;
-        if self.members().voters == [self.id()] {
+        if self.members().voters == [self.id()] || self.doubts.may_repeat_term {
             // If this log is old, it may have had the next term before. Raft takes entries with the same term and index
-            // for equal, so a standby would not notice the difference.
+            // for equal, so an absent manager would not notice the difference.
             let raft = &mut self.node.raft;
             raft.become_follower(raft.term.max(now.0), raft::INVALID_ID);
         }

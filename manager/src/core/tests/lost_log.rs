@@ -150,3 +150,30 @@ fn a_standby_keeps_and_reports_the_changes_that_its_leader_has_lost() {
         assert_eq!(group.benches[1].core.state().stacks.len(), 5);
     }
 }
+
+#[test]
+fn a_voter_keeps_and_reports_the_changes_that_both_others_have_lost() {
+    let mut group = Group3::cluster(3);
+    let old = Vec::from_iter(group.benches.iter().map(|bench| bench.disk.clone()));
+    let leader_among = |group: &Group3, first: usize| {
+        (first..3)
+            .find(|at| group.benches[*at].core.is_leading())
+            .unwrap()
+    };
+    // The lost changes belong to the term that follows the one on the old disks.
+    for (at, disk) in old.iter().enumerate() {
+        group.start(at, disk.clone());
+    }
+    group.run(100);
+    group.add_stacks(leader_among(&group, 0), "lost", 3);
+
+    group.cut = Some(0);
+    group.start(1, old[1].clone());
+    group.start(2, old[2].clone());
+    group.run(200);
+    group.add_stacks(leader_among(&group, 1), "later", 20);
+    group.cut = None;
+    group.run(20);
+    assert_eq!(group.faults(), [Some(ManagerFault::Diverged), None, None]);
+    assert_eq!(group.benches[0].core.state().stacks.len(), 3);
+}
