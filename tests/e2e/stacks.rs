@@ -264,10 +264,16 @@ print(r.urlopen('https://localhost', context=context).read().decode())
 fn a_backup_restores_deleted_data() {
     let machine = Machine::with_example("backup");
     crate::jobs::add_directory(&machine, "local");
+    let init = "CREATE TABLE author (id int PRIMARY KEY); CREATE TABLE book (author int REFERENCES author);";
+    machine.file("init.sql", init).file(
+        "compose.override.yaml",
+        "services: {db: {volumes: ['./init.sql:/docker-entrypoint-initdb.d/init.sql:ro']}}",
+    );
     machine.orc(&["up", "-d", "--wait"]).ok();
     let sql =
         |query: &str| machine.orc(&["exec", "-T", "db", "psql", "-U", "postgres", "-Atc", query]);
     sql("CREATE TABLE note (text text); INSERT INTO note VALUES ('keep me')").ok();
+    sql("ALTER TABLE book RENAME TO novel").ok();
     machine.run("backup run").ok();
     machine.run("backup dump db").exits(0).says("keep me");
     sql("DROP TABLE note").ok();
@@ -279,15 +285,15 @@ fn a_backup_restores_deleted_data() {
     assert_eq!(sql("TABLE note").ok(), "keep me");
     let file = std::fs::read_to_string(machine.work().join("compose.yaml")).expect("the file");
     machine
-        .compose(&file.replace("load: [psql", "load: [nowhere"))
+        .compose(&file.replace("psql -q", "nowhere"))
         .run("up -d")
         .ok();
     machine
         .run("backup restore db")
         .exits(1)
-        .says("stay stopped");
-    eventually("no empty database runs", || {
-        machine.container("db")["State"] == "exited"
+        .says("the previous data is back in place");
+    eventually("the database runs on its previous data", || {
+        sql("TABLE note").stdout == "keep me\n"
     });
     machine.compose(&file).run("up -d --wait").ok();
     machine.run("job run analyze").exits(0).says("ANALYZE");

@@ -2,12 +2,12 @@
 //! previous data back if the restore fails afterwards.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use api::convert::{from_json, to_json};
 use backup::Restic;
-use cluster::jobs::{Fetch, Location, Saved, VERIFY};
+use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY};
 use images::volume::{Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, merge_tracked};
 use tokio::task::block_in_place;
 
@@ -24,6 +24,32 @@ fn replacement_names(word: &str) -> (String, String) {
     (now.as_nanosecond().to_string(), format!("-{word}-{time}"))
 }
 
+/// Returns where the saved files of `inner` belong in `outer`, if that is restored empty because a dump stands for it.
+fn path_in_dump<'a>(
+    (dump, outer): &Destination,
+    (files, inner): &'a Destination,
+) -> Option<&'a Path> {
+    let path = outer.way_to(inner)?;
+    let stays_inside = path.components().all(|part| part != Component::ParentDir);
+    (dump.empty.is_some() && files.empty.is_none() && stays_inside).then_some(path)
+}
+
+/// Moves files to a path below a new directory, and creates the directories in between.
+fn move_below(
+    files: &Path,
+    mut directory: PathBuf,
+    path: &Path,
+    owner: Option<(u32, u32, u32)>,
+) -> std::io::Result<()> {
+    for part in path {
+        if !directory.exists() {
+            create_empty(&directory, owner)?;
+        }
+        directory.push(part);
+    }
+    fs::rename(files, directory)
+}
+
 impl Work {
     pub(super) async fn fetch(&self, order: Fetch) -> Done<()> {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
@@ -32,8 +58,13 @@ impl Work {
         let restic = self.restic(order.repository.clone(), "fetching");
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
+        let all = order.destinations.iter();
+        let (nested, outermost): (Vec<_>, Vec<_>) = all.clone().partition(|inner| {
+            all.clone()
+                .any(|outer| path_in_dump(outer, inner).is_some())
+        });
         let mut directories = Vec::new();
-        for (saved, place) in &order.destinations {
+        for (saved, place) in &outermost {
             let name = backup::name_of_mount(&saved.target);
             directories.push(block_in_place(|| match place {
                 Location::Volume(volume, inner) => new.add_volume(&volume.0, inner, &name, &suffix),
@@ -41,13 +72,28 @@ impl Work {
             })?);
         }
         self.check_room(&new, &directories, order.bytes).await?;
-        for ((saved, place), directory) in order.destinations.iter().zip(directories) {
+        for (outer @ (saved, place), directory) in outermost.into_iter().zip(directories) {
             let name = backup::name_of_mount(&saved.target);
             match saved {
                 Saved {
                     empty: Some(owner), ..
                 } => create_empty(&directory.join(&name), Some(*owner))?,
                 _ => restic.restore(&order.snapshot, &name, &directory).await?,
+            }
+            for inner @ (files, _) in nested.iter().copied() {
+                if let Some(path) = path_in_dump(outer, inner) {
+                    let inner_name = backup::name_of_mount(&files.target);
+                    restic
+                        .restore(&order.snapshot, &inner_name, &directory)
+                        .await?;
+                    let fetched = directory.join(inner_name);
+                    if let (Some(id), Location::Host(_)) =
+                        (order.data_ids.get(&files.target), place)
+                    {
+                        self.inherit_id(&fetched, id)?;
+                    }
+                    move_below(&fetched, directory.join(&name), path, saved.empty)?;
+                }
             }
             match (order.data_ids.get(&saved.target), place) {
                 (None, _) => {}
@@ -70,12 +116,7 @@ impl Work {
     }
 
     /// Refuses to fill a disk under running services. The size is an estimate, so a user can stop them and try anyway.
-    async fn check_room(
-        &self,
-        new: &Replacement,
-        directories: &[std::path::PathBuf],
-        bytes: u64,
-    ) -> Done<()> {
+    async fn check_room(&self, new: &Replacement, directories: &[PathBuf], bytes: u64) -> Done<()> {
         let advice = match self.job.name == VERIFY {
             true => "free some space, or add a node with room",
             false if self.is_in_use(new).await? => {

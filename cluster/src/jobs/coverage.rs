@@ -111,6 +111,14 @@ impl StackSpec {
                 targets.join("` or `")
             ));
         }
+        if let [target] = targets[..]
+            && rule.dump_covers.is_empty()
+            && !spec.is_database_path(target)
+        {
+            warnings.push(format!(
+                "the backups of `{name}` leave out the files in `{target}`, because orc assumes that the dump replaces them; confirm that with `covers: {target}` beside `dump`, or name only the database file in `covers` to save the files too"
+            ));
+        }
         if load.is_empty() {
             warnings.push(format!(
                 "the dump of `{name}` cannot be restored or tested without a `load` command beside `dump`"
@@ -158,6 +166,30 @@ mod tests {
     use serde_json::json;
 
     use crate::{FileDigests, StackSpec};
+
+    #[test]
+    fn a_dump_beside_a_single_unknown_mount_gets_a_warning() {
+        for (target, covers, warnings) in [
+            ("/app", None, 1),
+            ("/app", Some("/app"), 0),
+            ("/var/lib/mysql", None, 0),
+        ] {
+            let mut consistency = json!({"dump": ["dump"], "load": ["load"]});
+            if let Some(covers) = covers {
+                consistency["covers"] = json!(covers);
+            }
+            let service = json!({
+                "image": "app",
+                "volumes": [{"type": "volume", "source": "data", "target": target}],
+                "x-backup": {"to": "vault", "schedule": "@daily", "consistency": consistency},
+            });
+            let project =
+                json!({"name": "shop", "services": {"app": service}, "volumes": {"data": {}}});
+            let project = serde_json::from_value(project).unwrap();
+            let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+            assert_eq!(stack.backup_warnings("app").len(), warnings, "{target}");
+        }
+    }
 
     #[test]
     fn a_dump_covers_only_what_is_known_to_be_its_database() {

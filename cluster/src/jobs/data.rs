@@ -74,7 +74,8 @@ impl Snapshot {
 
 impl Location {
     /// Returns the way from this location to another that it contains.
-    pub(crate) fn way_to<'a>(&self, other: &'a Self) -> Option<&'a Path> {
+    #[must_use]
+    pub fn way_to<'a>(&self, other: &'a Self) -> Option<&'a Path> {
         match (self, other) {
             (Self::Volume(a, top), Self::Volume(b, path)) if a == b => {
                 Path::new(path).strip_prefix(top).ok()

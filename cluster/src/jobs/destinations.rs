@@ -12,8 +12,8 @@ fn location_at(spec: &ServiceSpec, target: &str) -> Option<Location> {
 }
 
 impl State {
-    /// Returns where the mounts of a backup belong today. A mount within another one needs no place of its own, and
-    /// one that the service no longer has is left out.
+    /// Returns where the mounts of a backup belong today. A mount within another one needs no place of its own,
+    /// unless a dump stands for the outer one. A mount that the service no longer has is left out.
     ///
     /// # Errors
     /// The service has none of the mounts.
@@ -41,16 +41,18 @@ impl State {
         if restores_parts {
             keep_files_beside_dump(&mut all, spec);
         }
-        let is_covered = |index: usize, inner: &Location| {
+        let is_covered = |index: usize, (saved, inner): &Destination| {
             let mut others = all.iter().enumerate();
-            others.any(|(other, (_, outer))| {
-                outer.way_to(inner).is_some() && (outer != inner || other < index)
+            others.any(|(other, (outer_saved, outer))| {
+                let lacks_files =
+                    restores_parts && outer_saved.empty.is_some() && saved.empty.is_none();
+                outer.way_to(inner).is_some() && (outer != inner || other < index) && !lacks_files
             })
         };
         let outermost = all
             .iter()
             .enumerate()
-            .filter(|(index, (_, location))| !is_covered(*index, location));
+            .filter(|(index, destination)| !is_covered(*index, destination));
         Ok(outermost
             .map(|(_, destination)| destination.clone())
             .collect())
@@ -69,12 +71,19 @@ impl State {
         let rollback = self.rollbacks.get(&key.stack);
         let plan = rollback.and_then(|rollback| rollback.plan.as_ref());
         let old_spec = plan.and_then(|plan| plan.request.spec.services.get(&key.service));
+        // Another volume of the same backup may have taken over the path.
+        let is_free = |location: &Location| {
+            let belongs_there = |mount: &Saved| {
+                self.moved_mount(key, snapshot, &mount.target).as_ref() == Some(location)
+            };
+            belongs_there(saved) || !snapshot.mounts.iter().any(belongs_there)
+        };
         old_spec
             .and_then(|spec| location_at(spec, target))
-            .or_else(|| location_at(&self.service(key)?.spec, target))
+            .or_else(|| location_at(&self.service(key)?.spec, target).filter(is_free))
             // The image may declare an anonymous volume at the path that a moved one has left.
             .or_else(|| self.moved_mount(key, snapshot, target))
-            .or_else(|| self.location_now(key, target))
+            .or_else(|| self.location_now(key, target).filter(is_free))
     }
 
     /// Returns the data that a service mounts at a path, including anonymous volumes.

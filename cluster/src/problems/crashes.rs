@@ -100,7 +100,8 @@ pub(super) fn has_restart_delay(task: &Task) -> bool {
 
 impl Exit {
     /// Returns whether a power cut, a killed shim or an expired lease ended the container, rather than its program.
-    pub(crate) fn was_caused_by_host(&self) -> bool {
+    #[must_use]
+    pub fn was_caused_by_host(&self) -> bool {
         const KILLED: i32 = 137;
         self.code == KILLED && self.error.is_some()
     }

@@ -90,9 +90,10 @@ impl Jobs {
             if !note.starts_with(IMAGE_NOTE) {
                 continue;
             }
+            // An image is saved again if its first copy may be damaged.
             let image = all
                 .iter()
-                .find(|own| !is_state(own) && own.notes.contains(note));
+                .rfind(|own| !is_state(own) && own.notes.contains(note));
             let image = image.ok_or_else(|| refuse("the target lacks an image of that backup"))?;
             let (parts, stream) = mpsc::channel(QUEUE);
             let stream = tokio_stream::StreamExt::map(ReceiverStream::new(stream), |data| {

@@ -26,3 +26,5 @@ pub(crate) const NODES_ASKED_FOR_ROOM: usize = 3;
 pub(crate) const STEADY_RUN_MS: u64 = 5_000;
 /// The longest such time, which leaves room for a slow start within [`SERVICES_WAIT_MS`].
 pub(crate) const LONGEST_STEADY_RUN_MS: u64 = 120_000;
+/// The wait for a registry to confirm that it has an image. Otherwise the image is saved with the site.
+pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);

@@ -14,6 +14,7 @@ use cluster::jobs::{JobKey, Mark, Snapshot};
 use cluster::{NodeId, State, stable_hash};
 use tokio::io::AsyncWriteExt;
 
+use super::limits::REGISTRY_CHECK;
 use super::{Jobs, Outcome};
 
 /// The file with the key of a backup of the state in its first line, followed by that backup.
@@ -38,16 +39,50 @@ impl Jobs {
         }
         let name = &job.service.service;
         let target = self.target(name).await?;
-        let (restic, directory) = (
-            self.restic(target.site()),
-            self.data_dir.join("jobs").join(format!("site.{name}")),
-        );
+        let restic = self.restic(target.site());
         let snapshots = restic.list_if_exists(&target.marker()).await?;
         if snapshots.is_none() {
             restic.create().await?;
         }
         let (states, images): (Vec<_>, Vec<_>) =
             snapshots.into_iter().flatten().partition(is_state);
+        let (new, missing) = self.upload_site(job, &restic, &states, &images).await?;
+        match restic.verify(ReadData::Nothing).await {
+            Err(error) if error.is_damaged() => {
+                // restic does not upload data that its index lists, even if the files with that data are gone.
+                restic.repair_index().await?;
+                self.upload_site(job, &restic, &states, &[]).await?;
+                return Err(format!("{error}; the state and its images were uploaded again in full, but older states may not restore; put the missing files back, or run `orc backup check --repair`").into());
+            }
+            result => result?,
+        }
+        if images.iter().any(backup::is_damage_record) {
+            return Err("a check has found damage in the saved state, which the new one may share; run `orc backup check --repair`, and back up again".to_owned().into());
+        }
+        let note = forget_old(&restic, &states, &images, &new)
+            .await
+            .err()
+            .map(|error| format!("; old backups stay: {error}"));
+        let lacks = (!missing.is_empty()).then(|| format!("; no node has {}", missing.join(", ")));
+        Ok(format!(
+            "saved the state; images without a registry: {}{}{}",
+            new.notes.len() - 1,
+            lacks.unwrap_or_default(),
+            note.unwrap_or_default()
+        ))
+    }
+
+    /// Saves the state, and the images that are not in `images` yet. Returns its labels, and the images that no node has.
+    async fn upload_site(
+        &self,
+        job: &JobKey,
+        restic: &Restic,
+        states: &[Snapshot],
+        images: &[Snapshot],
+    ) -> Outcome<(Snapshot, Vec<String>)> {
+        let directory = self
+            .data_dir
+            .join(format!("jobs/site.{}", job.service.service));
         let wanted = |state: &State| (state.own_series(), scheduler::Images::of(state).running());
         let (series, running) = self.context.state.read(wanted).await?;
         let spool = Spool::create(&directory)
@@ -74,10 +109,13 @@ impl Jobs {
             let is_saved = images.iter().any(|own| {
                 own.series == series && own.notes.contains(&note) && !own.has(Mark::Damaged)
             });
-            if found.digests.is_empty() && notes.insert(note.clone()) && !is_saved {
+            if !is_in_registry(&mut client, &names, &found.digests).await
+                && notes.insert(note.clone())
+                && !is_saved
+            {
                 self.show(job, format!("saving image {}", names[0]));
                 spool.download(&mut client, names).await?;
-                spool.save(&restic, IMAGE, &labels(vec![note])).await?;
+                spool.save(restic, IMAGE, &labels(vec![note])).await?;
             }
         }
         // The node of an image may only be away, and an earlier run may have saved it.
@@ -89,18 +127,8 @@ impl Jobs {
         self.show(job, "saving the state".to_owned());
         spool.write_state(self.whole.backup().await?)?;
         let new = labels(notes.into_iter().collect());
-        spool.save(&restic, STATE, &new).await?;
-        let note = forget_old(&restic, &states, &images, &new)
-            .await
-            .err()
-            .map(|error| format!("; old backups stay: {error}"));
-        let lacks = (!missing.is_empty()).then(|| format!("; no node has {}", missing.join(", ")));
-        Ok(format!(
-            "saved the state; images without a registry: {}{}{}",
-            new.notes.len() - 1,
-            lacks.unwrap_or_default(),
-            note.unwrap_or_default()
-        ))
+        spool.save(restic, STATE, &new).await?;
+        Ok((new, missing))
     }
 
     /// Returns an image, and a client for a node that has it.
@@ -125,6 +153,20 @@ impl Jobs {
     }
 }
 
+/// Returns whether a new machine could pull an image. This asks the registry, because a loaded archive brings digests, too.
+async fn is_in_registry(client: &mut Client, names: &[String], digests: &[String]) -> bool {
+    let Some((name, digest)) = names.first().zip(digests.first()) else {
+        return false;
+    };
+    let name = name.split(['@', '#']).next().unwrap_or(name);
+    let request = api::node::ImageResolveRequest {
+        reference: format!("{name}@{digest}"),
+        ..Default::default()
+    };
+    let answer = tokio::time::timeout(REGISTRY_CHECK, client.resolve_image(request));
+    matches!(answer.await, Ok(Ok(_)))
+}
+
 /// Removes old states, and the images that no remaining state names.
 async fn forget_old(
     restic: &Restic,
@@ -142,9 +184,6 @@ async fn forget_old(
         own.series == new.series && !own.notes.iter().any(|note| needed.contains(note))
     }));
     let ids = Vec::from_iter(expired.iter().map(|own| own.id.as_str()));
-    if !ids.is_empty() {
-        restic.verify(ReadData::Nothing).await?;
-    }
     restic.forget(&ids, backup::begins_day(states, new)).await
 }
 
@@ -191,7 +230,7 @@ impl<'a> Spool<'a> {
                     sources: vec![source],
                 },
                 labels,
-                Parent::Latest,
+                Parent::None,
             )
             .await?;
         written.unread.map_or(Ok(()), |reason| Err(reason.into()))

@@ -33,9 +33,17 @@ services:
       verify: "0 4 * * sun"
       # Without this, orc pauses the database for a moment and saves its files.
       consistency:
-        # `--clean` lets the dump replace the tables of an init script.
         dump: [sh, -c, 'pg_dump --clean --if-exists -U postgres "$${POSTGRES_DB:-postgres}"']
-        load: [sh, -c, 'psql -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction -f - -U postgres "$${POSTGRES_DB:-postgres}"']
+        # An init script may have created tables by now, so this starts with an empty schema.
+        load:
+          - sh
+          - -c
+          - >-
+            psql -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction -U postgres -d "$${POSTGRES_DB:-postgres}"
+            -c 'DROP SCHEMA public CASCADE'
+            -c 'CREATE SCHEMA public AUTHORIZATION pg_database_owner'
+            -c 'GRANT USAGE ON SCHEMA public TO PUBLIC'
+            -f -
     x-jobs:
       analyze: {schedule: "30 2 * * *", timezone: Europe/Berlin, exec: true, command: [psql, -U, postgres, -c, ANALYZE]}
 

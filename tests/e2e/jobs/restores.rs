@@ -244,3 +244,102 @@ fn the_copy_for_a_test_reaches_no_socket_of_the_host() {
     machine.run("backup verify").ok();
     leaves_nothing(machine, "vault");
 }
+
+#[test]
+#[ignore = "slow"]
+fn files_inside_the_directory_of_a_dump_are_restored() {
+    let machine = Machine::new("restore-nested");
+    add_directory(&machine, "vault");
+    machine
+        .shell("mkdir -p app/files/uploads; chmod -R 777 app")
+        .ok();
+    let dump =
+        ", consistency: {covers: /db, dump: [cat, /db/rows], load: [sh, -c, 'cat >/db/rows']}";
+    start_box(
+        &machine,
+        ", './app:/db', './app/files/uploads:/uploads'",
+        dump,
+    );
+    in_box(&machine, "echo old | tee /db/rows /uploads/photo");
+    machine.run("job run box/backup").ok();
+    in_box(&machine, "echo new | tee /db/rows /uploads/photo");
+    machine.run("backup restore box").ok();
+    assert_eq!(in_box(&machine, "cat /db/rows /uploads/photo"), "old\nold");
+    leaves_nothing(machine, "vault");
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_volume_gets_its_own_files_after_one_has_taken_the_path_of_another() {
+    let machine = Machine::new("restore-swapped");
+    add_directory(&machine, "vault");
+    let file = start_box(&machine, ", 'uploads:/uploads'", ", consistency: live");
+    in_box(&machine, "echo rows >/data/file; echo photo >/uploads/file");
+    machine.run("job run box/backup").ok();
+    in_box(&machine, "rm /data/file /uploads/file");
+    let moved = file.replace(
+        "'data:/data', 'uploads:/uploads'",
+        "'data:/db', 'uploads:/data'",
+    );
+    machine.compose(&moved).run("up -d").ok();
+    machine.run("backup restore box").ok();
+    assert_eq!(in_box(&machine, "cat /db/file /data/file"), "rows\nphoto");
+    leaves_nothing(machine, "vault");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_site_gets_the_newest_backup_of_a_volume_whose_services_wait_for_a_database() {
+    crate::support::skip_own_setup();
+    let old = Machine::new("restore-order-old");
+    let key = add_directory(&old, "vault");
+    let mut file = start_box(&old, "", ", consistency: live");
+    for name in ["app", "worker"] {
+        file += &format!(
+            "  {name}:
+    image: orc/demo
+    command: demo sleep
+    depends_on: [box]
+    volumes: ['uploads:/uploads']
+    x-backup: {{to: vault, schedule: {NEVER}, consistency: live}}
+"
+        );
+    }
+    old.compose(&file).run("up -d").ok();
+    for name in ["app", "worker"] {
+        old.run(&format!("exec -T {name} demo write /uploads/last {name}"))
+            .ok();
+        old.run(&format!("job run {name}/backup")).ok();
+    }
+    old.run("backup run box").ok();
+
+    let new = Machine::new("restore-order-new");
+    new.install_restic();
+    let vault = old.work().join("vault");
+    new.run(&format!(
+        "cluster restore --no-install --from {} --key {key}",
+        vault.display()
+    ))
+    .ok();
+    assert_eq!(
+        new.run("-p shop exec -T app demo cat /uploads/last").ok(),
+        "worker"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_says_why_the_database_cannot_start_for_its_dump() {
+    let machine = Machine::new("restore-no-start");
+    add_directory(&machine, "vault");
+    machine.file("settings", "any");
+    let dump = ", consistency: {covers: /data, dump: [echo, rows], load: [wc]}";
+    start_box(&machine, ", './settings:/settings:ro'", dump);
+    machine.run("job run box/backup").ok();
+    machine.shell("rm settings").ok();
+    machine
+        .run("backup restore box")
+        .exits(1)
+        .says("`box` cannot start")
+        .says("settings");
+}

@@ -187,3 +187,75 @@ fn the_service_runs_during_the_upload_of_what_it_had_at_the_pause() {
     assert_eq!(in_box(&machine, list), at_pause);
     leaves_nothing(machine, "vault");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_site_can_be_restored_after_its_saved_image_was_deleted_from_the_target() {
+    crate::support::skip_own_setup();
+    let old = Machine::new("site-damaged-old");
+    let key = add_directory(&old, "vault");
+    start_box(&old, "", ", consistency: live");
+    in_box(&old, "echo rows >/data/file");
+    old.run("backup run").ok();
+    old.shell("find vault -size +100k -type f -delete").ok();
+    old.run("backup run")
+        .exits(1)
+        .says("the repository is damaged");
+
+    let new = Machine::new("site-damaged-new");
+    new.install_restic();
+    let vault = old.work().join("vault");
+    new.run(&format!(
+        "cluster restore --no-install --from {} --key {key}",
+        vault.display()
+    ))
+    .ok();
+    assert_eq!(new.run("-p shop exec -T box cat /data/file").ok(), "rows");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_test_needs_room_for_all_dumps_together() {
+    crate::support::skip_own_setup();
+    let machine = Machine::new("verify-dumps");
+    let mount = "mkdir -p \"$ORC_DATA_DIR/volumes\"; chmod 700 \"$ORC_DATA_DIR\"; mount -t tmpfs -o size=8m none \"$ORC_DATA_DIR/volumes\"";
+    machine.shell(mount).ok();
+    add_directory(&machine, "vault");
+    let dump = ", consistency: {dump: [head, -c, '1500000', /dev/zero], load: [wc]}";
+    let file = start_box(&machine, "", dump);
+    let second = "  second: {extends: box, volumes: ['uploads:/data']}";
+    machine.compose(&(file + second)).run("up -d").ok();
+    machine.run("backup run").ok();
+    machine
+        .run("backup verify")
+        .exits(1)
+        .says("would fill the node's disk");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_image_from_an_archive_is_saved_with_the_site() {
+    let machine = Machine::new("site-loaded-image");
+    add_directory(&machine, "vault");
+    let name = "127.0.0.1:1/store:1";
+    machine.file("Dockerfile", "FROM orc/demo\nENV LOADED=1");
+    machine.run(&format!("image build -t {name} .")).ok();
+    machine.run(&format!("image save -o image.tar {name}")).ok();
+    machine.run(&format!("image rm {name}")).ok();
+    // A plain OCI layout gives the image the digest of its manifest.
+    machine
+        .shell("mkdir layout; tar -C layout -xf image.tar; tar -C layout -cf image.tar oci-layout index.json blobs")
+        .ok();
+    machine.run("image load -i image.tar").ok();
+    machine
+        .run(&format!("image inspect {name}"))
+        .says("store@sha256:");
+    machine
+        .compose(&super::store("").replace("orc/demo", name))
+        .run("up -d --wait")
+        .ok();
+    machine
+        .run("backup run")
+        .exits(0)
+        .says("without a registry: 1");
+}

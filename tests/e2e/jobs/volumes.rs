@@ -165,3 +165,25 @@ fn a_database_in_an_anonymous_volume_waits_for_its_node() {
             .any(|found| found["Node"] == "n1" && found["State"] == "running")
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_last_backup_from_before_a_crash_stays_although_a_new_container_has_not_crashed_yet() {
+    let machine = Machine::new("backup-failing");
+    add_directory(&machine, "vault");
+    let file = start_box(&machine, "", ", keep: {last: 1}, consistency: live");
+    machine.run("job run box/backup").ok();
+    let good = machine.run("backup ls --format {{.ID}}").ok().to_owned();
+    machine
+        .compose(&file.replace("exec sleep 1000", "exit 1"))
+        .run("up -d --wait")
+        .exits(1);
+    machine
+        .run("job run box/backup")
+        .exits(0)
+        .says("the service is failing");
+    machine.compose(&file).run("up -d").ok();
+    machine.run("job run box/backup").ok();
+    machine.run("backup ls --format {{.ID}}").says(&good);
+    leaves_nothing(machine, "vault");
+}

@@ -52,7 +52,7 @@ impl Runner<'_> {
                 database: spec.database_mount().map(|mount| mount.target.clone()),
                 dump_scope: (state.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
                     .then_some(dump_scope),
-                is_health_unknown: !container.is_ready_or_completed(),
+                is_health_unknown: !is_proven(container, runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
                     && saved_to == state.repository_location(service).as_ref(),
@@ -82,6 +82,14 @@ impl Runner<'_> {
     }
 }
 
+/// Returns whether a container has worked for long enough that a failing service counts as recovered.
+fn is_proven(task: &Task, now: Timestamp) -> bool {
+    let started_at = task.container().and_then(|container| container.started_at);
+    task.has_completed()
+        || task.is_ready()
+            && started_at.is_some_and(|at| now.ms_since(at) >= cluster::limits::WATCH_MS)
+}
+
 /// Returns whether a container that should run is unhealthy, has crashed for good, or has just crashed again.
 fn is_failing(task: &Task, now: Timestamp) -> bool {
     let Some(container) = task
@@ -90,7 +98,10 @@ fn is_failing(task: &Task, now: Timestamp) -> bool {
     else {
         return false;
     };
-    let has_crashed = container.exit.as_ref().is_some_and(|exit| exit.code != 0);
+    let has_crashed = container
+        .exit
+        .as_ref()
+        .is_some_and(|exit| exit.code != 0 && !exit.was_caused_by_host());
     let has_just_restarted = container.restarts > 0
         && container
             .started_at

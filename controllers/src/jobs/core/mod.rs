@@ -2,6 +2,7 @@
 
 mod backup;
 mod command;
+mod dump;
 mod effect;
 mod restore;
 mod revert;

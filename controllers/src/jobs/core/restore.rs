@@ -1,14 +1,15 @@
 //! The run that restores a backup: it fetches the data next to the live data, stops the services that use it, switches
 //! the two, loads the dump if the backup has one, and waits until the service works.
 
-use cluster::compose_spec::{Backup, Consistency};
+use cluster::compose_spec::Backup;
 use cluster::jobs::{
     Action, BACKUP, Cause, Destination, Fetch, Location, RestorePhase, Snapshot, Step,
 };
 use cluster::{ClusterVersion, NodeId, RolloutProgress, RunState, ServiceKey, State, Task};
 
 use super::Stage;
-use super::run::{Flow, Halt, Runner, ignore_failure, ready_replica};
+use super::dump::load_command;
+use super::run::{Flow, Halt, Runner, ignore_failure};
 use super::{Effect, Reply};
 use crate::jobs::limits::{
     DUMP_GROWTH, FAILING_START_MS, LONGEST_STEADY_RUN_MS, RECOVERED_BYTES_PER_MS, SERVICES_WAIT_MS,
@@ -84,7 +85,11 @@ impl Runner<'_> {
                 "; the service stays stopped"
             });
         }
-        if !self.has_previous_data(node) && others_wait_for_data(state, key) {
+        // When a site is restored, the previous data may only be another service's older backup of a shared volume.
+        let has_previous_data = self.has_previous_data(node);
+        if others_without_data(state, key).any(|(other, home)| {
+            !has_previous_data || other.stack == key.stack && !state.nodes.contains_key(&home)
+        }) {
             return Ok("; it starts when the services that it needs have their data");
         }
         let progress = state.service_progress(key, service, self.input.now);
@@ -245,40 +250,6 @@ impl Runner<'_> {
         )
     }
 
-    /// Loads the dump of `source` into `target` once that is ready. The node refuses to load it a second time.
-    pub(super) fn load_dump(
-        &mut self,
-        source: &ServiceKey,
-        target: &ServiceKey,
-        snapshot: &Snapshot,
-        command: Vec<String>,
-    ) -> Flow<Reply> {
-        let (repository, _) = self.open_repository(source)?;
-        let stage = Stage::Load {
-            service: source.service.clone(),
-        };
-        self.perform_when(stage.clone(), |runner| {
-            runner.memory.waiting_for =
-                Some(format!("waiting for `{}` to start empty", target.service));
-            let task = runner.wait_until(
-                &stage,
-                SERVICES_WAIT_MS,
-                ready_replica(runner.state, target),
-            )?;
-            runner.place(task.id)?;
-            Ok(runner.order(
-                task.node,
-                Step::Load(
-                    source.service.clone(),
-                    task.id,
-                    command,
-                    repository,
-                    snapshot.id.clone(),
-                ),
-            ))
-        })
-    }
-
     pub(super) fn fetch_stage(&self) -> Stage {
         Stage::Fetch {
             service: self.job.service.service.clone(),
@@ -329,13 +300,17 @@ pub(super) fn expected_bytes(snapshot: &Snapshot) -> u64 {
     snapshot.bytes.saturating_mul(factor)
 }
 
-/// Returns whether other services have lost their data too, as when a whole site is restored one service at a time.
-fn others_wait_for_data(state: &State, key: &ServiceKey) -> bool {
-    let backups = state.jobs.keys().filter(|job| job.name == BACKUP);
-    backups
-        .filter(|job| job.service != *key)
-        .filter_map(|job| state.node_with_data(&job.service))
-        .any(|home| !state.is_up(home))
+/// Returns the other services with backups whose node is lost, as when a whole site is restored one service at a time.
+fn others_without_data<'a>(
+    state: &'a State,
+    key: &'a ServiceKey,
+) -> impl Iterator<Item = (&'a ServiceKey, NodeId)> {
+    state
+        .jobs
+        .keys()
+        .filter(move |job| job.name == BACKUP && job.service != *key)
+        .filter_map(|job| Some((&job.service, state.node_with_data(&job.service)?)))
+        .filter(|(_, home)| !state.is_up(*home))
 }
 
 /// Says which job or one-off among these services is running, and how to stop it.
@@ -376,20 +351,4 @@ pub(super) fn check_stopped(
         }
     }
     Ok(())
-}
-
-/// Returns the command that loads a backup, if that is a dump.
-pub(super) fn load_command(
-    service: &ServiceKey,
-    rule: &Backup,
-    snapshot: &Snapshot,
-) -> Result<Option<Vec<String>>, String> {
-    match &rule.consistency {
-        _ if !snapshot.is_dump() => Ok(None),
-        Consistency::Dump { load, .. } if !load.is_empty() => Ok(Some(load.clone())),
-        _ => Err(format!(
-            "the backup of `{0}` is a dump; add a `load` command beside `dump`, or print it with `orc backup dump {0}`",
-            service.service
-        )),
-    }
 }

@@ -44,6 +44,9 @@ pub enum Stage {
         only_dumps: bool,
     },
     AwaitHealth,
+    AwaitEmptyStart {
+        service: String,
+    },
     KeepOutput,
     Cancel {
         node: NodeId,

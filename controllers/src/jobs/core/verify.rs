@@ -9,7 +9,8 @@ use cluster::{
 };
 
 use super::Stage;
-use super::restore::{expected_bytes, load_command};
+use super::dump::load_command;
+use super::restore::expected_bytes;
 use super::run::{Flow, Halt, Runner, unexpected};
 use super::{Effect, Reply, RunError, brief_order};
 use crate::jobs::limits::{NODES_ASKED_FOR_ROOM, SERVICES_WAIT_MS};
@@ -91,17 +92,10 @@ impl Runner<'_> {
         }
         let mut chosen = None;
         if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
-            let (repository, _) = self.open_repository(&self.job.service)?;
             let bytes = backups.values().map(expected_bytes).sum();
             let nodes = scheduler::nodes_for_copy(self.state, &self.job.service.stack);
             for node in nodes.into_iter().take(NODES_ASKED_FOR_ROOM) {
-                let repository = repository.clone();
-                let order = brief_order(
-                    self.job,
-                    self.run.id(),
-                    Step::CheckRoom { repository, bytes },
-                );
-                match self.perform(Stage::CheckRoom { node }, Effect::Ask { node, order }) {
+                match self.check_room(node, bytes) {
                     Err(Halt::Pending) => return Err(Halt::Pending),
                     Err(Halt::Ended(_)) => {}
                     Ok(_) => {
@@ -110,9 +104,47 @@ impl Runner<'_> {
                     }
                 }
             }
+            if chosen.is_none() && backups.len() > 1 {
+                self.check_room_beside_data(backups)?;
+            }
         }
         self.memory.spare_node = Some(chosen);
         Ok(chosen)
+    }
+
+    /// Checks all backups of each node together. Each fetch checks only its own, and a dump takes no space until it is loaded.
+    fn check_room_beside_data(&mut self, backups: &BTreeMap<String, Snapshot>) -> Flow<()> {
+        let mut needs = BTreeMap::new();
+        for (name, snapshot) in backups {
+            let node = self.node_beside_data(&ServiceKey::new(&self.job.service.stack, name));
+            *needs.entry(node).or_default() += expected_bytes(snapshot);
+        }
+        for (node, bytes) in needs {
+            match self.check_room(node, bytes) {
+                Err(Halt::Ended(error)) => {
+                    return Err(format!("cannot fetch the backups: {}", error.reason).into());
+                }
+                other => other?,
+            };
+        }
+        Ok(())
+    }
+
+    fn check_room(&mut self, node: NodeId, bytes: u64) -> Flow<Reply> {
+        let (repository, _) = self.open_repository(&self.job.service)?;
+        let order = brief_order(
+            self.job,
+            self.run.id(),
+            Step::CheckRoom { repository, bytes },
+        );
+        self.perform(Stage::CheckRoom { node }, Effect::Ask { node, order })
+    }
+
+    /// Returns the node for the copy of a service if there is no spare one.
+    fn node_beside_data(&self, service: &ServiceKey) -> NodeId {
+        let home = self.state.node_with_data(service);
+        home.filter(|node| self.state.is_up(*node))
+            .unwrap_or(self.this_node)
     }
 
     fn restore_into_copy(
@@ -131,10 +163,7 @@ impl Runner<'_> {
             },
             |runner| {
                 state.destinations(service, snapshot)?;
-                let home = state
-                    .node_with_data(service)
-                    .filter(|node| state.is_up(*node));
-                let node = spare_node.or(home).unwrap_or(runner.this_node);
+                let node = spare_node.unwrap_or_else(|| runner.node_beside_data(service));
                 let add = DataAction::Add(volume.clone(), node);
                 Ok(Effect::Submit {
                     change: Box::new(ChangeKind::SetResource(ResourceAction::Data(add))),

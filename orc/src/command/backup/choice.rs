@@ -23,7 +23,7 @@ pub(crate) struct Choice {
     /// Target to read from, if several have backups of STACK/SERVICE
     #[arg(long, value_name = "NAME")]
     pub(super) target: Option<String>,
-    /// ID from `orc backup ls` [default: the newest]
+    /// ID from `orc backup ls` [default: the newest backup of the current volume]
     backup: Option<String>,
 }
 

@@ -110,7 +110,7 @@ pub(super) async fn service(
         snapshot.short_id(),
         snapshot
             .repository()
-            .map_or(key.service.clone(), |name| name.to_string()),
+            .map_or(key.to_string(), |name| name.to_string()),
         ago(snapshot.at)
     ));
     start(
