@@ -2,11 +2,44 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::limits::WATCH_MS;
 use crate::{
     ContainerState, Health, History, Revision, Rollout, RolloutProgress, RunState, Service,
     ServiceKey, StackName, State, Task, Timestamp,
 };
+
+/// A wait that does not count against a rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// What the rollout waits for.
+    pub cause: PauseCause,
+    /// The cause as text for users.
+    pub reason: String,
+    /// The service that others may be failing without, if that is the cause.
+    pub needed_service: Option<String>,
+    /// When the wait began.
+    pub since: Timestamp,
+}
+
+/// The kinds of waits that do not count against a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PauseCause {
+    /// A migration is running.
+    Migration,
+    /// Something that the revision did not cause, such as a node that is down.
+    Outside,
+}
+
+impl Pause {
+    /// Returns whether the wait may last until a user helps.
+    #[must_use]
+    pub fn is_outside(&self) -> bool {
+        self.cause == PauseCause::Outside
+    }
+}
 
 impl History {
     /// Returns the revision to which a chain of automatic rollbacks could still lead.
@@ -27,14 +60,16 @@ impl History {
             .filter(|_| policy.is_some_and(|policy| policy.rolls_back))
     }
 
-    /// Returns whether a service has changed in a way that may still be rolled back.
-    fn is_on_trial(&self, service: &str) -> bool {
+    /// Returns whether a change that may still be rolled back is responsible for a service: it has changed the service,
+    /// or `may_be_victim` says that it could have broken it.
+    fn is_on_trial(&self, service: &str, may_be_victim: bool) -> bool {
         let pair = self.fallback().zip(self.newest());
         let has_changed = |(old, new): (&Revision, &Revision)| {
             let both = old.services.get(service).zip(new.services.get(service));
             !both.is_some_and(|(old, new)| old.is_same_as(new))
         };
-        !self.assessment.excused.contains(service) && pair.is_some_and(has_changed)
+        !self.assessment.excused.contains(service)
+            && pair.is_some_and(|pair| may_be_victim || has_changed(pair))
     }
 }
 
@@ -59,17 +94,19 @@ impl State {
     pub(crate) fn broken_services(
         &self,
         stack: &StackName,
+        is_rollback: bool,
         now: Timestamp,
     ) -> BTreeMap<String, String> {
         let Some(history) = self.histories.get(stack).filter(|_| self.supervises()) else {
             return BTreeMap::new();
         };
-        // A second commit must not acquit a service that the first one has changed, or the broken release would stay.
+        // A second commit must not acquit a service that the first one has changed or broken, or the bad release would stay.
         self.services_of_revision(stack)
             .filter(|(key, service)| {
+                let may_be_victim = || !is_rollback && self.interruption(key, service).is_none();
                 self.is_broken(key, service, now)
                     && !self.is_migration(key, service)
-                    && !history.is_on_trial(&key.service)
+                    && !history.is_on_trial(&key.service, may_be_victim())
             })
             .map(|(key, service)| (key.service, service.version_id()))
             .collect()
@@ -108,6 +145,15 @@ impl State {
             Some((key.service, outage))
         });
         Outages(outages.collect())
+    }
+
+    /// Returns whether the failure of a machine has stopped all replicas of a service that the newest revision has changed.
+    pub(crate) fn is_release_interrupted(&self, stack: &StackName) -> bool {
+        self.judged_services(stack).any(|(key, service)| {
+            self.outage_of(&key, service)
+                .is_some_and(|outage| outage.affects_all)
+                && self.is_changed_by_newest(&key, service)
+        })
     }
 
     fn outage_of(&self, key: &ServiceKey, service: &Service) -> Option<Outage> {

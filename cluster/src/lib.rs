@@ -75,7 +75,7 @@ mod watch;
 pub use compose_spec;
 
 pub use apply_stack::ApplyStack;
-pub use blame::Outages;
+pub use blame::{Outages, Pause, PauseCause};
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
@@ -108,9 +108,7 @@ pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
 pub use pools::PoolFlags;
 pub use probe::{OnUnhealthy, Probe};
 pub use readers::Conceal;
-pub use rollout::{
-    Guard, Pause, PauseCause, RolloutPolicy, RolloutProgress, RolloutStep, Supervision,
-};
+pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep, Supervision};
 pub use source::*;
 pub use specs::SpecId;
 pub use stack::OneOff;

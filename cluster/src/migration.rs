@@ -188,7 +188,9 @@ impl State {
 
     /// Returns whether a task has started, and leaves its slot only because it cannot stay where it is.
     pub(crate) fn is_moving(&self, service: &Service, task: &Task) -> bool {
-        task.status.phase >= Phase::Started
+        // A task can also be removed before its first start.
+        let started_at = task.container().and_then(|container| container.started_at);
+        (task.status.phase == Phase::Started || started_at.is_some())
             && service.has_version_of(task)
             && (task.outdated || !self.is_up(task.node))
     }

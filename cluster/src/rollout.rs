@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::convergence::task::{is_retrying, task_progress};
 use crate::convergence::{Class, Goal};
 use crate::{
-    ClusterVersion, Gate, History, Phase, Revision, Rollout, RunState, Service, ServiceKey,
+    ClusterVersion, Gate, History, Pause, Phase, Revision, Rollout, RunState, Service, ServiceKey,
     StackName, State, Task, Timestamp, UpdateState,
 };
 
@@ -62,37 +62,6 @@ impl Guard {
         let pause = self.pause.as_ref().filter(|pause| pause.is_outside())?;
         let is_pulling = self.paused_at.is_some();
         (!is_pulling).then(|| pause.since.plus_ms(crate::limits::PAUSE_PATIENCE_MS))
-    }
-}
-
-/// A wait that does not count against a rollout.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pause {
-    /// What the rollout waits for.
-    pub cause: PauseCause,
-    /// The cause as text for users.
-    pub reason: String,
-    /// The service that others may be failing without, if that is the cause.
-    pub needed_service: Option<String>,
-    /// When the wait began.
-    pub since: Timestamp,
-}
-
-/// The kinds of waits that do not count against a rollout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PauseCause {
-    /// A migration is running.
-    Migration,
-    /// Something that the revision did not cause, such as a node that is down.
-    Outside,
-}
-
-impl Pause {
-    /// Returns whether the wait may last until a user helps.
-    #[must_use]
-    pub fn is_outside(&self) -> bool {
-        self.cause == PauseCause::Outside
     }
 }
 

@@ -150,6 +150,14 @@ impl Task {
         }
     }
 
+    /// Returns whether the last health check has failed, but the container has retries left.
+    fn is_becoming_unhealthy(&self) -> bool {
+        let last_check = self
+            .container()
+            .and_then(|container| container.checks.last());
+        self.is_ready() && last_check.is_some_and(|check| check.code != 0)
+    }
+
     /// Estimates for how long a container has been unhealthy. Each failed check is a new report, so its time does not tell.
     fn unhealthy_ms(&self, failing_streak: u32) -> u64 {
         const DEFAULT_RETRIES: u64 = 3;
@@ -207,28 +215,31 @@ impl State {
     pub fn watch_progress(&self, stack: &StackName, now: Timestamp) -> Option<WatchProgress> {
         let watch = self.histories.get(stack)?.assessment.watch.as_ref()?;
         let mut times = vec![watch.since.end_after(watch.period_ms, now)];
-        let mut has_unready_task = false;
+        let mut is_in_doubt = false;
         for task in self.watched_tasks(stack, now) {
             if let Some(reason) = watch.failure(task, now) {
                 let service = task.service.clone();
                 return Some(WatchProgress::Failed { service, reason });
             }
+            is_in_doubt |= task.is_becoming_unhealthy();
             let outage = task.outage();
             times.extend(outage.map(|(_, ms)| task.status.at.end_after(ms, now)));
-            match monitor_end(task, now) {
+            match self.monitor_end(task, now) {
                 Some(end) => times.push(end),
                 None if watch.crashes(task).is_some() => {
                     times.extend(task.recovers_at(now));
-                    has_unready_task |= !task.is_ready();
+                    is_in_doubt |= !task.is_ready();
                 }
                 None => {}
             }
         }
         let look_again = times.into_iter().filter(|time| now < *time).min();
-        Some(match look_again.is_some() || has_unready_task {
-            true => WatchProgress::Pending { look_again },
-            false => WatchProgress::Passed,
-        })
+        Some(
+            match look_again.is_some() || is_in_doubt || self.is_release_interrupted(stack) {
+                true => WatchProgress::Pending { look_again },
+                false => WatchProgress::Passed,
+            },
+        )
     }
 
     /// Returns why a revision should count as failed although its watch is cut short.
@@ -266,11 +277,14 @@ impl State {
         now: Timestamp,
     ) -> impl Iterator<Item = &'a Task> {
         self.judged_tasks(stack)
-            .filter(move |task| monitor_end(task, now).is_none_or(|end| now < end))
+            .filter(move |task| self.monitor_end(task, now).is_none_or(|end| now < end))
     }
-}
 
-/// Returns the end of the time that `update_config.monitor` sets for a task, if its service has that key.
-pub(crate) fn monitor_end(task: &Task, now: Timestamp) -> Option<Timestamp> {
-    Some(task.ready_at?.end_after(task.spec.monitor_ms()?, now))
+    /// Returns the end of the time that `update_config.monitor` sets for a task that the newest revision has started.
+    pub(crate) fn monitor_end(&self, task: &Task, now: Timestamp) -> Option<Timestamp> {
+        let monitor_ms = task.spec.monitor_ms()?;
+        let newest = self.histories.get(&task.service.stack)?.newest()?;
+        let ready_at = task.ready_at.filter(|at| *at >= newest.at)?;
+        Some(ready_at.end_after(monitor_ms, now))
+    }
 }

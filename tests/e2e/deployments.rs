@@ -32,7 +32,8 @@ fn a_release_that_crashes_late_is_rolled_back_after_the_command_has_returned() {
     let machine = Machine::new("late-crash");
     machine.compose(&shop("sleep")).run("up -d --wait").ok();
     machine.run("history").says("succeeded (still watching)");
-    machine.compose(&shop("exit, '1', '4'"));
+    let worker = "  worker: {image: orc/demo, command: [demo, sleep], depends_on: [web]}";
+    machine.compose(&(shop("exit, '1', '4'") + worker));
     machine
         .run("up -d --wait --rollback")
         .exits(0)
@@ -43,15 +44,18 @@ fn a_release_that_crashes_late_is_rolled_back_after_the_command_has_returned() {
     machine.run("history").says("`web` crashed 3 times");
 
     // The file still describes the release that crashes.
-    machine
-        .run("scale web=2")
-        .exits(0)
-        .says("r3 rolled back to");
+    for command in [
+        "scale worker=1",
+        "run --rm -T worker demo exit 0",
+        "scale web=2",
+    ] {
+        machine.run(command).exits(0).says("r3 rolled back to");
+    }
     machine
         .run("ps --format {{.Command}}")
         .says("sleep")
         .never_says("exit");
-    assert_eq!(machine.ps().len(), 2);
+    assert_eq!(machine.ps().len(), 3);
     machine.leaves_nothing();
 }
 
@@ -192,4 +196,60 @@ services:
     assert!(copies().concat().is_empty());
     drop(up);
     cluster.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rollout_that_resumes_does_not_repeat_its_pre_start_command() {
+    let machine = Machine::new("resumed-migration");
+    machine.with_box().compose(
+        "name: shop
+volumes: {data: }
+services:
+  db: {image: orc/demo, command: [demo, sleep]}
+  web:
+    build: box
+    command: [sh, -c, 'until rm /data/crash; do sleep 0.1; done; exit 1']
+    stop_signal: SIGKILL
+    depends_on: [db]
+    volumes: ['data:/data']
+    pre_start: [{command: [sh, -c, 'echo migrated >>/data/log']}]
+",
+    );
+    machine.run("up -d --wait --rollback").ok();
+    machine.run("stop db").ok();
+    // The container may exit before this command does.
+    machine.run("exec -T web touch /data/crash");
+    eventually("the rollout is paused", || {
+        machine.run("history").stdout.contains("paused because")
+    });
+    machine.run("start db").ok();
+    eventually("the rollout has resumed", || {
+        results(&machine, "shop") == "succeeded?"
+    });
+    assert_eq!(machine.run("exec -T web cat /data/log").ok(), "migrated");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_release_that_recovers_after_two_crashes_does_not_fail() {
+    let machine = Machine::new("two-crashes");
+    machine.with_box().compose(
+        "name: shop
+services:
+  web:
+    build: box
+    command: [sh, -c, 'echo >>/starts; [ $$(wc -l </starts) = 3 ] && exec sleep 4343; sleep 3; exit 1']
+    restart: always
+    stop_signal: SIGKILL
+",
+    );
+    machine.run("up -d --wait --rollback").ok();
+    eventually("the third start is reported", || {
+        machine
+            .run("exec -T web wc -l /starts")
+            .stdout
+            .starts_with('3')
+    });
+    assert_eq!(results(&machine, "shop"), "succeeded?");
 }

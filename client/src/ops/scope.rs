@@ -154,7 +154,7 @@ impl Scope {
     }
 
     /// Adds the dependencies of services, direct and indirect, whether they exist or not.
-    pub(super) fn with_dependencies(&self, view: &StackView, names: &[String]) -> BTreeSet<String> {
+    pub fn with_dependencies(&self, view: &StackView, names: &[String]) -> BTreeSet<String> {
         reachable(names, |name| {
             self.dependencies(view, name).into_keys().collect()
         })

@@ -22,7 +22,7 @@ pub(super) struct Before {
 
 impl Step<'_> {
     /// Records the facts that a change will overwrite, but that decide the results of revisions.
-    pub(super) fn before_change(&self, name: &StackName) -> Before {
+    pub(super) fn before_change(&self, name: &StackName, origin: &RevisionOrigin) -> Before {
         let state = &*self.state;
         let progress = match state.histories.get(name) {
             Some(history) if history.is_rolling_out() => Some(state.judged_progress(name, self.at)),
@@ -30,7 +30,7 @@ impl Step<'_> {
         };
         Before {
             progress,
-            broken: state.broken_services(name, self.at),
+            broken: state.broken_services(name, *origin == RevisionOrigin::Rollback, self.at),
         }
     }
 
@@ -95,7 +95,7 @@ impl Step<'_> {
     pub(super) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
-        let mut before = self.before_change(name);
+        let mut before = self.before_change(name, &note.origin);
         // Only the service that is rolled back has changed, so the others keep their excuse or their blame.
         before
             .broken
@@ -170,7 +170,8 @@ impl Step<'_> {
     /// Records that a stack will be removed. Its history remains for a while, unless the user removes all data.
     /// Returns whether there was a history to remove.
     pub(super) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
-        let (images, before) = (running_images(self.state, name), self.before_change(name));
+        let images = running_images(self.state, name);
+        let before = self.before_change(name, &RevisionOrigin::Up);
         let supervises = self.state.supervises();
         let at = self.at;
         if forget {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::apply::decision::service_mut;
 use crate::{
-    ApplyStack, DesiredState, MigrationKind, NodeState, RevisionOrigin, RevisionService, Rollout,
-    RunState, Service, ServiceKey, ServiceSpec, StackName, State, Task, TaskId,
+    ApplyStack, DesiredState, MigrationKind, NodeState, Phase, RevisionOrigin, RevisionService,
+    Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, State, Task, TaskId,
 };
 
 impl Step<'_> {
@@ -178,6 +178,31 @@ impl State {
         })
     }
 
+    /// Returns the tasks of a service whose start would run the migration of an earlier version.
+    pub(super) fn superseded_migrations(&self, key: &ServiceKey) -> Vec<TaskId> {
+        let Some(service) = self.service(key).filter(|_| self.supervises()) else {
+            return Vec::new();
+        };
+        let has_pending_steps =
+            |task: &Task| task.spec.has_shared_pre_start() && task.status.phase < Phase::Started;
+        self.tasks_of(key)
+            .filter(|task| !service.has_version_of(task))
+            .filter(|task| self.is_migration(key, service) || has_pending_steps(task))
+            .map(|task| task.id)
+            .collect()
+    }
+
+    /// Returns whether restarting a task would run its `pre_start` steps during or after a newer release's migration.
+    pub(super) fn has_outdated_steps(&self, id: TaskId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| {
+            let is_outdated =
+                |service: &Service| service.has_migrated || !service.has_version_of(task);
+            self.supervises()
+                && self.migration_of(task).is_none()
+                && self.service(&task.service).is_some_and(is_outdated)
+        })
+    }
+
     /// Removes the `pre_start` steps that have already run for the service from the spec of a new task.
     pub(super) fn drop_completed_steps(
         &self,
@@ -186,12 +211,24 @@ impl State {
         slot: u32,
         spec: &mut Arc<ServiceSpec>,
     ) {
-        if self.supervises()
-            && spec.has_shared_pre_start()
-            && (service.has_migrated || self.is_failover(key, service, slot))
-        {
-            let steps = &mut Arc::make_mut(spec).compose.pre_start;
-            steps.retain(|step| step.per_replica == Some(true));
+        if self.supervises() && (service.has_migrated || self.is_failover(key, service, slot)) {
+            drop_shared_steps(spec);
         }
+    }
+}
+
+impl Task {
+    /// Keeps the next start from repeating the shared `pre_start` steps, if they have completed before.
+    pub(super) fn drop_completed_steps(&mut self) {
+        if self.status.phase >= Phase::Started {
+            drop_shared_steps(&mut self.spec);
+        }
+    }
+}
+
+fn drop_shared_steps(spec: &mut Arc<ServiceSpec>) {
+    if spec.has_shared_pre_start() {
+        let steps = &mut Arc::make_mut(spec).compose.pre_start;
+        steps.retain(|step| step.per_replica == Some(true));
     }
 }

@@ -277,6 +277,7 @@ impl Step<'_> {
         let ids: Vec<TaskId> = self.state.lookup.tasks_of_service(key).copied().collect();
         let mut changed = false;
         for id in ids {
+            let must_skip_steps = self.state.has_outdated_steps(id);
             if let Some(task) = self
                 .state
                 .tasks
@@ -285,6 +286,9 @@ impl Step<'_> {
                 && change(task)
             {
                 task.version = self.version;
+                if must_skip_steps {
+                    task.drop_completed_steps();
+                }
                 let node = task.node;
                 self.touch_task(id, key, node);
                 changed = true;

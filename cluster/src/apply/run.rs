@@ -281,7 +281,11 @@ impl Step<'_> {
     fn restart(&mut self, key: &ServiceKey, options: &StopOptions) {
         self.disarm_watch(key);
         self.set_service_run(key, RunState::Started);
+        let superseded = self.state.superseded_migrations(key);
         self.change_tasks(key, |task| {
+            if superseded.contains(&task.id) {
+                return false;
+            }
             task.generation += 1;
             task.restart_options = options.clone();
             true

@@ -24,7 +24,7 @@ impl Step<'_> {
         self.check_homes(&request)?;
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
-        let before = self.before_change(&name);
+        let before = self.before_change(&name, &request.note.origin);
         let migrations = self.state.migration_kinds(&name);
         let update = self.update_of_request(&request);
         let keeps_addresses = self.state.tracks_data();
@@ -170,7 +170,10 @@ impl Step<'_> {
         else {
             return;
         };
-        self.change_tasks(key, |task| former.runs_as(task) && request_start(task));
+        let superseded = self.state.superseded_migrations(key);
+        self.change_tasks(key, |task| {
+            former.runs_as(task) && !superseded.contains(&task.id) && request_start(task)
+        });
     }
 
     fn has_no_tasks(&self, key: &ServiceKey) -> bool {

@@ -57,7 +57,7 @@ impl Step<'_> {
     /// Gives existing services new specs, and changes nothing else about them.
     fn replace_specs(&mut self, request: &ApplyStack) {
         let name = &request.spec.name;
-        let stack_before = self.before_change(name);
+        let stack_before = self.before_change(name, &request.note.origin);
         let migrations = self.state.migration_kinds(name);
         for (service, spec) in &request.spec.services {
             let key = ServiceKey::new(name, service);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::apply::stack::request_start;
 use crate::apply::{Step, conflict};
 use crate::limits::WATCH_MS;
-use crate::watch::{Watch, monitor_end};
+use crate::watch::Watch;
 use crate::{
     DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPolicy, RunState,
     ServiceKey, ServiceSpec, StackName, Supervision, Task, Update, UpdateState,
@@ -18,8 +18,11 @@ impl Step<'_> {
         if !state.supervises() {
             return None;
         }
-        let remaining_ms =
-            |task: &Task| monitor_end(task, self.at).map_or(WATCH_MS, |end| end.ms_since(self.at));
+        let remaining_ms = |task: &Task| {
+            state
+                .monitor_end(task, self.at)
+                .map_or(WATCH_MS, |end| end.ms_since(self.at))
+        };
         let changed = state
             .judged_services(name)
             .filter(|(key, service)| state.is_changed_by_newest(key, service));
@@ -52,6 +55,20 @@ impl Step<'_> {
         history.guard = policy.map(|policy| Guard::new(policy, self.at));
         if let Some(newest) = history.revisions.last_mut() {
             newest.rollout = Rollout::Running(String::new());
+        }
+    }
+
+    /// Gives the watches that could observe nothing during the outage of a node their full time again.
+    pub(super) fn restart_interrupted_watches(&mut self) {
+        let stacks = self.state.undecided_stacks();
+        let interrupted = stacks.filter(|name| self.state.is_release_interrupted(name));
+        for name in Vec::from_iter(interrupted.cloned()) {
+            if let Some(history) = self.state.histories.get_mut(&name)
+                && let Some(watch) = &mut history.assessment.watch
+            {
+                watch.since = self.at;
+                self.touch_stack(&name);
+            }
         }
     }
 
@@ -170,7 +187,12 @@ impl Step<'_> {
         for (key, mut service) in started {
             self.change_tasks(&key, |task| {
                 let is_due = service.is_current(task) && task.desired == DesiredState::Run;
-                is_due && !task.has_completed() && (request_start(task) || task.retry())
+                let starts =
+                    is_due && !task.has_completed() && (request_start(task) || task.retry());
+                if starts {
+                    task.drop_completed_steps();
+                }
+                starts
             });
             let is_paused = |update: &Update| matches!(update.state, UpdateState::Paused(_));
             if service.update.as_ref().is_some_and(is_paused) {

@@ -350,3 +350,14 @@ fn only_the_leader_refuses_a_forwarded_manual_change_during_an_upgrade() {
         bench.change(request).expect("orc 0.2 applies it, too");
     }
 }
+
+#[test]
+fn a_new_cluster_version_applies_the_commit_again() {
+    let mut bench = Bench::new("a1");
+    bench.state.cluster_version = ClusterVersion(0, 3);
+    assert_eq!(bench.converge(), "");
+    bench
+        .change(ChangeKind::RaiseVersion(ClusterVersion::CURRENT))
+        .unwrap();
+    assert_eq!(bench.converge(), "+a");
+}

@@ -37,7 +37,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         && client.followed(&stack.name).await.is_none();
     let affected = match &view {
         Some(view) if !args.no_deps => {
-            Vec::from_iter(client::pick::with_dependencies(view, &names))
+            // The rollback may have removed a service, so that only the file knows its dependencies.
+            let stored = client::pick::with_dependencies(view, &names);
+            Vec::from_iter(&stored | &scope.with_dependencies(view, &names))
         }
         _ => names.clone(),
     };

@@ -60,10 +60,7 @@ impl ServicePass<'_> {
 }
 
 /// Returns whether a second run could overlap with a migration on a lost node. A lease rules that out.
+/// A reported problem does not, because it may describe a start that is only slow.
 fn may_overlap(migration: &Migration<'_>) -> bool {
-    let task = migration.task;
-    let cannot_start = task
-        .problem()
-        .is_some_and(|problem| problem.retry_at.is_none());
-    migration.is_shared() && !task.exclusive && !cannot_start
+    migration.is_shared() && !migration.task.exclusive
 }

@@ -1,6 +1,6 @@
 //! Replaces outdated tasks: those that run another configuration than their service has now.
 
-use cluster::{Gate, NetworkName, RunState, Service, Task};
+use cluster::{DesiredState, Gate, NetworkName, RunState, Service, Task};
 
 use super::{ServicePass, Vacancy};
 use crate::decide::Round;
@@ -60,12 +60,17 @@ impl ServicePass<'_> {
             }
             return self.add_task_wait(round, task, WaitReason::transient(reason));
         }
-        // A task that serves requests keeps running until its successor may start.
+        // A task that serves requests, or will again after a restart, stays until its successor may start.
+        let will_restart = update::has_started(task)
+            && task.desired == DesiredState::Run
+            && task.gate == Gate::Open
+            && task.final_exit().is_none()
+            && round.state.migration_of(task).is_none();
         let successor_starts_later = round
             .state
             .tasks_in_slot(self.key, task.slot)
             .any(|other| other.replaces == Some(task.id));
-        if task.is_serving()
+        if (task.is_serving() || will_restart)
             && replacement != Replacement::Prepare
             && (successor_starts_later || !self.has_successor(round, task))
             && let Some(blocker) = self.gate(round, task.slot)

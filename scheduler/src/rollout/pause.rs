@@ -69,7 +69,10 @@ impl<'a> Blame<'a> {
 /// counts as ready before it accepts connections.
 fn is_warming_up(round: &mut Round<'_>, key: &ServiceKey) -> bool {
     let (state, now) = (round.state, round.now);
-    let Some(service) = state.service(key) else {
+    let Some(service) = state
+        .service(key)
+        .filter(|service| !state.is_migration(key, service))
+    else {
         return false;
     };
     let starts = state

@@ -75,7 +75,14 @@ fn a_saved_image_has_all_files_and_no_removed_one() {
     let names =
         "tar xf files.tar && for layer in blobs/*/*; do tar tf $layer; done 2>/dev/null; true";
     machine.shell(names).says("app/a/40").never_says("key");
+    let records = || {
+        machine
+            .shell("cd \"$ORC_DATA_DIR\"/build; find logs results sources -type f")
+            .stdout
+    };
+    assert_ne!(records(), "");
     machine.run("image prune --all --cache").ok();
+    assert_eq!(records(), "");
     machine.run("image load -i files.tar").ok();
     machine.compose("services: {web: {build: ., command: demo sleep}}");
     machine.file(

@@ -164,12 +164,19 @@ impl LocalTask {
         };
         let signal = before.and_then(|before| before.signal);
         let health = self.health.monitor.as_ref().map(Monitor::state);
+        // A restart is recorded before it happens. Reported that early, it would look like one more exit.
+        let is_restart_pending =
+            self.starts.is_next_recorded && matches!(self.container, Container::Ended(_));
         Some(ContainerStatus {
             state: self.container_state(synced),
             generation: self.answered_generation(),
             pid,
             started_at,
-            restarts: self.starts.record.restarts,
+            restarts: self
+                .starts
+                .record
+                .restarts
+                .saturating_sub(is_restart_pending.into()),
             exit,
             signal: self.report.signal.or(signal),
             health: health.cloned().unwrap_or(Health::None),

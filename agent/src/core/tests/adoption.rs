@@ -118,7 +118,6 @@ fn the_restart_delay_counts_from_the_exit_and_secrets_are_restored() {
          do create 1
          do save record 1 generation 1 restarts 1 streak 1
          do start 1
-         report 1 started restarting at -900 generation 1 restarts 1 exit 3
          do watch 1
          zone shop_default web=10.0.0.2
          report 1 started running generation 1 restarts 1 exit 3",

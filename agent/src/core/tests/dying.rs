@@ -72,7 +72,6 @@ fn the_restart_delay_begins_with_the_exit() {
     bench.check(
         "do save record 1 generation 1 restarts 1 streak 1
          do start 1
-         report 1 started restarting at 1100 generation 1 restarts 1 exit 137
          do watch 1
          zone shop_default web=10.0.0.2
          report 1 started running generation 1 restarts 1 exit 137",

@@ -88,7 +88,6 @@ fn a_restart_is_recorded_before_it_happens() {
          report 1 started restarting at 100 generation 1 exit 3
          do save record 1 generation 1 restarts 1 streak 1
          do start 1
-         report 1 started restarting at 100 generation 1 restarts 1 exit 3
          do watch 1
          zone shop_default web=10.0.0.2
          report 1 started running generation 1 restarts 1 exit 3",

@@ -178,3 +178,73 @@ fn a_rollout_resumes_only_when_a_stopped_dependency_has_warmed_up() {
     shop.run_for(80_000);
     assert_eq!(shop.results(), ["succeeded", "succeeded"]);
 }
+
+#[test]
+fn a_second_commit_does_not_excuse_a_service_that_the_first_one_broke() {
+    let mut shop = settled(1, with_mailer("one"));
+    shop.deploy(with_mailer("two"));
+    shop.run_for(5_000);
+    shop.failing = vec!["mailer"];
+    shop.run_for(3_000);
+    shop.deploy(with_mailer("three"));
+    shop.run_for(100_000);
+    assert_eq!(
+        shop.results(),
+        ["succeeded", "failed", "rolled back", "succeeded"]
+    );
+    assert_eq!(shop.running("web"), ["one"]);
+}
+
+#[test]
+fn the_monitor_time_of_an_unchanged_service_does_not_hide_its_crashes() {
+    let services = |web: &str| {
+        let mut services = with_mailer(web);
+        services["mailer"]["deploy"] = json!({"update_config": {"monitor": "5s"}});
+        services
+    };
+    let mut shop = settled(1, services("one"));
+    shop.deploy(services("two"));
+    shop.run_for(10_000);
+    shop.failing = vec!["mailer"];
+    shop.run_for(20_000);
+    assert_eq!(shop.running("web"), ["one"]);
+}
+
+#[test]
+fn a_watch_starts_again_when_the_node_of_the_release_returns() {
+    for (failing, result) in [(vec![], "succeeded"), (vec!["db"], "rolled back")] {
+        let services = |image: &str| {
+            let mut db = database();
+            db["image"] = image.into();
+            db["deploy"] = placed("==b");
+            json!({"db": db})
+        };
+        let mut shop = settled(2, services("one"));
+        shop.deploy(services("two"));
+        shop.run_for(5_000);
+        lose(&mut shop.bench, 2);
+        shop.run_for(200_000);
+        assert_eq!(shop.results(), ["succeeded", "watched"]);
+        shop.bench.node(2, |_| {});
+        shop.run_for(30_000);
+        shop.failing = failing;
+        shop.run_for(40_000);
+        assert_eq!(shop.results()[1], result);
+    }
+}
+
+#[test]
+fn restarting_a_dependency_keeps_the_watch_from_rolling_back() {
+    let services = |web: &str| json!({"db": {"image": "db"}, "web": {"image": web, "depends_on": {"db": {"condition": "service_started"}}}});
+    let mut shop = settled(1, services("one"));
+    shop.deploy(services("two"));
+    shop.run_for(5_000);
+    let restart = ChangeKind::SetRun {
+        services: vec![key("db")],
+        action: cluster::RunAction::Restart(Default::default()),
+    };
+    shop.bench.apply(restart).unwrap();
+    shop.failing = vec!["web"];
+    shop.run_for(30_000);
+    assert_eq!(shop.results(), ["succeeded", "failed"]);
+}

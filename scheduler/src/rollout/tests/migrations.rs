@@ -93,17 +93,19 @@ fn stopping_a_migration_fails_its_revision() {
 
 #[test]
 fn stopping_an_earlier_migration_only_pauses_the_revision_that_waits_for_it() {
-    let mut shop = first_release(1);
-    shop.deploy(release("migrate", "job-500000:2", "two"));
-    shop.deploy(release("migrate", "job-0:3", "three"));
-    stop(&mut shop, &["migrate"]);
-    assert_eq!(
-        shop.reason(3),
-        "paused because `migrate` is stopped; run `orc start migrate`"
-    );
-    set_run(&mut shop, &["migrate"], RunAction::Start);
-    assert_eq!(shop.results(), ["succeeded", "replaced", "watched"]);
-    assert_eq!(shop.running("web"), ["three"]);
+    for action in [RunAction::Start, RunAction::Restart(Default::default())] {
+        let mut shop = first_release(1);
+        shop.deploy(release("migrate", "job-500000:2", "two"));
+        shop.deploy(release("migrate", "job-0:3", "three"));
+        stop(&mut shop, &["migrate"]);
+        assert_eq!(
+            shop.reason(3),
+            "paused because `migrate` is stopped; run `orc start migrate`"
+        );
+        set_run(&mut shop, &["migrate"], action);
+        assert_eq!(shop.results(), ["succeeded", "replaced", "watched"]);
+        assert_eq!(shop.running("web"), ["three"]);
+    }
 }
 
 #[test]
@@ -191,4 +193,84 @@ fn neither_a_rollback_nor_a_failover_repeats_shared_steps() {
     shop.deploy(with_steps("steps-1000:3"));
     shop.run_for(10_000);
     assert!(has_steps(&shop));
+}
+
+#[test]
+fn resuming_a_rollout_does_not_repeat_shared_steps() {
+    let services = |image: &str| {
+        let mut services = with_steps(image);
+        services["db"] = json!({"image": "db"});
+        services["web"]["depends_on"] = json!({"db": {"condition": "service_started"}});
+        services
+    };
+    let mut shop = established(1, services("steps-1000:1"));
+    shop.deploy(services("steps-1000:2"));
+    shop.run_for(10_000);
+    shop.failing = vec!["web"];
+    stop(&mut shop, &["db"]);
+    shop.bench.report("web", 1, |status| {
+        status.container.as_mut().unwrap().state = ContainerState::Exited;
+    });
+    shop.failing.clear();
+    set_run(&mut shop, &["db"], RunAction::Start);
+    let task = shop.bench.task("web", 1);
+    assert_eq!(task.generation, 2);
+    assert!(task.spec.compose.pre_start.is_empty());
+}
+
+#[test]
+fn a_migration_whose_start_hangs_on_a_lost_node_gets_no_second_copy() {
+    let mut shop = Shop::new(2);
+    shop.up(with_steps("steps-5000"));
+    shop.bench.report("web", 1, |status| {
+        status.generation = 1;
+        status.problem = Some(cluster::Problem {
+            message: "starting the container is slow".to_owned(),
+            retry_at: None,
+        });
+    });
+    let node = shop.node_of("web");
+    lose(&mut shop.bench, node);
+    shop.run_for(30_000);
+    assert_eq!(shop.starts, [""; 0]);
+}
+
+#[test]
+fn the_old_release_survives_a_crash_and_a_restart_during_the_migration() {
+    let mut shop = first_release(1);
+    shop.up(release("migrate", "job-500000:2", "two"));
+    shop.failing = vec!["web"];
+    shop.run_for(0);
+    shop.failing.clear();
+    set_run(&mut shop, &["web"], RunAction::Restart(Default::default()));
+    assert_eq!(shop.running("web"), ["one"]);
+}
+
+#[test]
+fn a_restart_does_not_run_the_old_steps_beside_the_new_ones() {
+    let services = |image: &str| {
+        let mut services = with_steps(image);
+        services["web"]["deploy"]["update_config"]["order"] = "start-first".into();
+        services
+    };
+    let mut shop = established(1, services("steps-1000:1"));
+    shop.deploy(services("steps-500000:2"));
+    set_run(&mut shop, &["web"], RunAction::Restart(Default::default()));
+    let tasks = shop.bench.state.tasks_in_slot(&key("web"), 1);
+    let with_steps = tasks.filter(|task| task.spec.has_shared_pre_start());
+    assert_eq!(Vec::from_iter(with_steps.map(image)), ["steps-500000:2"]);
+    assert_eq!(shop.running("web"), ["steps-1000:1"; 2]);
+}
+
+#[test]
+fn a_replica_that_moves_before_its_first_start_still_waits_for_the_migration() {
+    let mut shop = Shop::new(2);
+    shop.deploy(release("migrate", "job-500000", "one"));
+    let task = shop.bench.task("web", 1);
+    let first = task.id;
+    let moves = MembershipAction::MoveTasks(vec![(first, Some(NodeId(3 - task.node.0)))]);
+    shop.bench.apply(ChangeKind::Membership(moves)).unwrap();
+    shop.run_for(10_000);
+    assert_ne!(shop.bench.task("web", 1).id, first);
+    assert!(shop.running("web").is_empty());
 }

@@ -173,3 +173,22 @@ fn a_release_that_stays_unhealthy_is_rolled_back_although_each_check_is_a_new_re
     assert_eq!(shop.reason(2), "`web` is unhealthy");
     assert_eq!(shop.running("web"), ["good"]);
 }
+
+#[test]
+fn a_watch_does_not_end_while_health_checks_are_failing() {
+    let mut shop = established();
+    shop.deploy(web("slow-0"));
+    for (code, result) in [(1, "watched"), (0, "succeeded")] {
+        let check = cluster::CheckResult {
+            began_at: shop.bench.now,
+            ended_at: shop.bench.now,
+            code,
+            output: String::new(),
+        };
+        shop.bench.report("web", 1, |status| {
+            status.container.as_mut().unwrap().checks = vec![check.clone()];
+        });
+        shop.run_for(80_000);
+        assert_eq!(shop.results(), ["succeeded", result]);
+    }
+}
