@@ -104,15 +104,7 @@ pub fn check_restore(
                 volume.spec.name
             ));
         }
-        let mut binds = service.spec.binds();
-        if let Some((mount, _)) = binds.find(|(mount, kind)| {
-            state.is_drill() && *kind == cluster::PathKind::Shared && !mount.read_only
-        }) {
-            return Err(format!(
-                "a drill does not restore `{}`, because production may share its files",
-                mount.target
-            ));
-        }
+        check_drill(state, &service.spec)?;
         if home == Some(node) {
             continue;
         }
@@ -153,6 +145,20 @@ pub fn check_restore(
                 user.service
             ));
         }
+    }
+    Ok(())
+}
+
+/// Keeps a drill from replacing files on storage that production may use too.
+fn check_drill(state: &State, spec: &cluster::ServiceSpec) -> Result<(), String> {
+    let mut binds = spec.binds();
+    if let Some((mount, _)) = binds.find(|(mount, kind)| {
+        state.is_drill() && *kind == cluster::PathKind::Shared && !mount.read_only
+    }) {
+        return Err(format!(
+            "a drill does not restore `{}`, because production may share its files",
+            mount.target
+        ));
     }
     Ok(())
 }

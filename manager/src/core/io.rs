@@ -20,6 +20,7 @@ pub struct SessionId(pub u64);
 
 /// An event that the core must handle.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "queues hold inputs in boxes")]
 pub enum Input {
     /// The time [`super::ManagerCore::tick_ms`] has passed.
     Tick,

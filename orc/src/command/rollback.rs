@@ -107,13 +107,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     if !args.detach && !changed.is_empty() {
         let condition = WaitCondition::new(changed, Goal::Healthy);
-        wait::until_converged(
-            &mut watch,
-            &condition,
-            output,
-            "cannot restore all services",
-        )
-        .await?;
+        let failure = "cannot restore all services";
+        wait::until_converged(&mut watch, &condition, output, failure).await?;
     }
 
     let new = client.history(&stack).await?;

@@ -85,11 +85,7 @@ impl ServicePass<'_> {
             round.allocations.place_volume(name, node);
         }
         let is_started = *self.service.run_of(slot) == RunState::Started;
-        let blocker = if is_started {
-            self.gate(round, slot)
-        } else {
-            None
-        };
+        let blocker = is_started.then(|| self.gate(round, slot)).flatten();
         let starts = is_started
             && blocker.is_none()
             && replaces.is_none()

@@ -2,6 +2,8 @@
 //!
 //! `ORC_YEAR_SEED`, `ORC_YEAR_SEEDS` and `ORC_YEAR_STEPS` choose the sequences.
 
+#![allow(clippy::print_stdout, reason = "the test runner captures the output")]
+
 use std::collections::BTreeMap;
 
 use super::{NEVER, add_directory};

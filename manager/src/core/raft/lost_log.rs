@@ -105,7 +105,7 @@ impl Group {
         }
     }
 
-    /// Makes the only voter the leader once it has heard from its standbys, or has waited long enough.
+    /// Ends the start once the other members have answered, or the wait for them is over. The only voter then leads.
     pub(crate) fn finish_start(&mut self, now: Timestamp) -> raft::Result<()> {
         if !self.doubts.defers_campaign || !self.may_lead(self.log_end()) {
             return Ok(());
