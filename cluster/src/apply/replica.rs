@@ -63,18 +63,21 @@ impl Step<'_> {
         if new != old {
             self.store_service(key, new.clone());
         }
+        let superseded = self.state.superseded_migrations(key);
+        let selects =
+            |task: &crate::Task| slots.contains(&task.slot) && !superseded.contains(&task.id);
         match action {
             RunAction::Start => {
                 let is_former = |task: &_| new.former.as_ref().is_some_and(|f| f.runs_as(task));
                 self.change_tasks(key, |task| {
-                    slots.contains(&task.slot)
+                    selects(task)
                         && (new.is_current(task) || is_former(task))
                         && request_start(task)
                 });
             }
             RunAction::Restart(options) | RunAction::RestartNoDeps(options) => {
                 self.change_tasks(key, |task| {
-                    let is_selected = slots.contains(&task.slot);
+                    let is_selected = selects(task);
                     if is_selected {
                         task.generation += 1;
                         task.restart_options = options.clone();

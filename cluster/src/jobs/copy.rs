@@ -75,7 +75,10 @@ impl State {
             let find = |(saved, copy): Destination| {
                 Some((real.iter().find(|(own, _)| *own == saved)?.1.clone(), copy))
             };
-            moved.extend(snapshot.in_copy(&key).into_iter().filter_map(find));
+            let mut mounts = snapshot.in_copy(&key);
+            // The first match wins, and saved files may lie inside a directory that a dump leaves empty.
+            mounts.sort_by_key(|(saved, _)| saved.empty.is_some());
+            moved.extend(mounts.into_iter().filter_map(find));
         }
         moved
     }

@@ -34,7 +34,7 @@ services:
       # Without this, orc pauses the database for a moment and saves its files.
       consistency:
         dump: [sh, -c, 'pg_dump --clean --if-exists -U postgres "$${POSTGRES_DB:-postgres}"']
-        # An init script may have created tables by now, so this starts with an empty schema.
+        # An init script may have created tables by now, so this starts with an empty schema (PostgreSQL 14 or later).
         load:
           - sh
           - -c

@@ -253,8 +253,7 @@ fn files_inside_the_directory_of_a_dump_are_restored() {
     machine
         .shell("mkdir -p app/files/uploads; chmod -R 777 app")
         .ok();
-    let dump =
-        ", consistency: {covers: /db, dump: [cat, /db/rows], load: [sh, -c, 'cat >/db/rows']}";
+    let dump = ", consistency: {covers: /db, dump: [cat, /db/rows], load: [sh, -c, 'test -e /uploads/photo && cat >/db/rows']}";
     start_box(
         &machine,
         ", './app:/db', './app/files/uploads:/uploads'",
@@ -265,6 +264,7 @@ fn files_inside_the_directory_of_a_dump_are_restored() {
     in_box(&machine, "echo new | tee /db/rows /uploads/photo");
     machine.run("backup restore box").ok();
     assert_eq!(in_box(&machine, "cat /db/rows /uploads/photo"), "old\nold");
+    machine.run("backup verify").ok();
     leaves_nothing(machine, "vault");
 }
 

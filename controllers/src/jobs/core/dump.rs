@@ -23,7 +23,11 @@ impl Runner<'_> {
         };
         self.perform_when(stage.clone(), |runner| {
             let name = &target.service;
-            let problem = runner.state.tasks_of(target).find_map(Task::problem);
+            let problem = runner
+                .state
+                .tasks_of(target)
+                .filter(|task| !task.is_running())
+                .find_map(Task::problem);
             let obstacle =
                 problem.map(|problem| format!("`{name}` cannot start: {}", problem.message));
             if let Some(obstacle) = obstacle {

@@ -85,11 +85,7 @@ impl Runner<'_> {
                 "; the service stays stopped"
             });
         }
-        // When a site is restored, the previous data may only be another service's older backup of a shared volume.
-        let has_previous_data = self.has_previous_data(node);
-        if others_without_data(state, key).any(|(other, home)| {
-            !has_previous_data || other.stack == key.stack && !state.nodes.contains_key(&home)
-        }) {
+        if self.awaits_other_restores(node) {
             return Ok("; it starts when the services that it needs have their data");
         }
         let progress = state.service_progress(key, service, self.input.now);
@@ -129,6 +125,24 @@ impl Runner<'_> {
                 )
             }
         }
+    }
+
+    /// Returns whether the service cannot be judged yet, because services that it may need still lack their data.
+    fn awaits_other_restores(&self, node: NodeId) -> bool {
+        let state = self.state;
+        let key = &self.job.service;
+        // When a site is restored, the previous data may only be another service's older backup of a shared volume.
+        let has_previous_data = self.has_previous_data(node);
+        let is_shared = self.run.stopped.iter().any(|other| {
+            other != key
+                && state
+                    .service(other)
+                    .is_some_and(|service| service.spec.backup().is_some())
+        });
+        others_without_data(state, key).any(|(other, home)| {
+            !has_previous_data
+                || is_shared && other.stack == key.stack && !state.nodes.contains_key(&home)
+        })
     }
 
     /// Returns a reason for which one of these services cannot start without help.
