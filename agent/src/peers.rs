@@ -117,7 +117,7 @@ impl Peers {
             names.iter().filter_map(full).collect();
     }
 
-    /// Returns the id of the image that the cluster runs under a name, on this kind of processor.
+    /// Returns the id of the image that the cluster runs under a name, for this CPU architecture.
     fn running_as(&self, name: &str) -> Option<String> {
         let (plain, processor) = Variant::split(name);
         let full = plain.parse::<Reference>().ok()?.to_string();

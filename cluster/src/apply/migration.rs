@@ -111,7 +111,7 @@ impl Step<'_> {
     }
 
     /// Returns whether a request for another start could hit a migration that has begun since its last report, and so
-    /// interrupt or repeat it. Its agent retries by itself. A user's request is worth that risk while the node answers.
+    /// interrupt or repeat it. Its agent retries automatically. A user's request is worth that risk while the node answers.
     pub(super) fn may_be_migrating(&self, key: &ServiceKey, is_automatic: bool) -> bool {
         self.state.tasks_of(key).any(|task| {
             let is_silent = || {

@@ -43,7 +43,7 @@ pub struct MemberView {
 pub enum ManagerFault {
     /// It has no space for its log.
     DiskFull,
-    /// Its checksum differs from that of the majority.
+    /// Its checksum differs from the majority's.
     WrongState,
     /// It lacks entries that it has confirmed to the leader.
     LostEntries,

@@ -100,7 +100,7 @@ impl Scenario<'_> {
     fn release(&mut self, kind: Kind) -> String {
         let page = self.random.below(1 << 30).to_string();
         self.repository.push(&page, kind);
-        // The migration needs the database, and the leader needs room to build. The rollout must then go on by itself.
+        // The migration needs the database, and the leader needs room to build. The rollout must then resume automatically.
         let is_blocked =
             self.is_database_broken() || self.broken.is_some_and(|(_, fault)| fault == FullDisk);
         let sync = self.run("git sync");

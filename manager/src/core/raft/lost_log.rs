@@ -14,7 +14,7 @@ use crate::core::peer_message::PeerMessage;
 use crate::core::stored::member_change_of;
 use crate::limits::COMPARISON_TICKS;
 
-// The kinds of these messages continue those of raft. Earlier releases drop them.
+// These message kinds are numbered after raft's own. Earlier releases drop them.
 /// A manager has started, and asks for the end of the receiver's log.
 const HELLO: i32 = 101;
 /// The answer to [`HELLO`].
