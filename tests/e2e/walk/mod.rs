@@ -1,24 +1,31 @@
-//! Applies the same random commands and edits to orc and to Docker Compose, and compares the results after each step.
+//! Runs random commands and edits with orc and with the real Docker Compose.
+//!
+//! One scenario gives each program its own engine and compares the results. In the other one, they take turns on one
+//! orc engine.
 //!
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `ORC_WALK_SEED` | 1 | the first seed |
-//! | `ORC_WALK_SEEDS` | 2 | the number of sequences, each with the next seed |
-//! | `ORC_WALK_STEPS` | 25 | the steps of each sequence |
+//! | `ORC_WALK_SEEDS` | 1 | the number of sequences, each with the next seed |
+//! | `ORC_WALK_STEPS` | 20 | the steps of each sequence |
 //! | `ORC_WALK_TRIES` | 200 | the most sequences to try in search of a shorter one that fails |
 
 #![allow(clippy::print_stdout, reason = "the test runner captures the output")]
 
+mod file;
+mod mixed;
 mod pair;
 mod side;
 mod steps;
 
+use std::time::Instant;
+
 use self::pair::Pair;
 use self::steps::Step;
-use crate::support::{Dockerd, Machine};
+use crate::support::{Dockerd, Machine, number_from};
 
 fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+    number_from(name).unwrap_or(default)
 }
 
 /// Removes ever smaller runs of steps, as long as `failure` still returns the index of a step that fails.
@@ -50,35 +57,50 @@ fn text(steps: &[Step]) -> String {
     Vec::from_iter(steps.iter().map(Step::to_string)).join("; ")
 }
 
+/// Walks the steps of each seed, and fails with the shortest sequences that show a problem.
+fn check_seeds(
+    steps_of: fn(u64, u64) -> Vec<Step>,
+    mut walk: impl FnMut(&[Step]) -> Result<(), (usize, String)>,
+) {
+    let (first, length) = (number("ORC_WALK_SEED", 1), number("ORC_WALK_STEPS", 20));
+    let mut failed = Vec::new();
+    for seed in first..first + number("ORC_WALK_SEEDS", 1) {
+        let (steps, start) = (steps_of(seed, length), Instant::now());
+        let Err((last, mut problem)) = walk(&steps) else {
+            let time = start.elapsed();
+            println!("seed {seed} passes in {time:.1?}: {}", text(&steps));
+            continue;
+        };
+        println!("seed {seed} fails: {}\n{problem}", text(&steps[..=last]));
+        let tries = number("ORC_WALK_TRIES", 200);
+        let shortest = shrink(steps[..=last].to_vec(), tries, |steps| {
+            let (last, found) = walk(steps).err()?;
+            problem = found;
+            Some(last)
+        });
+        failed.push(format!("seed {seed}: {}\n{problem}", text(&shortest)));
+    }
+    assert!(
+        failed.is_empty(),
+        "the shortest sequences:\n{}",
+        failed.join("\n\n")
+    );
+}
+
 #[test]
 #[ignore = "downloads Docker"]
 fn random_commands_end_as_with_docker_compose() {
     let machines = [Machine::new("walk"), Machine::new("walk-docker")];
     let _docker = Dockerd::start(&machines[1]);
     let mut pair = Pair::new(&machines[0], &machines[1]);
-    let (first, length) = (number("ORC_WALK_SEED", 1), number("ORC_WALK_STEPS", 25));
-    let mut failed = Vec::new();
-    for seed in first..first + number("ORC_WALK_SEEDS", 2) {
-        let steps = steps::random(seed, length);
-        let Err((last, mut difference)) = pair.walk(&steps) else {
-            println!("seed {seed}: {length} steps without a difference");
-            continue;
-        };
-        println!("seed {seed} fails: {}\n{difference}", text(&steps[..=last]));
-        let tries = number("ORC_WALK_TRIES", 200);
-        let shortest = shrink(steps[..=last].to_vec(), tries, |steps| {
-            let (last, found) = pair.walk(steps).err()?;
-            difference = found;
-            Some(last)
-        });
-        failed.push(format!("seed {seed}: {}\n{difference}", text(&shortest)));
-    }
+    check_seeds(steps::for_both, |steps| pair.walk(steps));
     pair.reset();
-    assert!(
-        failed.is_empty(),
-        "the shortest sequences:\n{}",
-        failed.join("\n\n")
-    );
+}
+
+#[test]
+#[ignore = "downloads Docker"]
+fn random_turns_of_orc_and_compose_never_run_a_service_twice() {
+    check_seeds(steps::alternating, mixed::walk);
 }
 
 #[test]

@@ -4,14 +4,12 @@
 //! comparable, and the promise is checked, too.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::side::{Container, Side, State};
-use super::steps::{Command, File, IMAGE, Link, SERVICES, Step};
-use crate::support::{Machine, Outcome, eventually_some, tools};
-
-/// Both programs can exit a moment before their API shows the result.
-const DELAY: Duration = Duration::from_secs(4);
+use super::file::{File, Link, Reader, SERVICES};
+use super::side::{Container, DELAY, Side, State};
+use super::steps::{Command, Step};
+use crate::support::{Machine, Outcome, eventually_some};
 
 /// Checks that the table of differences in the manual has a row with this phrase, and a reason in it.
 pub(super) fn tolerate(phrase: &str) {
@@ -34,29 +32,29 @@ pub(super) struct Pair<'a> {
     before: [State; 2],
     /// The services that had `restart: true` when they were last applied.
     restarts: [bool; 3],
+    /// How often Compose had to be made to replace each service's containers.
+    renewals: [usize; 3],
     /// The replicas whose anonymous volume only orc has kept, and that have not run since.
     vacated: BTreeSet<String>,
 }
 
 impl<'a> Pair<'a> {
-    /// Gives both machines an image with this host's `sh` and `sleep`.
     pub(super) fn new(orc: &'a Machine, docker: &'a Machine) -> Self {
-        let archive = docker.work().join("image.tar").display().to_string();
-        docker
-            .with_tools(&format!(
-                "mkdir -p root/data; cp -L --parents /bin/sh /bin/sleep $(ldd /bin/sh /bin/sleep | grep -o '/[^ ]* ') root
-                 tar -c -C root . | docker import - {IMAGE}; docker save -o {archive} {IMAGE}"
-            ))
-            .ok();
-        orc.orc(&["image", "load", "-i", &archive]).ok();
-        let host = orc.docker("echo $DOCKER_HOST");
-        let socket = host.ok().trim_start_matches("unix://");
+        let (orc, docker) = (Side::orc(orc), Side::compose(docker, "/run/docker.sock"));
+        std::thread::scope(|threads| {
+            threads.spawn(|| orc.prepare(""));
+            // Compose would reconnect containers to a renamed network of its own, and remove the old one although
+            // stopped containers need it. With networks that it has not created, it replaces containers, as orc does.
+            tolerate("After a network's `name` has changed");
+            docker.prepare("docker network create work_inner; docker network create work_inner_b");
+        });
         Self {
-            orc: Side::new(orc, orc.orc_path().into(), socket),
-            docker: Side::new(docker, tools().join("docker-compose"), "/run/docker.sock"),
+            orc,
+            docker,
             file: File::new(),
             before: Default::default(),
             restarts: Default::default(),
+            renewals: Default::default(),
             vacated: BTreeSet::new(),
         }
     }
@@ -66,20 +64,18 @@ impl<'a> Pair<'a> {
         self.orc.run("-p work down -v").ok();
         let state = self.docker.state();
         self.docker.each("remove", &state.names(|_| true));
-        for name in state.volumes.keys() {
-            self.docker.ask(&format!("DELETE /volumes/{name}"));
-        }
+        self.orc.delete_data();
+        self.docker.delete_data();
         (self.file, self.before, self.restarts) = (File::new(), Default::default(), [false; 3]);
         self.vacated.clear();
         self.write_file();
     }
 
     fn write_file(&self) {
-        self.orc.machine.compose(&self.file.text(""));
-        // Docker takes longer to connect a container than for all the rest.
-        self.docker
-            .machine
-            .compose(&self.file.text("    network_mode: none\n"));
+        self.file.write(self.orc.machine, Reader::Orc);
+        let renewals = self.renewals;
+        self.file
+            .write(self.docker.machine, Reader::Docker { renewals });
     }
 
     /// Takes steps from the beginning. Returns the index of the first one with a difference, and that difference.
@@ -87,14 +83,11 @@ impl<'a> Pair<'a> {
         self.reset();
         for (number, step) in steps.iter().enumerate() {
             match step {
-                Step::Edit(index, edit) => {
-                    self.file.edit(*index, *edit);
-                    self.write_file();
+                Step::Edit(edit) => self.file.edit(*edit),
+                Step::Run(command) if self.file.allows(command) => {
+                    self.step(command.clone()).map_err(|text| (number, text))?;
                 }
-                // Shrinking can drop the edit that has brought a service back.
-                Step::Run(command)
-                    if command.names.iter().any(|at| !self.file.0[*at].is_present) => {}
-                Step::Run(command) => self.step(command.clone()).map_err(|text| (number, text))?,
+                Step::Run(_) => {}
             }
         }
         Ok(())
@@ -102,6 +95,8 @@ impl<'a> Pair<'a> {
 
     fn step(&mut self, mut command: Command) -> Result<(), String> {
         self.adapt_flags(&mut command);
+        self.renew_stopped_containers(&command);
+        self.write_file();
         let mut outcomes = self.run(&command);
         let mut report = format!("{}\n{}", outcomes[0], outcomes[1]);
         if outcomes[1]
@@ -117,7 +112,7 @@ impl<'a> Pair<'a> {
             }
             self.orc.run("-p work unpause");
             self.docker
-                .each("unpause", &self.docker.state().names(is_paused));
+                .each("unpause", &self.docker.state().names(Container::is_paused));
             outcomes = self.run(&command);
             report += &format!("\nafter `unpause`:\n{}\n{}", outcomes[0], outcomes[1]);
         }
@@ -128,6 +123,9 @@ impl<'a> Pair<'a> {
         // A mistake in the file would make all steps fail on both sides, and prove nothing.
         if !succeeds && command.verb != "start" && !outcomes[1].stderr.contains("already in use") {
             return Err(format!("both sides fail\n{report}"));
+        }
+        if command.has("-T") && outcomes[0].stdout != outcomes[1].stdout {
+            return Err(format!("`run` sees different variables\n{report}"));
         }
         self.remove_exited_one_offs(&command);
         self.restart_dependents(&command);
@@ -147,19 +145,14 @@ impl<'a> Pair<'a> {
             tolerate("`up -V` renews only");
             command.flags.push("--force-recreate".to_owned());
         }
-        let size = |index: usize| {
-            let prefix = format!("--scale={}=", SERVICES[index]);
-            let given = command
-                .flags
-                .iter()
-                .find_map(|flag| flag.strip_prefix(&prefix)?.parse().ok());
-            (given.unwrap_or(self.file.0[index].scale), given.is_some())
-        };
         let differs = |index: usize| {
-            let (existing, (size, is_given)) = (self.before[1].replicas(index), size(index));
-            let is_outdated = existing
-                .iter()
-                .any(|it| it.config != self.file.0[index].config());
+            let existing = self.before[1].replicas(index);
+            let (size, config) = (
+                self.file.scale(index, command),
+                self.file.config(index, command),
+            );
+            let is_given = command.scale(index).is_some();
+            let is_outdated = existing.iter().any(|replica| replica.config != config);
             existing.len() > size && !is_given || existing.len() < size && is_outdated
         };
         if command.has("--no-recreate") && self.file.needed(command).into_iter().any(differs) {
@@ -171,11 +164,21 @@ impl<'a> Pair<'a> {
             tolerate("`--remove-orphans` keeps");
             command.flags.retain(|flag| flag != "--remove-orphans");
         }
-        // Without names, the command has no dependency to leave out.
-        let has_names = !command.names.is_empty();
-        command
-            .flags
-            .retain(|flag| has_names || flag != "--no-deps");
+    }
+
+    /// Makes Compose replace the containers that are on a renamed network and do not run.
+    fn renew_stopped_containers(&mut self, command: &Command) {
+        for index in self.file.applied(command) {
+            let network = self.file.config(index, command).network;
+            let mut replicas = self.before[1].replicas(index).into_iter();
+            if !command.has("--no-recreate")
+                && replicas
+                    .any(|replica| replica.state != "running" && replica.config.network != network)
+            {
+                tolerate("After a network's `name` has changed");
+                self.renewals[index] += 1;
+            }
+        }
     }
 
     fn starts_nothing(&self, command: &Command) -> bool {
@@ -184,10 +187,9 @@ impl<'a> Pair<'a> {
     }
 
     fn run(&self, command: &Command) -> [Outcome; 2] {
-        let line = command.to_string();
         let orc = &self.orc;
         std::thread::scope(|threads| {
-            let own = threads.spawn(|| orc.run(&line));
+            let own = threads.spawn(|| orc.execute(command));
             let other = self.run_compose(command.clone());
             [own.join().expect("orc runs"), other]
         })
@@ -211,7 +213,7 @@ impl<'a> Pair<'a> {
                 tolerate("`down` always removes orphans");
                 command.flags.push("--remove-orphans".to_owned());
                 let is_of_orphan =
-                    |it: &Container| it.is_one_off && !self.file.0[it.service].is_present;
+                    |it: &Container| it.is_one_off && !self.file.services[it.service].is_present;
                 docker.each("remove", &before.names(is_of_orphan));
             }
             "down" => {
@@ -234,20 +236,19 @@ impl<'a> Pair<'a> {
             "pause" | "unpause" => {
                 tolerate("`pause` and `unpause` skip");
                 let pauses = command.verb == "pause";
-                let done = before.names(|it| it.pid.is_some() && is_paused(it) == pauses);
+                let done = before.names(|it| it.pid.is_some() && it.is_paused() == pauses);
                 docker.each(if pauses { "unpause" } else { "pause" }, &done);
-                let outcome = docker.run(&command.to_string());
+                let outcome = docker.execute(&command);
                 docker.each(command.verb, &done);
                 return outcome;
             }
             _ => {}
         }
-        docker.run(&command.to_string())
+        docker.execute(&command)
     }
 
     fn remove_exited_one_offs(&self, command: &Command) {
-        let is_whole_down = command.verb == "down" && command.names.is_empty();
-        if command.has("--remove-orphans") && command.verb != "kill" && !is_whole_down {
+        if command.has("--remove-orphans") && command.verb != "kill" && !command.is_whole_down() {
             tolerate("`--remove-orphans` keeps");
             let exited = self.before[0].names(|it| it.is_one_off && it.state == "exited");
             let own = self.orc.state().containers;
@@ -259,14 +260,12 @@ impl<'a> Pair<'a> {
 
     /// Restarts in Docker the dependents of replaced services that the command was not about.
     fn restart_dependents(&mut self, command: &Command) {
-        if !["up", "create", "scale", "run"].contains(&command.verb) {
+        if !command.creates() {
             return;
         }
-        for index in self.file.needed(command) {
-            if command.verb != "run" || !command.names.contains(&index) {
-                self.restarts[index] =
-                    self.file.link(index) == Link::Restart && !command.has("--no-deps");
-            }
+        for index in self.file.applied(command) {
+            self.restarts[index] =
+                self.file.link(index) == Link::Restart && !command.has("--no-deps");
         }
         if command.only_creates() || !self.restarts.contains(&true) {
             return;
@@ -304,7 +303,7 @@ impl<'a> Pair<'a> {
         let (states, texts) = eventually_some("both sides are compared", || {
             let mut states = [self.orc.state(), self.docker.state()];
             self.drop_inherited_files(&mut states);
-            let texts = [0, 1].map(|side| describe(&states[side], &self.before[side]));
+            let texts = [0, 1].map(|side| states[side].describe(&self.before[side]));
             (texts[0] == texts[1] || start.elapsed() > DELAY).then_some((states, texts))
         });
         if texts[0] != texts[1] {
@@ -344,29 +343,4 @@ impl<'a> Pair<'a> {
             }
         }
     }
-}
-
-fn is_paused(container: &Container) -> bool {
-    container.state == "paused"
-}
-
-/// Returns what must be equal on both sides, with what has happened to each container since the last step.
-fn describe(state: &State, before: &State) -> String {
-    let mut text = String::new();
-    for (name, it) in &state.containers {
-        let change = match before.containers.get(name) {
-            None => "new",
-            Some(old) if old.id != it.id => "replaced",
-            Some(old) if it.pid.is_some() && old.pid != it.pid => "started",
-            Some(_) => "kept",
-        };
-        text += &format!(
-            "  {name}: {} {} {change} {:?}\n",
-            it.config, it.state, it.own
-        );
-    }
-    for (name, files) in &state.volumes {
-        text += &format!("  {name}: {files:?}\n");
-    }
-    text
 }
