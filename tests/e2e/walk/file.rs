@@ -17,6 +17,9 @@ pub(super) const NETWORKS: [&str; 2] = ["inner", "outer"];
 pub(super) const ROOT: &str = ".";
 pub(super) const SUBDIRECTORY: &str = "sub";
 
+/// The suffix that lets `.env` choose a volume or network.
+pub(super) const VARIABLE_SUFFIX: &str = "${SUFFIX:-}";
+
 /// The part of `db`'s script that records a second replica. `sleep` inherits the lock and holds it until it is killed.
 const LOCK: &str =
     "[ -n \"$$ONE_OFF\" ] || { exec 9>/locks/db; /bin/flock -n 9 || : >/locks/overlap; }; ";
@@ -135,10 +138,11 @@ impl File {
                 service(Link::Plain, "shared", "", false),
                 service(Link::None, "two", "outer", true),
             ],
-            suffixes: BTreeMap::new(),
+            suffixes: BTreeMap::from([("shared", VARIABLE_SUFFIX)]),
             variables: BTreeMap::from([
                 ((ROOT, "STAGE"), "live"),
                 ((SUBDIRECTORY, "STAGE"), "test"),
+                ((SUBDIRECTORY, "SUFFIX"), "_b"),
             ]),
         }
     }
@@ -149,13 +153,15 @@ impl File {
         value(command.directory).or(value(ROOT)).unwrap_or_default()
     }
 
+    pub(super) fn suffix(&self, key: &str) -> &'static str {
+        self.suffixes.get(key).copied().unwrap_or_default()
+    }
+
     /// Returns the name that a volume or network has for a command.
     fn name(&self, key: &'static str, command: &Command) -> String {
-        match self.suffixes.get(key).copied().unwrap_or_default() {
+        match self.suffix(key) {
             _ if key.is_empty() => String::new(),
-            suffix if suffix.starts_with('$') => {
-                default_name(key) + self.variable("SUFFIX", command)
-            }
+            VARIABLE_SUFFIX => default_name(key) + self.variable("SUFFIX", command),
             suffix => default_name(key) + suffix,
         }
     }
@@ -275,7 +281,8 @@ impl File {
         let mut text = String::new();
         for key in keys {
             text += &format!("  {key}:\n    external: {}\n", is_external(key));
-            if let Some(suffix) = self.suffixes.get(key).filter(|suffix| !suffix.is_empty()) {
+            let suffix = self.suffix(key);
+            if !suffix.is_empty() {
                 text += &format!("    name: '{}{suffix}'\n", default_name(key));
             }
         }

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::file::{Edit, File, Link, NETWORKS, ROOT, SERVICES, SUBDIRECTORY, ServiceEdit, VOLUMES};
+use super::file::{
+    Edit, File, Link, NETWORKS, ROOT, SERVICES, SUBDIRECTORY, ServiceEdit, VARIABLE_SUFFIX, VOLUMES,
+};
 use crate::support::Random;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -179,10 +181,11 @@ impl Generator {
             keys.extend([service.volume, service.network].repeat(2));
         }
         keys.retain(|key| !key.is_empty());
-        Edit::Rename {
-            key: self.random.pick(&keys),
-            suffix: self.random.pick(&["", "_b", "_b", "${SUFFIX:-}"]),
-        }
+        let key = self.random.pick(&keys);
+        let mut suffixes = vec!["", "", "_b", "_b", VARIABLE_SUFFIX];
+        suffixes.retain(|suffix| *suffix != self.file.suffix(key));
+        let suffix = self.random.pick(&suffixes);
+        Edit::Rename { key, suffix }
     }
 
     fn variable(&mut self) -> Edit {
