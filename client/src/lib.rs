@@ -12,7 +12,7 @@ pub mod bundle;
 pub mod certificates;
 mod checks;
 mod client;
-
+mod compose_containers;
 pub mod container_events;
 #[cfg(test)]
 mod convergence_tests;

@@ -11,6 +11,7 @@ use cluster::view::{ServiceView, StackView};
 use tonic::Streaming;
 
 use crate::client::{self, Client};
+use crate::compose_containers::{self, ComposeContainer};
 use crate::failure::{Failure, Outcome};
 use crate::leader_loss::{LeaderLoss, missing_leader};
 use crate::limits::LEADER_CHECK;
@@ -24,6 +25,11 @@ pub struct StackWatch {
     client: Client,
     leader_loss: LeaderLoss,
     stack: StackStream,
+    /// The standalone stack, if the view includes the containers that Docker Compose created.
+    standalone: Option<StackStream>,
+    /// The stack with these containers, while there are any.
+    merged: Option<StackView>,
+    name: String,
     pulls: Pulls,
     pull_stream: Option<Streaming<RunningPulls>>,
     /// The replicas that the view shows as services of their own, with their services and slots.
@@ -35,23 +41,37 @@ pub struct StackWatch {
 impl StackWatch {
     /// Starts to follow a stack, which need not exist yet, and waits for its current state.
     pub async fn open(client: &mut Client, stack: &str) -> Outcome<Self> {
-        let stream = client.watch(Some(stack)).await?;
-        let mut stack = StackStream {
-            stream,
-            stacks: BTreeMap::new(),
-            version: 0,
-            is_complete: false,
-        };
-        while !stack.receive().await? {}
         Ok(Self {
+            stack: StackStream::open(client, stack).await?,
             client: client.clone(),
             leader_loss: LeaderLoss::default(),
-            stack,
+            standalone: None,
+            merged: None,
+            name: stack.to_owned(),
             pulls: Pulls::default(),
             pull_stream: None,
             replicas: BTreeMap::new(),
             urls: BTreeMap::new(),
         })
+    }
+
+    /// Like [`StackWatch::open`], but the view is that of [`Client::project`].
+    pub async fn open_project(client: &mut Client, stack: &str) -> Outcome<Self> {
+        let mut watch = Self::open(client, stack).await?;
+        watch.standalone = Some(StackStream::open(client, &StackName::standalone().0).await?);
+        watch.update_view();
+        Ok(watch)
+    }
+
+    /// Returns the containers in the view that Docker Compose created.
+    pub(crate) fn compose_containers(&self) -> Vec<ComposeContainer<'_>> {
+        let standalone = self.standalone.as_ref().and_then(StackStream::view);
+        compose_containers::of_project(standalone, &self.name)
+    }
+
+    /// Returns the stack without these containers.
+    pub(crate) fn stored(&self) -> Option<&StackView> {
+        self.stack.view()
     }
 
     /// Adds the replicas among these names (`web-2`) to the view, as services of their own. Commands can then treat them
@@ -70,7 +90,7 @@ impl StackWatch {
                 None => shown.push(name.clone()),
             }
         }
-        self.update_replicas();
+        self.update_view();
         shown
     }
 
@@ -79,8 +99,9 @@ impl StackWatch {
         self.replicas.get(name)
     }
 
-    fn update_replicas(&mut self) {
-        for view in self.stack.stacks.values_mut() {
+    fn update_view(&mut self) {
+        self.merged = compose_containers::merge(self.stored(), &self.compose_containers());
+        for view in self.merged.iter_mut().chain(self.stack.stacks.values_mut()) {
             for (name, (service, slot)) in &self.replicas {
                 show_replica(view, name, service, *slot);
             }
@@ -89,7 +110,7 @@ impl StackWatch {
 
     /// Returns the stack, or `None` if it does not exist.
     pub fn view(&self) -> Option<&StackView> {
-        self.stack.stacks.values().next()
+        self.merged.as_ref().or(self.stored())
     }
 
     /// Returns the image pulls that run; none unless [`StackWatch::follow_pulls`] was called.
@@ -113,18 +134,19 @@ impl StackWatch {
     pub async fn changed(&mut self) -> Outcome {
         loop {
             tokio::select! {
-                complete = self.stack.receive() => if complete? {
-                    self.update_replicas();
-                    return Ok(());
-                },
-                pulls = next_pulls(&mut self.pull_stream) => {
-                    self.pulls = pulls;
-                    if self.stack.is_complete {
-                        return Ok(());
-                    }
-                }
+                received = self.stack.receive() => received?,
+                received = receive_from(&mut self.standalone) => received?,
+                pulls = next_pulls(&mut self.pull_stream) => self.pulls = pulls,
+            }
+            if self.streams().all(|stream| stream.is_complete) {
+                self.update_view();
+                return Ok(());
             }
         }
+    }
+
+    fn streams(&self) -> impl Iterator<Item = &StackStream> {
+        self.standalone.iter().chain([&self.stack])
     }
 
     /// Like [`StackWatch::changed`], but keeps a renderer's spinners turning, and reports a lost leader there.
@@ -171,7 +193,7 @@ impl StackWatch {
 
     /// Waits until the view is at least as new as a version.
     pub async fn wait_for_version(&mut self, version: u64) -> Outcome {
-        while self.stack.version < version {
+        while self.streams().any(|stream| stream.version < version) {
             self.changed().await?;
         }
         Ok(())
@@ -207,6 +229,14 @@ async fn next_pulls(stream: &mut Option<Streaming<RunningPulls>>) -> Pulls {
     std::future::pending().await
 }
 
+/// Applies the next message of a stream; waits forever if there is no stream. Cancel safe.
+async fn receive_from(stream: &mut Option<StackStream>) -> Outcome {
+    match stream {
+        Some(stream) => stream.receive().await,
+        None => std::future::pending().await,
+    }
+}
+
 struct StackStream {
     stream: Streaming<WatchEvent>,
     /// The stack, if it exists.
@@ -217,8 +247,26 @@ struct StackStream {
 }
 
 impl StackStream {
-    /// Applies one message to the view. Returns whether it was the last part of a version. Cancel safe.
-    async fn receive(&mut self) -> Outcome<bool> {
+    /// Starts to follow a stack, and waits for its current state.
+    async fn open(client: &mut Client, stack: &str) -> Outcome<Self> {
+        let mut opened = Self {
+            stream: client.watch(Some(stack)).await?,
+            stacks: BTreeMap::new(),
+            version: 0,
+            is_complete: false,
+        };
+        while !opened.is_complete {
+            opened.receive().await?;
+        }
+        Ok(opened)
+    }
+
+    fn view(&self) -> Option<&StackView> {
+        self.stacks.values().next()
+    }
+
+    /// Applies one message to the view. Cancel safe.
+    async fn receive(&mut self) -> Outcome {
         let message = self
             .stream
             .message()
@@ -236,7 +284,7 @@ impl StackStream {
             self.version = self.version.max(version);
         }
         apply(&mut self.stacks, watched);
-        Ok(self.is_complete)
+        Ok(())
     }
 }
 

@@ -112,6 +112,11 @@ impl ApplyStack {
         self.services.is_empty() || self.services.iter().any(|name| name == service)
     }
 
+    /// Returns whether the request names every service in the file, so that any other service is an orphan.
+    pub(crate) fn knows_all_services(&self) -> bool {
+        !self.declared_services.is_empty() || !self.partial && self.services.is_empty()
+    }
+
     /// Returns whether the request starts the stopped and exited containers of an existing service.
     pub(crate) fn starts(&self, service: &str) -> bool {
         !self.no_start && !self.not_started.contains(service)

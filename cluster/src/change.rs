@@ -298,6 +298,15 @@ pub enum ResourceAction {
     Data(crate::DataAction),
     /// Creates or changes the standalone container whose service has this name.
     Container(String, crate::ContainerAction),
+    /// Connects a container of a stack to a network until the container is replaced.
+    ConnectTask {
+        /// The container's task.
+        task: TaskId,
+        /// The network.
+        network: NetworkName,
+        /// The settings of the new interface; `None` removes the interface again.
+        attachment: Option<Box<crate::Attachment>>,
+    },
     /// `orc docker grant`, or with `false` `orc docker revoke`.
     GrantDockerApi(ServiceKey, bool),
     /// Changes the keys for a prefix of image names, in the spelling of [`crate::trust::repository`].

@@ -236,6 +236,9 @@ pub struct Service {
     /// no replicas, and new tasks of a server skip their shared `pre_start` steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_migrated: bool,
+    /// The networks that `docker network connect` has added to single tasks, each with its aliases.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub connections: BTreeMap<crate::TaskId, BTreeMap<NetworkName, BTreeSet<String>>>,
     /// When the user last changed it.
     pub changed_at: Timestamp,
     /// The last change to the service.
@@ -302,13 +305,14 @@ impl Service {
             .chain(self.former.as_ref().map(|former| &former.spec))
     }
 
-    /// Returns the networks of all these specs.
+    /// Returns the networks of the current and the old version, and those that single tasks were connected to.
     pub fn networks(&self) -> impl Iterator<Item = &NetworkName> {
         let former = self
             .former
             .iter()
             .flat_map(|former| former.spec.networks.keys());
-        self.spec.networks.keys().chain(former)
+        let connected = self.connections.values().flat_map(BTreeMap::keys);
+        self.spec.networks.keys().chain(former).chain(connected)
     }
 }
 

@@ -19,7 +19,7 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     pub service: ServiceKey,
     /// The number of the replica, from 1. One-offs (`orc run`) are services of their own, with one slot.
     pub slot: u32,
-    /// The service's spec when the task was created. Only that of a standalone container changes. Disk and messages hold a [`crate::SpecId`].
+    /// The service's spec when the task was created. Only Docker's API changes it later. Disk and messages hold a [`crate::SpecId`].
     pub spec: Spec,
     /// The node that runs the task. It never changes.
     pub node: NodeId,
@@ -154,7 +154,7 @@ pub struct TaskStatus {
     /// The ports that the image exposes, such as `80/tcp`. Proxies on other nodes need them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exposed: Vec<String>,
-    /// The networks in which a standalone container has its interface.
+    /// The networks in which a container has an interface, if Docker's API has created or connected it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<crate::NetworkName>,
     /// Set if orc serves Docker's API to the container.

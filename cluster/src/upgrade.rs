@@ -69,6 +69,9 @@ impl ClusterVersion {
     pub const LOG_CHECKS: Self = Self(0, 4);
     /// A service uses the external secret or config that it names, and not others with the same content.
     pub(crate) const FILE_USERS: Self = Self(0, 4);
+    /// A stack takes over the containers that Docker Compose created for its project, and container names are unique.
+    /// Adds [`ResourceAction::ConnectTask`].
+    pub(crate) const ONE_OWNER: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -221,6 +224,7 @@ impl ChangeKind {
             Self::SetResource(ResourceAction::Routes(_)) => ClusterVersion::ROUTES,
             Self::SetResource(ResourceAction::Jobs(action)) => action.needed_version(),
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
+            Self::SetResource(ResourceAction::ConnectTask { .. }) => ClusterVersion::ONE_OWNER,
             Self::SetResource(ResourceAction::Data(_)) => ClusterVersion::DATA,
             Self::SetResource(ResourceAction::Container(
                 _,

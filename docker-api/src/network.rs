@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::view::{Member, NetworkView};
-use cluster::{ContainerAction, NetworkName, ResourceAction};
+use cluster::{NetworkName, ResourceAction};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -61,9 +61,13 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
 }
 
 fn is_used(view: &View, name: &str) -> bool {
-    view.services
-        .values()
-        .any(|service| !service.removing && service.spec.networks.keys().any(|own| own.0 == name))
+    let mut services = view.services.values().filter(|service| !service.removing);
+    services.any(|service| {
+        // `docker network connect` changes only the spec of a task.
+        let of_tasks = service.tasks.values().map(|view| &view.task.spec);
+        let mut specs = of_tasks.chain([&service.spec]);
+        specs.any(|spec| spec.networks.keys().any(|own| own.0 == name))
+    })
 }
 
 pub(crate) async fn list(call: Call) -> Answer {
@@ -213,7 +217,7 @@ async fn remove_network(call: &Call, name: &str) -> Result {
         call.view()
             .containers(None)
             .filter(|found| {
-                found.service.spec.networks.contains_key(&key) && !found.service.removing
+                found.view.task.spec.networks.contains_key(&key) && !found.service.removing
             })
             .map(|found| (found.view.clone(), found.is_running())),
     );
@@ -228,8 +232,7 @@ async fn remove_network(call: &Call, name: &str) -> Result {
         )));
     }
     for (user, _) in &users {
-        call.change_container(user, ContainerAction::Disconnect(key.clone()), "`networks`")
-            .await?;
+        call.disconnect(user, &key).await?;
     }
     match call
         .change(&ResourceAction::RemoveNetwork(key.clone()))
@@ -302,12 +305,7 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
             "a container in the network `host` or `none`, or in that of another container, cannot be connected to another network",
         ));
     }
-    call.change_container(
-        &view,
-        ContainerAction::Connect(network.clone(), Box::new(settings), links),
-        "`networks`",
-    )
-    .await?;
+    call.connect(&view, &network, settings, links).await?;
     let connected = call.soon(|state| {
         let Some(found) = state.task(view.task.id) else {
             return Some(Err(no_such_container(&call.name)));
@@ -327,8 +325,7 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
             .or_else(|| Some(Err(Error::invalid(refusal()?.reason.clone()))))
     });
     if let Err(error) = connected.await {
-        call.change_container(&view, ContainerAction::Disconnect(network), "`networks`")
-            .await?;
+        call.disconnect(&view, &network).await?;
         return Err(error);
     }
     wait_for_interfaces(&call, &view, &network, true).await
@@ -339,12 +336,7 @@ pub(crate) async fn disconnect(mut call: Call) -> Answer {
     let network = NetworkName(find(&call.view(), &call.name)?);
     call.name = fields.text("Container")?;
     let view = call.task()?;
-    call.change_container(
-        &view,
-        ContainerAction::Disconnect(network.clone()),
-        "`networks`",
-    )
-    .await?;
+    call.disconnect(&view, &network).await?;
     wait_for_interfaces(&call, &view, &network, false).await
 }
 

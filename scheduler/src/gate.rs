@@ -151,6 +151,10 @@ pub(crate) fn check(
         else {
             continue;
         };
+        // Docker Compose has replaced the dependency's containers, and orders their start itself.
+        if found.run == RunState::Absent && state.compose_replicas(&target).next().is_some() {
+            continue;
+        }
         if start == Start::Failover && allows_failover(state, &target, dependency.condition) {
             continue;
         }
@@ -177,6 +181,19 @@ pub(crate) fn check(
         }
     }
     pending
+}
+
+/// Keeps a service from creating or starting tasks until the containers that Docker Compose created for it are gone.
+/// These have its names and ports, and write to its volumes.
+pub(crate) fn check_displaced(state: &State, key: &ServiceKey) -> Result<(), WaitReason> {
+    let mut replicas = state.compose_replicas(key);
+    match replicas.find(|replica| replica.service.removing) {
+        Some(replica) => Err(WaitReason::transient(format!(
+            "stopping container `{}`, which Docker Compose created",
+            replica.name()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether a dependency is good enough for a service that was running already.

@@ -126,7 +126,7 @@ impl Reader {
             if self.node().await.is_ok() {
                 return true;
             }
-            if let Ok(stack) = self.client.stack(&self.place.stack).await {
+            if let Ok(stack) = self.client.project(&self.place.stack).await {
                 let services = stack.iter().flat_map(|stack| stack.services.values());
                 let mut ids = services.flat_map(|service| service.tasks.keys());
                 if !ids.any(|id| self.request.logs.tasks.contains(&id.to_string())) {

@@ -5,7 +5,7 @@ mod part;
 use std::collections::BTreeSet;
 
 use cluster::view::{StackView, VolumeView};
-use cluster::{ServiceKey, StopOptions, VolumeName};
+use cluster::{ServiceKey, StackName, StopOptions, VolumeName};
 
 use super::lifecycle::{OneOffs, Target};
 use super::scope::Scope;
@@ -68,11 +68,21 @@ pub async fn down_at(
     }
     if names.is_empty() {
         let mut client = site.connect().await?;
-        let watch = StackWatch::open(&mut client, &scope.stack.name).await?;
+        let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
         let kept = part::kept(&scope, watch.view());
+        let has_containers = watch.view().is_some();
+        part::remove_compose_containers(site, &scope, &kept, options, &mut watch, output).await?;
         match watch.view() {
             view if dry_run => plan(options, &scope, view, &mut client, output).await?,
-            _ if kept.is_empty() => remove(options, &scope, client.clone(), watch, output).await?,
+            _ if kept.is_empty() => {
+                let exists = remove(options, &scope, client.clone(), watch, output).await?;
+                if !exists && !has_containers {
+                    let stack = &scope.stack.name;
+                    output.note(&format!(
+                        "nothing to remove: stack `{stack}` does not exist"
+                    ));
+                }
+            }
             _ => part::remove(options, &scope, client.clone(), watch, output).await?,
         }
         if options.volumes && !dry_run {
@@ -93,13 +103,14 @@ pub async fn down_at(
     scope.stack.providers.only(names).down(output).await
 }
 
+/// Removes the whole stack. Returns whether it existed.
 async fn remove(
     options: &Options,
     scope: &Scope,
     mut client: Client,
     mut watch: StackWatch,
     output: &dyn Report,
-) -> Outcome {
+) -> Outcome<bool> {
     let stack = &scope.stack.name;
     let before = watch.view().cloned();
     let kept = BTreeSet::new();
@@ -109,10 +120,7 @@ async fn remove(
         .remove_stack(stack, &volumes_to_remove, options.volumes, stop)
         .await?
     else {
-        output.note(&format!(
-            "nothing to remove: stack `{stack}` does not exist"
-        ));
-        return Ok(());
+        return Ok(false);
     };
     watch.wait_for_version(version).await?;
 
@@ -150,7 +158,7 @@ async fn remove(
     }
     renderer.finish();
     finish(before.as_ref(), options, &mut client, output).await;
-    Ok(())
+    Ok(true)
 }
 
 /// Reports the removed containers that may still run, and removes the images.
@@ -219,7 +227,8 @@ async fn volumes_to_remove(
     }
     let (stack, mut to_remove) = (&scope.stack, Vec::new());
     for VolumeView { volume, users } in client.resources().await?.volumes {
-        let (name, is_of_stack) = (volume.spec.name, volume.stack.0 == stack.name);
+        let is_of_stack = volume.belongs_to(&StackName(stack.name.clone()));
+        let name = volume.spec.name;
         let own = match (&volume.tracking.owner, &stack.volumes) {
             (Some(owner), _) => {
                 let service = &owner.service.service;
@@ -230,7 +239,7 @@ async fn volumes_to_remove(
                 let is_of_template =
                     template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
                 (declared.contains(&name) || is_of_template && is_of_stack)
-                    && !volume.stack.is_standalone()
+                    && (is_of_stack || !volume.stack.is_standalone())
             }
             (None, None) => is_of_stack,
         };

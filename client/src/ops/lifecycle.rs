@@ -1,12 +1,15 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
 mod scale;
+mod send;
 mod start;
 
 use std::collections::BTreeSet;
 
 use cluster::view::{ServiceView, TaskView};
-use cluster::{DataAction, RunAction, RunState, ServiceKey, StackName, StopOptions};
+use cluster::{
+    DataAction, ResourceAction, RunAction, RunState, ServiceKey, StackName, StopOptions, VolumeName,
+};
 
 use super::scope::{self, Scope};
 use crate::convergence::Goal;
@@ -32,6 +35,8 @@ pub struct Target {
     /// The names that the caller gave, also those without containers.
     names: Vec<String>,
     dry_run: bool,
+    /// The volumes of the removed containers that Docker Compose had created.
+    released_volumes: BTreeSet<VolumeName>,
 }
 
 /// Whether a command about a service includes its containers of `orc run`.
@@ -65,7 +70,7 @@ impl Target {
         let mut scope = scope.into();
         let stack = scope.stack.clone();
         let mut client = site.connect().await?;
-        let mut watch = StackWatch::open(&mut client, &stack.name).await?;
+        let mut watch = StackWatch::open_project(&mut client, &stack.name).await?;
         let names = watch.show_replicas(names);
         scope.enable(names.iter().map(|name| service_of(&watch, name)));
         let mut services = match one_offs {
@@ -84,6 +89,7 @@ impl Target {
             scope,
             names,
             dry_run,
+            released_volumes: BTreeSet::new(),
         })
     }
 
@@ -149,15 +155,7 @@ impl Target {
                 (None, None) => services.push(name.clone()),
             }
         }
-        let (client, stack) = (&mut self.client, &self.stack.name);
-        let mut version = 0;
-        if !services.is_empty() {
-            version = client.set_run(stack, &services, action).await?;
-        }
-        if !replicas.is_empty() {
-            version = client.set_replica_run(stack, &replicas, action).await?;
-        }
-        self.watch.wait_for_version(version).await
+        self.send(services, replicas, action).await
     }
 
     /// Reports the containers that the command would change, for a dry run.
@@ -299,6 +297,14 @@ impl Target {
                 self.client
                     .change_data(DataAction::RemoveAnonymous(key, slot))
                     .await?;
+            }
+        }
+        for view in resources.volumes.iter().filter(|own| own.users.is_empty()) {
+            let spec = &view.volume.spec;
+            if spec.name.is_random() && self.released_volumes.contains(&spec.name) {
+                let remove = ResourceAction::RemoveVolume(spec.name.clone());
+                let doing = format!("cannot remove volume `{}`", spec.name);
+                self.client.set_resource(&remove, &doing).await?;
             }
         }
         Ok(())

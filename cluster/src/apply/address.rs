@@ -107,7 +107,7 @@ fn keeps(
     let Some(service) = state.service(owner) else {
         return false;
     };
-    if is_unaffected(owner, service, request) {
+    if is_unaffected(state, owner, service, request) {
         return true;
     }
     let new = request

@@ -27,7 +27,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     state.check_jobs(request)?;
     for (key, service) in state
         .services()
-        .filter(|(key, service)| is_unaffected(key, service, request))
+        .filter(|(key, service)| is_unaffected(state, key, service, request))
         .filter(|(key, _)| !key.is_proxy() || state.has_routes_after(request))
     {
         claims.check_against(&key, service, request)?;
@@ -127,6 +127,10 @@ pub(super) fn check_services(
     for (other, service) in state.services() {
         // A service without replicas holds no ports, so its one-offs may use them.
         let has_ports = !service.removing && service.replicas > 0;
+        // Docker Compose replaces a stack's container with a standalone one that has the same name.
+        if state.has_one_owner() && name.is_standalone() && service.run == crate::RunState::Absent {
+            continue;
+        }
         if has_ports && new_services.iter().all(|(key, _)| **key != other) {
             claims.check_against(&other, service, &unchanged)?;
         }
@@ -205,7 +209,12 @@ fn check_attachments(
 }
 
 /// Returns whether the request leaves an existing service as it is: neither updated nor removed.
-pub(super) fn is_unaffected(key: &ServiceKey, service: &Service, request: &ApplyStack) -> bool {
+pub(super) fn is_unaffected(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+    request: &ApplyStack,
+) -> bool {
     let is_updated = key.stack == request.spec.name
         && request.spec.services.contains_key(&key.service)
         && request.selects(&key.service);
@@ -214,7 +223,8 @@ pub(super) fn is_unaffected(key: &ServiceKey, service: &Service, request: &Apply
         && !request.partial
         && request.services.is_empty()
         && service.spec.one_off.is_none();
-    !service.removing && !is_updated && !is_removed
+    let is_displaced = state.has_one_owner() && super::take_over::displaces(request, service);
+    !service.removing && !is_updated && !is_removed && !is_displaced
 }
 
 pub(super) fn describe(key: &ServiceKey, request: &ApplyStack) -> String {

@@ -51,6 +51,7 @@ impl Step<'_> {
         self.drop_former_addresses(&task.service, task.slot);
         self.release_anonymous(&task);
         self.end_container(&task.service);
+        self.end_connections(&task.service, id);
         self.state
             .touched
             .networks

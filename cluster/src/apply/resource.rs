@@ -22,6 +22,11 @@ impl Step<'_> {
             ResourceAction::RemoveFile(key) => self.remove_file(&key),
             ResourceAction::Data(action) => self.change_data(action),
             ResourceAction::Container(service, action) => self.change_container(&service, action),
+            ResourceAction::ConnectTask {
+                task,
+                network,
+                attachment,
+            } => self.connect_task(task, network, attachment.map(|boxed| *boxed)),
             ResourceAction::GrantDockerApi(key, is_full) => self.grant_docker_api(key, is_full),
             ResourceAction::Trust(prefix, action) => self.change_trust(prefix, action),
             ResourceAction::Routes(action) => self.change_routing(*action),

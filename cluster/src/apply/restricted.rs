@@ -67,9 +67,10 @@ impl State {
         built.collect()
     }
 
-    /// Returns whether a stack has data that outlives it.
+    /// Returns whether a stack has data that outlives it, or containers that Docker Compose created.
     pub(super) fn has_leftovers(&self, stack: &StackName) -> bool {
-        self.volumes.values().any(|volume| volume.stack == *stack)
+        self.volumes.values().any(|volume| self.owns(stack, volume))
+            || self.compose_containers(stack).next().is_some()
     }
 
     /// Refuses a file that declares a stack, network or volume as its own, while an untrusted stack has that name. With

@@ -57,7 +57,7 @@ impl State {
         }
         let others = self
             .services()
-            .filter(|(key, service)| is_unaffected(key, service, request));
+            .filter(|(key, service)| is_unaffected(self, key, service, request));
         self.check_proxy_ports(&self.routing.settings, selected, others)
     }
 
@@ -90,7 +90,7 @@ impl State {
         let mut new = request.spec.services.iter();
         let stays = |key: &ServiceKey| {
             self.service(key)
-                .is_some_and(|own| is_unaffected(key, own, request))
+                .is_some_and(|own| is_unaffected(self, key, own, request))
         };
         new.any(|(name, spec)| request.selects(name) && spec.has_routes())
             || self.lookup.routes.all().any(|(key, _)| stays(key))

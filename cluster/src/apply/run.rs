@@ -1,4 +1,4 @@
-//! `orc down`, `start`, `stop`, `restart`, `kill`, `rm` and `scale`.
+//! `orc down`, `start`, `stop`, `restart`, `kill` and `rm`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +31,11 @@ impl Step<'_> {
             (Some(only), Some(owner)) => {
                 value.stack == *name && (only.contains(*volume) || may_be_new(owner))
             }
-            (Some(only), None) => only.contains(*volume) && !value.stack.is_standalone(),
-            (None, _) => value.stack == *name,
+            (Some(only), None) => {
+                only.contains(*volume)
+                    && (!value.stack.is_standalone() || self.state.owns(name, value))
+            }
+            (None, _) => self.state.owns(name, value),
         });
         selected.map(|(volume, _)| volume.clone()).collect()
     }
@@ -47,7 +50,8 @@ impl Step<'_> {
         let removes_data = volumes;
         let volumes = self.volumes_to_remove(name, volumes, only);
         let is_new = !self.state.stacks.contains_key(name);
-        if is_new && volumes.is_empty() {
+        let networks = self.compose_networks(name);
+        if is_new && volumes.is_empty() && networks.is_empty() {
             if removes_data && self.end_history(name, true) {
                 self.touch_stack(name);
                 return Ok(());
@@ -83,6 +87,9 @@ impl Step<'_> {
         }
         self.state.rollbacks.remove(name);
         self.remove_services(name, options);
+        for network in networks {
+            self.adopt_network(&network, name, None);
+        }
         self.remove_networks(name);
         for volume in volumes {
             if let Some(value) = self.state.volumes.get_mut(&volume) {
@@ -344,40 +351,6 @@ impl Step<'_> {
                 },
             );
         }
-    }
-
-    pub(super) fn scale(&mut self, replicas: &BTreeMap<ServiceKey, u32>) -> Result<(), Refusal> {
-        for (key, replicas) in replicas {
-            let service = self.find_active_service(key)?;
-            super::conflict::check_replicas(key, &service.spec, *replicas)?;
-            super::autoscale::check_range(key, &service.spec, *replicas)?;
-        }
-        let wanted = replicas.iter().filter(|(_, replicas)| **replicas > 0);
-        self.check_ports_of_stopped(wanted.map(|(key, _)| key))?;
-        for (key, replicas) in replicas {
-            self.forget_rollback(key);
-            let Some(old) = self.state.service(key).cloned() else {
-                continue;
-            };
-            // As in Docker Compose, `scale` is an `up` of the service with another number of replicas, so it starts
-            // stopped containers.
-            let new = Service {
-                replicas: if old.spec.is_global() {
-                    old.replicas
-                } else {
-                    *replicas
-                },
-                run: RunState::Started,
-                stopped_slots: BTreeMap::new(),
-                has_migrated: false,
-                ..old.clone()
-            };
-            if new != old {
-                self.store_service(key, new);
-            }
-            self.request_start(key);
-        }
-        Ok(())
     }
 }
 

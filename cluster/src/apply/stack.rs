@@ -22,6 +22,7 @@ impl Step<'_> {
         self.recreate_redirected(&mut request);
         super::conflict::check_stack(self.state, &request)?;
         self.check_homes(&request)?;
+        self.state.check_take_over(&request)?;
         let name = request.spec.name.clone();
         let is_new = !self.state.stacks.contains_key(&name);
         let before = self.before_change(&name, &request.note.origin);
@@ -58,6 +59,7 @@ impl Step<'_> {
             self.set_service_run(key, RunState::Stopped(request.stop_options.clone()));
         }
         changed |= self.mark_orphans(&request);
+        changed |= self.remove_displaced(&request);
         changed |= update.is_some_and(|update| self.await_backups(&request, &update));
         changed |= self.apply_networks(&request);
         changed |= self.apply_volumes(&request);
@@ -186,8 +188,7 @@ impl Step<'_> {
         let Some(stack) = self.state.stacks.get(&request.spec.name) else {
             return false;
         };
-        if request.declared_services.is_empty() && (request.partial || !request.services.is_empty())
-        {
+        if !request.knows_all_services() {
             return false;
         }
         let orphans: Vec<(ServiceKey, Service)> = stack
@@ -221,6 +222,13 @@ impl Step<'_> {
     pub(super) fn apply_networks(&mut self, request: &ApplyStack) -> bool {
         let keeps_both = self.state.cluster_version >= crate::ClusterVersion::VOLUME_IDS;
         let name = &request.spec.name;
+        for network in self.compose_networks(name) {
+            let mut declared = request.spec.networks.values();
+            if let Some(spec) = declared.find(|spec| spec.name == network && !spec.compose.external)
+            {
+                self.adopt_network(&network, name, Some(spec));
+            }
+        }
         let Some(stack) = self.state.stacks.get_mut(name) else {
             return false;
         };
@@ -280,6 +288,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         former: None,
         restarts_dependents: false,
         has_migrated: false,
+        connections: Default::default(),
         changed_at: Default::default(),
         version: Default::default(),
     }

@@ -122,13 +122,7 @@ impl Step<'_> {
     }
 
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
-        let mut others = self
-            .state
-            .services()
-            .filter(|(_, service)| !service.removing);
-        match others
-            .any(|(_, service)| service.spec.compose.container_name.as_deref() == Some(name))
-        {
+        match self.state.has_container_named(name) {
             true => Err(conflict(format!(
                 "the container name `{name}` is already in use"
             ))),
@@ -136,7 +130,7 @@ impl Step<'_> {
         }
     }
 
-    fn check_joinable(&self, name: &NetworkName) -> Result<(), Refusal> {
+    pub(super) fn check_joinable(&self, name: &NetworkName) -> Result<(), Refusal> {
         match self.state.networks.get(name) {
             _ if name.is_shared() => Ok(()),
             Some(network) if !self.state.is_being_removed(network) => Ok(()),
@@ -160,17 +154,41 @@ impl Step<'_> {
         self.update_container_task(key);
     }
 
-    /// Gives the task of a standalone container the spec of its service, and an interface for each of its addresses.
+    /// Gives the tasks that Docker's API changes in place an interface for each of their addresses. The task of a
+    /// standalone container also gets the spec of its service.
     pub(super) fn update_container_task(&mut self, key: &ServiceKey) {
-        let service = self
-            .state
-            .service(key)
-            .filter(|service| service.spec.standalone().is_some());
-        let Some((service, old)) = service.zip(self.state.tasks_of(key).next().cloned()) else {
+        let Some(service) = self.state.service(key) else {
+            return;
+        };
+        let mut changed = Vec::new();
+        if service.spec.standalone().is_some() {
+            let task = self.state.tasks_of(key).next();
+            changed.extend(task.map(|task| (task.id, service.spec.clone())));
+        }
+        let connected = service.connections.keys();
+        let connected = connected.filter_map(|id| self.state.tasks.get(id));
+        changed.extend(connected.map(|task| (task.id, task.spec.clone())));
+        for (id, spec) in changed {
+            self.update_interfaces(id, spec);
+        }
+    }
+
+    /// Gives a task a spec, and an interface in each of its networks in which the task has or gets an address.
+    pub(super) fn update_interfaces(&mut self, id: TaskId, spec: Arc<ServiceSpec>) {
+        let Some(old) = self.state.tasks.get(&id).cloned() else {
+            return;
+        };
+        let key = &old.service;
+        let Some(service) = self.state.service(key) else {
             return;
         };
         let addresses = service.slots.get(&old.slot).map(|slot| &slot.addresses);
         let endpoint = |(name, _): (&NetworkName, _)| {
+            // During an update, the slot's addresses may already be those of the next task.
+            let existing = old.endpoints.iter().find(|own| own.network == *name);
+            if let Some(endpoint) = existing.filter(|_| spec.standalone().is_none()) {
+                return Some(endpoint.clone());
+            }
             let found = addresses?.get(name)?;
             Some(Endpoint {
                 network: name.clone(),
@@ -179,13 +197,12 @@ impl Step<'_> {
             })
         };
         let task = Task {
-            endpoints: service
-                .spec
+            endpoints: spec
                 .networks_in_order()
                 .into_iter()
                 .filter_map(endpoint)
                 .collect(),
-            spec: service.spec.clone(),
+            spec: spec.clone(),
             version: self.version,
             ..old.clone()
         };
@@ -193,10 +210,11 @@ impl Step<'_> {
         self.state.lookup.add_task(&task);
         self.occupy(&task);
         self.state.tasks.insert(task.id, task);
-        self.state
-            .touched
-            .networks
-            .extend(old.endpoints.into_iter().map(|endpoint| endpoint.network));
+        self.state.touched.networks.extend(
+            old.endpoints
+                .iter()
+                .map(|endpoint| endpoint.network.clone()),
+        );
         self.drop_former_addresses(key, old.slot);
         self.touch_task(old.id, key, old.node);
     }
@@ -285,7 +303,11 @@ impl Step<'_> {
 }
 
 /// Adds a network after the others. Its interface gets a fixed name, so that it stays when an earlier one is removed.
-fn add_interface(spec: &mut ServiceSpec, network: NetworkName, mut attachment: Attachment) {
+pub(super) fn add_interface(
+    spec: &mut ServiceSpec,
+    network: NetworkName,
+    mut attachment: Attachment,
+) {
     let others = || spec.networks.values();
     let mut names = (0..).map(|number: u32| format!("eth{number}"));
     let free = names.find(|name| others().all(|other| other.interface.as_ref() != Some(name)));

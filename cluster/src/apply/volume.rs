@@ -66,7 +66,7 @@ impl Step<'_> {
             };
             // Two projects may declare the same volume. It belongs to the first.
             if old.is_some_and(|old| {
-                old.stack != *owner && !old.removing && !old.tracking.is_undeclared
+                !self.state.owns(owner, old) && !old.removing && !old.tracking.is_undeclared
             }) {
                 continue;
             }

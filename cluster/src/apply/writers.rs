@@ -1,14 +1,14 @@
 //! Refuses changes that would start a second server on the files of a database.
 
-use super::run::may_run;
+use super::run::{may_run, needs_container};
 use crate::{
-    ApplyStack, ChangeKind, ClusterVersion, Refusal, RevisionOrigin, RunAction, ServiceKey,
+    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, Refusal, RevisionOrigin, ServiceKey,
     ServiceSpec, State,
 };
 
 impl ApplyStack {
     /// Returns the services of the request, each with the highest number of replicas that it may get.
-    pub(super) fn sizes(&self) -> impl Iterator<Item = (&String, &ServiceSpec, u32)> {
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&String, &ServiceSpec, u32)> {
         let selected = self
             .spec
             .services
@@ -37,26 +37,109 @@ impl State {
             ChangeKind::ApplyStack(request) if request.note.origin != RevisionOrigin::Rollback => {
                 request.sizes().try_for_each(|(name, spec, size)| {
                     spec.check_writers(name, size)?;
-                    self.check_no_one_off(&ServiceKey::new(&request.spec.name, name), spec)
+                    let key = ServiceKey::new(&request.spec.name, name);
+                    self.check_no_compose_server(&key, spec, |labels| !request.displaces(labels))?;
+                    self.check_no_one_off(&key, spec)
                 })
             }
             ChangeKind::Scale { replicas } => replicas.iter().try_for_each(|(key, size)| {
                 let grown = self.service(key).filter(|old| old.replicas < *size);
                 grown.map_or(Ok(()), |old| {
                     old.spec.check_writers(&key.service, *size)?;
+                    self.check_no_compose_server(key, &old.spec, |labels| labels.is_one_off)?;
                     self.check_no_one_off(key, &old.spec)
                 })
             }),
-            ChangeKind::SetRun {
-                services,
-                action: RunAction::Start | RunAction::Restart(_) | RunAction::RestartNoDeps(_),
-            } => services.iter().try_for_each(|key| {
-                (self.service(key))
-                    .map_or(Ok(()), |service| self.check_no_one_off(key, &service.spec))
-            }),
+            ChangeKind::SetRun { services, action } if needs_container(action) => {
+                services.iter().try_for_each(|key| self.check_start(key))
+            }
+            ChangeKind::SetReplicaRun { replicas, action }
+                if needs_container(action) && self.has_one_owner() =>
+            {
+                replicas
+                    .iter()
+                    .try_for_each(|(key, _)| self.check_start(key))
+            }
             ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
             _ => Ok(()),
         }
+    }
+
+    /// Checks the start of an existing container.
+    fn check_start(&self, key: &ServiceKey) -> Result<(), Refusal> {
+        let Some(spec) = self.service(key).map(|service| &*service.spec) else {
+            return Ok(());
+        };
+        let Some(labels) = spec.compose_labels().filter(|_| self.has_one_owner()) else {
+            self.check_no_compose_server(key, spec, |_| true)?;
+            return self.check_no_one_off(key, spec);
+        };
+        let rival = self
+            .servers_of(&labels.service, spec)
+            .find(|(other, _)| other != key);
+        match rival.filter(|_| self.is_server(&labels.service, spec)) {
+            Some((_, name)) => refuse_beside(&labels.service, spec, &name),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses to start a service's database while Docker Compose runs it in one of the selected containers.
+    fn check_no_compose_server(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+        selects: impl Fn(&ComposeLabels) -> bool,
+    ) -> Result<(), Refusal> {
+        let is_selected = |other: &ServiceKey| {
+            let labels = self
+                .service(other)
+                .and_then(|own| own.spec.compose_labels());
+            labels.is_some_and(|labels| selects(&labels))
+        };
+        let rival = self
+            .servers_of(key, spec)
+            .find(|(other, _)| is_selected(other));
+        rival.map_or(Ok(()), |(_, name)| refuse_beside(key, spec, &name))
+    }
+
+    /// Returns the containers that may be running a service's database on the files that a spec has, whoever created
+    /// them. Each has its key and its name.
+    fn servers_of<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+        spec: &ServiceSpec,
+    ) -> impl Iterator<Item = (ServiceKey, String)> + use<'a> {
+        let files = |spec: &ServiceSpec| Some(spec.describe_source(spec.database_mount()?));
+        let own_files = files(spec);
+        let stack = self.stacks.get(&key.stack).filter(|_| own_files.is_some());
+        let stored = stack.into_iter().flat_map(|stack| &stack.services);
+        let stored = stored.filter(|(name, service)| {
+            let one_off = service.spec.one_off.as_ref();
+            *one_off.map_or(*name, |one_off| &one_off.service) == key.service
+        });
+        let stored = stored.map(|(name, _)| ServiceKey::new(&key.stack, name));
+        let standalone = self.compose_containers(&key.stack);
+        let standalone = standalone.filter(|found| found.labels.service == *key);
+        let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
+        keys.into_iter().filter_map(move |other| {
+            let task = self.tasks_of(&other).find(|task| may_run(task))?;
+            let is_rival = own_files.is_some()
+                && files(&task.spec) == own_files
+                && self.is_server(key, &task.spec);
+            is_rival.then(|| (other.clone(), task.container_name()))
+        })
+    }
+
+    /// Returns whether a container of a service runs its server, and not a tool such as `psql`.
+    fn is_server(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        let labels = spec.compose_labels();
+        if labels.map_or(spec.one_off.is_none(), |labels| !labels.is_one_off) {
+            return true;
+        }
+        let replica = self.compose_replicas(key).next().map(|found| found.service);
+        let usual = replica.or_else(|| self.service(key));
+        let plain = Default::default();
+        spec.runs_server_of(usual.map_or(&plain, |service| &service.spec.compose))
     }
 
     /// Returns whether a container with this spec starts the server of a service, on the files that another spec has.
@@ -108,6 +191,7 @@ impl State {
         let Some(key) = key.filter(|key| self.is_rival(key, spec, spec)) else {
             return Ok(());
         };
+        self.check_no_compose_server(&key, spec, |_| true)?;
         let service = self
             .service(&key)
             .filter(|_| self.tasks_of(&key).any(may_run));
@@ -123,6 +207,10 @@ impl State {
             ),
         )
     }
+}
+
+fn refuse_beside(key: &ServiceKey, spec: &ServiceSpec, running: &str) -> Result<(), Refusal> {
+    refuse_second(key, spec, &format!("stop container `{running}` first"))
 }
 
 fn refuse_second(key: &ServiceKey, spec: &ServiceSpec, hint: &str) -> Result<(), Refusal> {

@@ -44,7 +44,11 @@ impl ServiceSpec {
     /// Returns the mount with the files of a well-known database, unless the user allows several writers there.
     #[must_use]
     pub fn database_mount(&self) -> Option<&Mount> {
-        let labels = self.compose.deploy.as_ref().map(|deploy| &deploy.labels);
+        let labels = match self.standalone() {
+            // Docker Compose does not pass `deploy.labels` on to containers.
+            Some(_) => Some(&self.compose.labels),
+            None => self.compose.deploy.as_ref().map(|deploy| &deploy.labels),
+        };
         if labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true")) {
             return None;
         }
@@ -149,7 +153,7 @@ impl ServiceSpec {
         has_same_entrypoint && own.command == other.command || words.next().is_some_and(is_server)
     }
 
-    fn describe_source(&self, mount: &Mount) -> String {
+    pub(crate) fn describe_source(&self, mount: &Mount) -> String {
         let source = mount.source.as_deref().unwrap_or_default();
         match (self.place_of(mount), self.volumes.get(source)) {
             (None, Some(volume)) => format!("volume `{volume}`"),

@@ -203,12 +203,13 @@ impl State {
         service: &Service,
     ) -> ServiceEndpoints {
         let former = service.former.as_ref();
+        let declared = &former.map_or(&service.spec, |former| &former.spec).networks;
+        let declared = declared.iter().map(|(name, own)| (name, &own.aliases));
+        let connected = service.connections.values().flatten();
         ServiceEndpoints {
-            aliases: former
-                .map_or(&service.spec, |former| &former.spec)
-                .networks
-                .iter()
-                .map(|(network, attachment)| (network.clone(), attachment.aliases.clone()))
+            aliases: connected
+                .chain(declared)
+                .map(|(network, aliases)| (network.clone(), aliases.clone()))
                 .collect(),
             vips: former.map_or(&service.vips, |former| &former.vips).clone(),
             ports: service.published_ports(),

@@ -4,8 +4,8 @@ use api::control::{Replica, SetRunRequest};
 use api::node::{CheckPortsRequest, Port};
 use cluster::view::{PortChoice, TaskView, port_choice};
 use cluster::{
-    ContainerAction, ContainerState, DesiredState, ResourceAction, RunAction, RunState,
-    StopOptions, TaskId,
+    Attachment, ContainerAction, ContainerState, DesiredState, NetworkName, ResourceAction,
+    RunAction, RunState, StopOptions, TaskId,
 };
 
 use crate::call::Call;
@@ -156,6 +156,45 @@ impl Call {
         }
         self.change(&ResourceAction::Container(key.service.clone(), action))
             .await
+    }
+
+    /// Connects a container to a network. For a container of a stack, that lasts until the container is replaced.
+    pub(crate) async fn connect(
+        &self,
+        view: &TaskView,
+        network: &NetworkName,
+        settings: Attachment,
+        links: Vec<String>,
+    ) -> Result {
+        let settings = Box::new(settings);
+        if view.task.spec.standalone().is_none() && links.is_empty() {
+            return self.connect_task(view, network, Some(settings)).await;
+        }
+        let action = ContainerAction::Connect(network.clone(), settings, links);
+        self.change_container(view, action, "`links`").await
+    }
+
+    /// Reverses [`Call::connect`].
+    pub(crate) async fn disconnect(&self, view: &TaskView, network: &NetworkName) -> Result {
+        if view.task.spec.standalone().is_none() {
+            return self.connect_task(view, network, None).await;
+        }
+        let action = ContainerAction::Disconnect(network.clone());
+        self.change_container(view, action, "`networks`").await
+    }
+
+    async fn connect_task(
+        &self,
+        view: &TaskView,
+        network: &NetworkName,
+        attachment: Option<Box<Attachment>>,
+    ) -> Result {
+        self.change(&ResourceAction::ConnectTask {
+            task: view.task.id,
+            network: network.clone(),
+            attachment,
+        })
+        .await
     }
 
     pub(crate) async fn remove_task(&self, view: &TaskView) -> Result {

@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let keys = exec_session::detach_keys(&args.detach_keys)?;
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
     let compose = &task.task.spec.compose;
     let tty = compose.tty && terminal::interactive();

@@ -46,7 +46,7 @@ const QUEUE: usize = 16;
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     match (
         container_path(&args.source),
         container_path(&args.destination),

@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .transpose()?;
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let mut watch = StackWatch::open(&mut client, &stack.name).await?;
+    let mut watch = StackWatch::open_project(&mut client, &stack.name).await?;
     let wanted = |event: &ContainerEvent| {
         let named = args.services.is_empty() || args.services.contains(&event.service);
         named && until.is_none_or(|until| event.at.0 <= until)

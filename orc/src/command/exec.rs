@@ -56,7 +56,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
     let tty = !args.no_tty && !args.detach && terminal::interactive();
     let start = ExecStart {

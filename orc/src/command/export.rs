@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let stack = project::stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let task = pick::container(&stack, view.as_ref(), &args.service, args.index)?;
     let id = task.task.id.to_string();
     let mut stream = client.at(task).await?.export(&id).await?;

@@ -69,7 +69,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut client = global.connect().await?;
     let allowed = client.node.forward(tokio_stream::empty()).await;
     allowed.or_refused("cannot forward ports")?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let first = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
     let target = Target {
         site: client.site().clone(),
@@ -141,7 +141,7 @@ impl Target {
             .await?
             .ok_or_else(|| Failure::new("the engine is not running"))?;
         let deadline = Instant::now() + FORWARD_WAIT;
-        let (mut view, mut watch) = (client.stack(&self.stack).await?, None::<StackWatch>);
+        let (mut view, mut watch) = (client.project(&self.stack).await?, None::<StackWatch>);
         let mut may_wait = true;
         loop {
             let service = view
@@ -162,7 +162,7 @@ impl Target {
             let changed = async {
                 match &mut watch {
                     Some(watch) => watch.changed().await,
-                    None => StackWatch::open(&mut client, &self.stack)
+                    None => StackWatch::open_project(&mut client, &self.stack)
                         .await
                         .map(|own| watch = Some(own)),
                 }

@@ -96,12 +96,12 @@ async fn print(
     let mut client = global.connect().await?;
     // A worker shows the logs of the containers that it has now.
     let watch = match args.range.follow && !client.is_worker().await {
-        true => Some(StackWatch::open(&mut client, &stack.name).await?),
+        true => Some(StackWatch::open_project(&mut client, &stack.name).await?),
         false => None,
     };
     let view = match &watch {
         Some(watch) => watch.view().cloned(),
-        None => client.stack(&stack.name).await?,
+        None => client.project(&stack.name).await?,
     };
     let selection = Selection::new(view.as_ref(), &args.services);
     let wanted = |service: &str, slot: u32| {
@@ -148,7 +148,7 @@ async fn print(
         let Some(mut client) = next_engine(site, engine).await else {
             return ended;
         };
-        watch = StackWatch::open(&mut client, &stack.name).await?;
+        watch = StackWatch::open_project(&mut client, &stack.name).await?;
         lines.resume(client);
         if let Some(view) = watch.view() {
             lines

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .any(|state| status.contains(state))
     };
     let mut stacks: Vec<Stack> = client
-        .list(None)
+        .projects()
         .await?
         .iter()
         .map(|view| Stack::of(view, now))

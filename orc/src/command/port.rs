@@ -27,7 +27,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let found = pick::services(&stack, view.as_ref(), std::slice::from_ref(&args.service))?;
     let wanted = |port: &&PublishedPort| {
         port.protocol == args.protocol

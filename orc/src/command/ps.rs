@@ -86,7 +86,7 @@ type Pending<'a> = (&'a String, u32, &'a Wait);
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let now = Timestamp(now_ms());

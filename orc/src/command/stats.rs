@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut before = BTreeMap::new();
     let mut checked = None;
     loop {
-        let view = client.stack(&stack.name).await?;
+        let view = client.project(&stack.name).await?;
         let mut tasks: Vec<&TaskView> = Vec::new();
         let selection = Selection::new(view.as_ref(), &names);
         for (name, service) in pick::with_one_offs(&stack, view.as_ref(), &selection.services)? {

@@ -22,7 +22,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let view = client.stack(&stack.name).await?;
+    let view = client.project(&stack.name).await?;
     let mut table = Table::new(&[
         "SERVICE", "#", "UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD",
     ]);

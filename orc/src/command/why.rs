@@ -38,7 +38,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
-    let Some(view) = client.stack(&stack.name).await? else {
+    let Some(view) = client.project(&stack.name).await? else {
         pick::services(&stack, None, &args.services)?;
         if !args.format.is_table() {
             return args.format.array(&[], output);

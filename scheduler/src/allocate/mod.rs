@@ -217,12 +217,16 @@ fn is_outdated(round: &Round<'_>, key: &ServiceKey, name: &NetworkName) -> bool 
     !round.allocations.networks.contains_key(name) && round.state.is_outdated(&key.stack, name)
 }
 
-/// Returns whether a service may be in a network that its stack does not declare. Only standalone containers may, and those
-/// that a worker has brought only keep their networks.
+/// Returns whether a service may be in a network that its stack does not declare. Only containers that Docker's API has
+/// created or connected may, and those that a worker has brought only keep their networks.
 fn may_visit(state: &cluster::State, key: &ServiceKey, name: &NetworkName) -> bool {
     let is_trusted = |service: &Service| service.spec.brought_by().is_none();
     let mut endpoints = state.tasks_of(key).flat_map(|task| &task.endpoints);
-    key.stack.is_standalone()
+    let is_connected = |service: &Service| {
+        let mut connections = service.connections.values();
+        connections.any(|networks| networks.contains_key(name))
+    };
+    (key.stack.is_standalone() || state.service(key).is_some_and(is_connected))
         && (state.service(key).is_some_and(is_trusted) || endpoints.any(|own| own.network == *name))
 }
 

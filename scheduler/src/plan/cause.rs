@@ -94,6 +94,7 @@ pub(super) fn of_removal(state: &State, key: &ServiceKey, service: &Service) -> 
     match (service.removing, stack_goes, service.orphan) {
         (true, true, _) => "stack removed",
         (true, false, true) => "no longer in the Compose file",
+        (true, false, false) if key.stack.is_standalone() => "created by Docker Compose",
         (true, false, false) => "removed",
         (false, _, _) => "scaled down",
     }

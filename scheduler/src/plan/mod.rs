@@ -385,6 +385,9 @@ fn name_of(state: &State, id: TaskId) -> String {
     state
         .tasks
         .get(&id)
-        .map(|task| format!("{}-{}", task.service.service, task.slot))
+        .map(|task| match task.spec.standalone() {
+            Some(_) => format!("container {}", task.container_name()),
+            None => format!("{}-{}", task.service.service, task.slot),
+        })
         .unwrap_or_default()
 }

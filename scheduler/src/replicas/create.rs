@@ -46,12 +46,11 @@ impl ServicePass<'_> {
             Vacancy::Beside(task) => (Some(task.id), None),
             Vacancy::Replacing(task) => (None, Some(task.id)),
         };
-        let allocations = self.allocated.for_slot(
-            round,
-            self.key,
-            self.service,
-            (slot, beside.is_some(), replaces.is_some()),
-        );
+        let position = (slot, beside.is_some(), replaces.is_some());
+        let allocations = crate::gate::check_displaced(round.state, self.key).and_then(|()| {
+            self.allocated
+                .for_slot(round, self.key, self.service, position)
+        });
         let placed = allocations.and_then(|allocations| {
             if matches!(vacancy, Vacancy::Empty) {
                 crate::allocate::check_limits(round, self.service)?;

@@ -190,15 +190,21 @@ impl ServicePass<'_> {
         false
     }
 
-    /// Allocates the addresses of a standalone container in networks that it has joined after its creation. Returns whether
+    /// Allocates the addresses of a container in networks that Docker's API has connected it to. Returns whether
     /// everything else must wait: that changes the task, and a container does not start without its addresses.
     fn connect(&mut self, round: &mut Round<'_>, task: &Task) -> bool {
-        if task.spec.standalone().is_none() || task.endpoints.len() == task.spec.networks.len() {
+        let can_change =
+            task.spec.standalone().is_some() || self.service.connections.contains_key(&task.id);
+        if !can_change || task.endpoints.len() == task.spec.networks.len() {
             return false;
         }
+        let connected = Service {
+            spec: task.spec.clone(),
+            ..self.service.clone()
+        };
         match self
             .allocated
-            .for_slot(round, self.key, self.service, (task.slot, false, false))
+            .for_slot(round, self.key, &connected, (task.slot, false, false))
         {
             Ok(new) => {
                 self.allocated.reserve(round, new);
@@ -262,6 +268,9 @@ impl ServicePass<'_> {
         }
         if task.gate == Gate::Open {
             return;
+        }
+        if let Err(reason) = gate::check_displaced(round.state, self.key) {
+            return self.add_wait(round, task.slot, Some(task), task.created_at, reason);
         }
         // The backup before an update may need the old version to run.
         let blocker = self

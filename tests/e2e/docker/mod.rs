@@ -6,5 +6,6 @@ mod buildkit;
 mod clients;
 mod containers;
 mod import;
+mod one_owner;
 mod plain_http;
 mod traefik;

@@ -16,7 +16,7 @@ macro_rules! kinds {
 
 kinds! {
     Up Rollback Sync Down CreateOneOff ReleaseOneOff SetRun SetReplicaRun Scale Autoscale FailRollout
-    CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container GrantDockerApi Trust Routes Jobs
+    CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container ConnectTask GrantDockerApi Trust Routes Jobs
     Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
     SetRole Renumber SetElection Certificates
@@ -78,6 +78,7 @@ impl Kind {
             ResourceAction::RemoveFile(_) => Self::RemoveFile,
             ResourceAction::Data(_) => Self::Data,
             ResourceAction::Container(..) => Self::Container,
+            ResourceAction::ConnectTask { .. } => Self::ConnectTask,
             ResourceAction::GrantDockerApi(..) => Self::GrantDockerApi,
             ResourceAction::Trust(..) => Self::Trust,
             ResourceAction::Routes(_) => Self::Routes,

@@ -65,6 +65,7 @@ impl Requests<'_> {
             Kind::RemoveFile => SetResource(ResourceAction::RemoveFile(key)),
             Kind::Data => SetResource(ResourceAction::Data(DataAction::Add(volume, node))),
             Kind::Container => SetResource(self.container()),
+            Kind::ConnectTask => SetResource(self.connect_task(network)?),
             Kind::GrantDockerApi => SetResource(GrantDockerApi(self.service(|_| true)?, false)),
             Kind::Trust | Kind::Routes | Kind::Jobs | Kind::Permit if self.is_old() => return None,
             Kind::Trust => SetResource(self.trust()),
@@ -153,11 +154,32 @@ impl Requests<'_> {
             false => {
                 let mut spec = one_off_spec(&StackName(MANUAL.to_owned()), false, true);
                 spec.networks.clear();
+                // With these labels, the next `up` of the stack replaces the container.
+                for (label, value) in [
+                    ("project", MANUAL),
+                    ("service", "web"),
+                    ("config-hash", "0"),
+                ] {
+                    let label = format!("com.docker.compose.{label}");
+                    spec.compose.labels.insert(label, value.to_owned());
+                }
                 let volumes = Vec::new();
                 ContainerAction::Create { spec, volumes }
             }
         };
         ResourceAction::Container("alone".to_owned(), action)
+    }
+
+    fn connect_task(&mut self, network: NetworkName) -> Option<ResourceAction> {
+        let key = self.service(|spec| spec.one_off.is_none())?;
+        let is_allowed = self.state.cluster_version == cluster::ClusterVersion::CURRENT;
+        let task = self.state.tasks_of(&key).next().filter(|_| is_allowed)?;
+        let is_connected = task.spec.networks.contains_key(&network);
+        Some(ResourceAction::ConnectTask {
+            task: task.id,
+            network,
+            attachment: (!is_connected).then(Box::default),
+        })
     }
 
     fn run_action(&mut self) -> RunAction {

@@ -98,8 +98,9 @@ impl LocalTask {
         if let Some((old, new)) = self.task.as_ref().zip(task.as_ref())
             && (old.endpoints != new.endpoints)
         {
-            // A standalone container has joined or left a network. An action in progress may still set the old interfaces.
+            // The container has joined or left a network. An action in progress may still set the old interfaces.
             self.has_new_endpoints = true;
+            self.reports_networks = true;
             self.lane.retry = None;
             self.origin
                 .iter_mut()

@@ -48,6 +48,8 @@ pub(crate) struct LocalTask {
     pub(super) netns: NetnsState,
     /// Whether the interfaces in `netns` must be set again.
     pub(super) has_new_endpoints: bool,
+    /// Whether Docker's API has connected or disconnected a network, and waits for the report of that.
+    pub(super) reports_networks: bool,
     /// The resources that the container shares with others, once it exists.
     pub(super) join_state: Option<Box<JoinState>>,
     /// The action that waits for the container's exit.
@@ -169,6 +171,7 @@ impl LocalTask {
             container: Container::Absent,
             netns: NetnsState::Absent,
             has_new_endpoints: false,
+            reports_networks: false,
             join_state: None,
             watch: None,
             lane: Lane::default(),

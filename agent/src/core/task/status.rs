@@ -90,12 +90,12 @@ impl LocalTask {
         })
     }
 
-    /// Returns the networks of a standalone container. They change when its interfaces and names are ready.
+    /// Returns the networks of a container that Docker's API changes. They change when its interfaces and names are ready.
     fn joined_networks(&self) -> Vec<NetworkName> {
         match self
             .task
             .as_ref()
-            .filter(|task| task.spec.standalone().is_some())
+            .filter(|task| self.reports_networks || task.spec.standalone().is_some())
         {
             Some(task)
                 if matches!(self.netns, NetnsState::Served(_)) && !self.has_new_endpoints =>

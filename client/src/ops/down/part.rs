@@ -39,6 +39,31 @@ pub(super) fn without(view: &StackView, kept: &BTreeSet<String>) -> StackView {
     rest
 }
 
+/// Removes the containers that Docker Compose created, except those of the kept services. The engine stores them apart
+/// from the stack, so removing the stack would leave them running.
+pub(super) async fn remove_compose_containers(
+    site: &Site,
+    scope: &Scope,
+    kept: &BTreeSet<String>,
+    options: &Options,
+    watch: &mut StackWatch,
+    output: &dyn Report,
+) -> Outcome {
+    let containers = watch.compose_containers();
+    let services = BTreeSet::from_iter(containers.iter().map(|found| found.service().to_owned()));
+    let names = Vec::from_iter(services.difference(kept).cloned());
+    if names.is_empty() || options.dry_run {
+        return Ok(());
+    }
+    let mut target = Target::find_at(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
+    target.remove(options.stop.clone(), output).await?;
+    if options.volumes {
+        target.remove_anonymous(Vec::new()).await?;
+    }
+    *watch = StackWatch::open_project(&mut target.client, &scope.stack.name).await?;
+    Ok(())
+}
+
 /// Removes everything of a stack except what [`kept`] returns.
 pub(super) async fn remove(
     options: &Options,
@@ -67,7 +92,7 @@ pub async fn remove_orphans(
     output: &dyn Report,
 ) -> Outcome {
     let mut client = site.connect().await?;
-    let mut watch = StackWatch::open(&mut client, &scope.stack.name).await?;
+    let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
     let services = watch.view().into_iter().flat_map(|view| &view.services);
     let (kept, orphans): (Vec<_>, Vec<_>) = services.partition(|(name, service)| {
         service.spec.one_off.is_some() || scope.includes(name) || scope.is_disabled(name)
@@ -81,6 +106,7 @@ pub async fn remove_orphans(
         return target.await?.remove(options.stop.clone(), output).await;
     }
     let kept = kept.into_iter().map(|(name, _)| name.clone()).collect();
+    remove_compose_containers(site, scope, &kept, options, &mut watch, output).await?;
     remove_services(&kept, &options.stop, &mut client, &mut watch, output)
         .await
         .map(drop)
@@ -94,7 +120,7 @@ async fn remove_services(
     watch: &mut StackWatch,
     output: &dyn Report,
 ) -> Outcome<Option<StackView>> {
-    let Some(view) = watch.view() else {
+    let Some(view) = watch.stored() else {
         return Ok(None);
     };
     let (removed, stack) = (without(view, kept), view.name.0.clone());

@@ -42,7 +42,8 @@ impl Target {
             pick::refuse_paused(view, name)?;
             self.refuse_missing_dependency(view, name)?;
         }
-        let engine_knows_order = is_stored(view, &graph);
+        let engine_knows_order =
+            is_stored(view, &graph) && self.watch.compose_containers().is_empty();
         self.services = graph.keys().cloned().collect();
         if self.dry_run {
             return self.plan("start", |task| !task.task.is_alive(), output);
@@ -204,11 +205,7 @@ impl Target {
             return Ok(());
         }
         let action = RunAction::RestartNoDeps(StopOptions::default());
-        let sent = self
-            .client
-            .set_replica_run(&self.stack.name, &replicas, &action);
-        let version = sent.await?;
-        self.watch.wait_for_version(version).await
+        self.send(Vec::new(), replicas, &action).await
     }
 }
 

@@ -13,6 +13,7 @@ mod pin;
 mod request;
 mod routes;
 mod several_nodes;
+mod take_over;
 mod variables;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use compose_spec::Loaded;
 use super::images::NeededImages;
 use super::wait::{self, WaitCondition};
 use crate::convergence::Goal;
+use crate::docker::access;
 use crate::failure::Outcome;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
@@ -53,6 +55,8 @@ pub struct Up {
     pub watch: StackWatch,
     /// The stack before the request.
     before: Option<StackView>,
+    /// The containers of Docker's API before the request.
+    standalone: Option<StackView>,
     /// The revision before a request whose rollout the engine supervises.
     revision: Option<u64>,
     routes: Option<routes::Checked>,
@@ -91,6 +95,9 @@ impl Up {
             false => MovedTags::Apply,
         };
         up.resolve_images(&mut request.put, tags, output).await?;
+        if options.dry_run {
+            up.promise_copies(&mut request.put);
+        }
         Ok(up)
     }
 
@@ -126,6 +133,7 @@ impl Up {
             several_nodes::warn_of_found_volumes(&mut client, before, put, output).await?;
         }
         Ok(Self {
+            standalone: client.standalone().await?,
             client,
             watch,
             before,
@@ -174,17 +182,26 @@ impl Up {
             let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
-        let mut reply = client.send_stack(put, false).await;
+        let mut put = put.clone();
+        let prepared = self.prepare_take_over(&mut put, output).await?;
+        let client = &mut self.client;
+        let mut reply = client.send_stack(&put, false).await;
         // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
         if reply
             .as_ref()
             .is_err_and(|status| Kind::of(status) == Kind::Conflict)
-            && let Ok(places) = client.unwritten_places(put).await
+            && let Ok(places) = client.unwritten_places(&put).await
             && !places.is_empty()
         {
-            let mut put = put.clone();
             put.without_data.extend(places);
             reply = client.send_stack(&put, false).await;
+        }
+        // After any other error, the engine may have applied the request.
+        if reply
+            .as_ref()
+            .is_err_and(|status| Kind::of(status) == Kind::Conflict)
+        {
+            self.undo_take_over(prepared, output).await;
         }
         let reply = reply.or_refused(&format!("cannot apply stack `{}`", put.spec.name))?;
         self.watch.wait_for_version(reply.version).await?;
@@ -229,6 +246,13 @@ impl Up {
                 view.task
                     .warnings()
                     .for_each(|text| output.warning(&format!("{}: {text}", view.container_name)));
+            }
+            let before = self
+                .before
+                .as_ref()
+                .and_then(|view| view.services.get(name));
+            if let Some(text) = service.and_then(|own| access::read_only_note(name, own, before)) {
+                output.note(&text);
             }
             let mut exits = tasks.filter_map(|task| task.task.final_exit());
             if let Some(exit) = exits.find(|exit| exit.code != 0) {

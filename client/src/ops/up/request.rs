@@ -94,22 +94,29 @@ impl super::Up {
         else {
             return Ok(());
         };
-        let mut missing = BTreeSet::new();
-        for (name, spec) in put
-            .spec
-            .services
-            .iter()
-            .filter(|(name, _)| put.selects(name))
-        {
-            let (old, new) = (view.services.get(name), &spec.compose);
-            let is_replaced = old.is_some_and(|old| {
-                old.spec.compose.image != new.image
+        let is_replaced = |name: &&String| {
+            view.services.get(*name).is_some_and(|old| {
+                old.spec.compose.image != put.spec.services[*name].compose.image
                     && old.tasks.values().any(|view| view.task.is_alive())
-            });
-            if let Some(image) = new
-                .image
-                .clone()
-                .filter(|_| is_replaced && spec.image_id.is_none())
+            })
+        };
+        let selected = put.spec.services.keys().filter(|name| put.selects(name));
+        let replaced = selected.filter(is_replaced).cloned().collect();
+        self.pull_missing(put, &replaced, output).await
+    }
+
+    /// Pulls the images of some services of a request, unless this node has them.
+    pub(super) async fn pull_missing(
+        &mut self,
+        put: &ApplyStack,
+        services: &BTreeSet<String>,
+        output: &dyn Report,
+    ) -> Outcome {
+        let mut missing = BTreeSet::new();
+        let all = put.spec.services.iter();
+        for (name, spec) in all.filter(|(name, _)| services.contains(*name)) {
+            let new = &spec.compose;
+            if let Some(image) = new.image.clone().filter(|_| spec.image_id.is_none())
                 && let image = self.client.name_for_platform(&image, new).await?
                 && self.client.images(Some(image.clone())).await?.is_empty()
             {

@@ -217,6 +217,46 @@ pub async fn export(
         .map_err(|failure: Failure| failure.while_doing(&format!("cannot export volume `{name}`")))
 }
 
+/// Copies a volume to a new one on the same node. Returns false if no container has used it, so that it has no data.
+pub(crate) async fn copy(
+    client: &mut Client,
+    source: &VolumeName,
+    target: &VolumeName,
+    output: &dyn Report,
+) -> Outcome<bool> {
+    let resources = client.resources().await?;
+    let Some(node) = find(&resources, &source.0)?.volume.node else {
+        return Ok(false);
+    };
+    let holder = client.with_data(&resources, node).await?;
+    let board = Board::new(output.progress(), [target.0.as_str()].into_iter());
+    let mut meter = Meter::new(&board, &target.0);
+    let transfer = async {
+        let part = VolumePart {
+            name: target.0.clone(),
+            ..Default::default()
+        };
+        let request = VolumeSendRequest {
+            name: source.0.clone(),
+            ..Default::default()
+        };
+        let mut upload = Upload::open(holder.clone(), part).await?;
+        let mut download = Download::open(holder).await?;
+        download.request(request).await;
+        while let Some(data) = download.next().await? {
+            meter.add("copying", data.len());
+            upload.send(data).await?;
+        }
+        upload.finish().await?;
+        let add = DataAction::Add(target.clone(), node);
+        client.change_data(add).await?;
+        meter.done("copied", "");
+        Ok(true)
+    };
+    let copied: Outcome<bool> = board.during(transfer).await;
+    copied.map_err(|failure| failure.while_doing(&format!("cannot copy volume `{source}`")))
+}
+
 /// Returns the node that gets an archive. A chosen one may take the place of a node that is down or has left.
 async fn import_target(
     client: &mut Client,

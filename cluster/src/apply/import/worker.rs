@@ -129,7 +129,9 @@ fn is_consistent(import: &Import) -> bool {
     };
     let keys = BTreeSet::from_iter(services(import).map(|(key, _)| key));
     let mut specs = services(import).flat_map(|(_, service)| service.specs());
+    let mut joined = services(import).flat_map(|(_, service)| service.networks());
     specs.all(|spec| is_closed(spec))
+        && joined.all(|name| networks.contains(name) || name.is_shared())
         && import.tasks.iter().all(|(id, task)| {
             let mut endpoints = task.endpoints.iter();
             *id == task.id

@@ -51,7 +51,8 @@ pub(super) async fn stack(
     }
     // The engine remembers where the data of a service is. The mounts of a single `run -v` must not count for that.
     let view = up.watch.view().filter(|view| !view.removing);
-    if view.is_none_or(|view| !view.services.contains_key(&args.service)) {
+    let is_new = view.is_none_or(|view| !view.services.contains_key(&args.service));
+    if is_new && !up.has_compose_containers(&project.name, &args.service) {
         put.spec.services.extend(service);
         put.scale.insert(args.service.clone(), 0);
     }

@@ -1,6 +1,7 @@
 //! Decisions for typical stacks, compared as text.
 
 mod allocation;
+mod compose;
 mod moves;
 mod nodes;
 mod one_off;
