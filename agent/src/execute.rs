@@ -162,6 +162,8 @@ impl Tools {
                 of_net(net.attach(&task.to_string(), &endpoints).await)
             }
             Action::ServeDns(task) => of_net(net.serve_dns(&task.to_string()).await),
+            Action::ConnectLans(task) => of_net(net.connect_lans(&task.to_string()).await),
+            Action::DisconnectLans(task) => of_net(net.disconnect_lans(&task.to_string()).await),
             Action::CreateContainer(config) => self.create_container(*config).await,
             Action::Check(task, is_final) => {
                 of_runtime(runtime.check(&task.to_string(), is_final).await)

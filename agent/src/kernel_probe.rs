@@ -64,6 +64,7 @@ pub async fn create_network() -> overlay_net::Result<()> {
         mtu: None,
         is_encrypted: false,
         enable_icc: true,
+        lan: None,
         masquerade: true,
         reach4: GatewayMode::Nat,
         reach6: GatewayMode::Nat,

@@ -62,7 +62,10 @@ fn provides(runtime: &Runtime, backend: &Containers, need: &HostNeed) -> bool {
         HostNeed::Device(name) => runtime.has_device(name),
         HostNeed::Runtime(name) => Handle::current().block_on(backend.has_oci_runtime(name)),
         HostNeed::Cgroup(path) => runtime.has_cgroup(path),
-        HostNeed::Path(path) => Path::new(path).exists(),
+        HostNeed::Path(path) => match need.parent_interface() {
+            Some(parent) => cluster::lan::has_parent(parent, host_ops::interface::exists),
+            None => Path::new(path).exists(),
+        },
         HostNeed::Cpus(list) => {
             let online = std::fs::read_to_string("/sys/devices/system/cpu/online");
             let online = cpu_numbers(online.unwrap_or_default().trim()).unwrap_or_default();

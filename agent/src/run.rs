@@ -85,6 +85,7 @@ impl Loop {
         let (mut events, mut viewers) = (Vec::new(), Vec::new());
         let soon = || Some(clock.now().plus_ms(QUIET_MS));
         let mut quiet_at = soon();
+        let mut parents = self.executor.tools().net.parent_changes();
         loop {
             let mut complete = false;
             let inputs = tokio::select! {
@@ -102,6 +103,7 @@ impl Loop {
                     wake = None;
                     vec![Input::Wake]
                 }
+                Ok(()) = parents.changed() => vec![Input::ParentAppeared],
                 () = clock.wait_until(quiet_at) => {
                     quiet_at = None;
                     host_ops::memory::release();

@@ -1,6 +1,7 @@
 //! Converts a loaded project to a request for the engine: reads secrets and configs, and checks host ports.
 
 mod contents;
+mod lan;
 
 use api::node::Port;
 use cluster::view::{NetworkView, PortChoice, VolumeView, port_choice};
@@ -11,6 +12,7 @@ use self::contents::Contents;
 use crate::Site;
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
+use crate::host::lan::{PORTS_HINT, ignored_ports};
 use crate::references;
 use crate::remote::mounts::Packed;
 use crate::report::Report;
@@ -136,8 +138,13 @@ impl StackRequest {
             let missing = references::missing(&self.put.spec.name.0, self.services(), &stacks);
             missing.iter().for_each(|text| output.warning(text));
         }
+        let ignored = self.with_ignored_ports(client).await?;
+        for service in &ignored {
+            output.warning(&format!("{}: {PORTS_HINT}", ignored_ports(service)));
+        }
         let ports = self
             .services()
+            .filter(|(name, _)| !ignored.contains(name.as_str()))
             .flat_map(|(_, service)| &service.ports)
             .filter_map(port_to_check)
             .collect();

@@ -99,6 +99,12 @@ impl State {
                 .or_else(|| declared(name))
         };
         let mut volumes = spec.volumes.values().filter_map(find);
+        // A replacement takes over the address on the LAN, where a node that is only cut off from the managers still uses it.
+        let can_move =
+            || service.home.is_none() && volumes.clone().all(crate::VolumeSpec::is_remote);
+        if self.is_on_lan(service) && can_move() {
+            return true;
+        }
         let shares_path = self.tracks_data() && spec.writes_to(crate::PathKind::Shared);
         service.replicas == 1
             && (shares_path

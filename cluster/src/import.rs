@@ -73,6 +73,14 @@ impl Import {
                 .values()
                 .flat_map(|stack| stack.services.values())
         };
+        let declared = self
+            .stacks
+            .values()
+            .flat_map(|stack| stack.networks.values());
+        let existing = self.networks.values().map(|network| &network.spec);
+        if declared.chain(existing).any(crate::NetworkSpec::is_lan) {
+            return ClusterVersion::LAN_NETWORKS;
+        }
         if services().any(|service| service.spec.needed_version() >= ClusterVersion::BOUNDARIES) {
             return ClusterVersion::BOUNDARIES;
         }

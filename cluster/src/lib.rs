@@ -36,6 +36,7 @@ mod id;
 mod import;
 mod index;
 pub mod jobs;
+pub mod lan;
 pub mod limits;
 pub mod load;
 mod managers;

@@ -23,7 +23,7 @@ pub enum HostNeed {
     Cpus(String),
     /// A cgroup of the host's administrator, by its absolute path.
     Cgroup(String),
-    /// The source of a bind mount.
+    /// The source of a bind mount, or a parent interface; see [`HostNeed::parent_interface`].
     Path(String),
 }
 
@@ -121,6 +121,9 @@ impl HostNeed {
 
 impl fmt::Display for HostNeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(parent) = self.parent_interface() {
+            return write!(f, "network interface `{parent}`");
+        }
         match self {
             Self::Device(name) => write!(f, "device `{name}`"),
             Self::Runtime(name) => write!(f, "runtime `{name}`"),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::{NetworkSpec, VolumeSpec};
 
 const ENCRYPTED: &str = "encrypted";
-const MTU: &str = "com.docker.network.driver.mtu";
+pub(crate) const MTU: &str = "com.docker.network.driver.mtu";
 const ICC: &str = "com.docker.network.bridge.enable_icc";
 const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
 /// The option for the gateway mode, without the number of the address family (4 or 6) at its end.
@@ -92,6 +92,8 @@ impl NetworkSpec {
             Some("false" | "0") => Ok(false),
             Some(_) => Err(invalid(name, "`true` or `false`")),
         };
+        crate::lan::parse(&self.compose)
+            .map_err(|error| format!("network `{}`: {error}", self.name))?;
         if get(ENCRYPTED) != Some("") {
             switch(ENCRYPTED)?;
         }

@@ -72,6 +72,8 @@ impl ClusterVersion {
     /// A stack takes over the containers that Docker Compose created for its project, and container names are unique.
     /// Adds [`ResourceAction::ConnectTask`].
     pub(crate) const ONE_OWNER: Self = Self(0, 4);
+    /// Adds the network drivers `macvlan` and `ipvlan`.
+    pub(crate) const LAN_NETWORKS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -204,20 +206,19 @@ impl ChangeKind {
             Self::Once(_, kind) => kind.needed_version(),
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
             Self::Membership(MembershipAction::SetEncrypted(_)) => ClusterVersion::ENCRYPTION,
-            Self::SetResource(ResourceAction::CreateNetwork(spec)) if spec.is_encrypted() => {
-                ClusterVersion::ENCRYPTION
-            }
+            Self::SetResource(ResourceAction::CreateNetwork(spec)) => spec.needed_version(),
             Self::ApplyStack(request) => {
                 let spec = &request.spec;
                 let services = spec
                     .services
                     .values()
                     .map(|own| (true, own.needed_version()));
-                let is_encrypted = spec.networks.values().any(crate::NetworkSpec::is_encrypted);
-                highest(services.chain([
-                    (is_encrypted, ClusterVersion::ENCRYPTION),
-                    (spec.has_checkouts(), ClusterVersion::DATA),
-                ]))
+                let networks = spec
+                    .networks
+                    .values()
+                    .map(|network| (true, network.needed_version()));
+                let checkouts = (spec.has_checkouts(), ClusterVersion::DATA);
+                highest(services.chain(networks).chain([checkouts]))
             }
             Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,

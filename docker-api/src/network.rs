@@ -147,6 +147,8 @@ pub(crate) async fn create(call: Call) -> Answer {
         )));
     }
     let mut file = ComposeFile::new();
+    // The host only checks the networks that a service uses.
+    file.set("Name".to_owned(), "networks", json!([name]));
     file.begin("networks", &name);
     for (field, attribute) in [
         ("Driver", "driver"),

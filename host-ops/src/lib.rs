@@ -7,6 +7,7 @@ pub mod emulator;
 pub mod file;
 pub mod git;
 pub mod id_range;
+pub mod interface;
 pub mod memory;
 pub mod mounts;
 pub mod names;

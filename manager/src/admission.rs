@@ -162,7 +162,11 @@ fn overlapping_route(
     name: &str,
     machine: &cluster::NodeDescription,
 ) -> Option<String> {
-    state.networks.iter().find_map(|(network, value)| {
+    let mut bridges = state
+        .networks
+        .iter()
+        .filter(|(_, value)| !value.spec.is_lan());
+    bridges.find_map(|(network, value)| {
         let mut routes = machine.routes.iter();
         let (route, subnet) = routes.find_map(|route| Some((route, value.overlap(*route)?)))?;
         Some(format!(

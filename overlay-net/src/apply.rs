@@ -16,7 +16,7 @@ use crate::spec::{EndpointSpec, NetworkSpec};
 use crate::{Error, Result};
 
 /// Routing tables of interfaces other than the one with the default route: this plus the interface's index.
-const FIRST_TABLE: u32 = 1_000;
+pub(crate) const FIRST_TABLE: u32 = 1_000;
 /// Prefix lengths of link-local subnets for IPv4 and IPv6 (RFC 3927, RFC 4291).
 const LINK_LOCAL_LENGTHS: (u8, u8) = (16, 64);
 
@@ -267,6 +267,7 @@ impl Host {
             .rev()
             .filter(|spec| leads_out(spec))
             .max_by_key(|spec| spec.gateway_priority);
+        let best = best.filter(|_| self.default_lan(netns).is_none());
         let default = best.map(|endpoint| &endpoint.interface);
         let interfaces: Vec<_> = endpoints
             .iter()
@@ -376,7 +377,7 @@ fn pair_with_gateways(endpoint: &EndpointSpec, spec: &NetworkSpec) -> Vec<(IpNet
     endpoint.addresses().filter_map(pair).collect()
 }
 
-fn link_local_net(ip: IpAddr) -> Option<IpNet> {
+pub(crate) fn link_local_net(ip: IpAddr) -> Option<IpNet> {
     let (v4, v6) = LINK_LOCAL_LENGTHS;
     with_length(ip, if ip.is_ipv4() { v4 } else { v6 })
 }

@@ -129,6 +129,7 @@ mod tests {
             mtu: None,
             is_encrypted: false,
             enable_icc: true,
+            lan: None,
             masquerade: true,
             reach4: Default::default(),
             reach6: Default::default(),

@@ -21,6 +21,9 @@ pub enum Error {
     /// The request is inconsistent, or refers to something that does not exist.
     #[error("{0}")]
     Invalid(String),
+    /// The host lacks something that it may get later, such as a parent interface.
+    #[error("{0}")]
+    Unavailable(String),
     /// The worker thread ended, because this `Net` was closed.
     #[error("the network worker has ended")]
     Closed,

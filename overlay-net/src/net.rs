@@ -14,6 +14,7 @@ use crate::Result;
 use crate::balance::port_owner;
 use crate::dns::Dns;
 use crate::host::Host;
+use crate::lan::MemberAddresses;
 use crate::link::watch::Watch;
 use crate::relay::Uplink;
 use crate::spec::{
@@ -29,6 +30,8 @@ pub struct Net {
     worker: Worker,
     dns: Arc<Dns>,
     watch: Arc<Watch>,
+    lan_addresses: MemberAddresses,
+    parent_changes: watch::Receiver<()>,
     /// The task that supervises the relay, if there is one.
     relay: Option<Arc<JoinSet<()>>>,
 }
@@ -55,7 +58,14 @@ impl Net {
         });
         let sources = worker.run(|host| host.tables.watch(&host.links)).await?;
         let watch = Watch::start(sources, worker.clone())?;
+        let share = |host: &mut Host| {
+            let lans = &host.lans;
+            Ok((lans.addresses.clone(), lans.parent_changes.subscribe()))
+        };
+        let (lan_addresses, parent_changes) = worker.run(share).await?;
         Ok(Net {
+            lan_addresses,
+            parent_changes,
             worker,
             dns,
             watch: Arc::new(watch),
@@ -105,13 +115,19 @@ impl Net {
         self.dns.stop(id);
         self.dns.set_view(id, None);
         let id = id.to_owned();
-        self.worker.run(move |host| host.remove_netns(&id)).await
+        let remove = move |host: &mut Host| {
+            host.forget_member(&id);
+            host.remove_netns(&id)
+        };
+        self.worker.run(remove).await
     }
 
     /// Creates a network, or changes an existing one to this specification.
     pub async fn ensure_network(&self, spec: &NetworkSpec) -> Result<()> {
         let spec = spec.clone();
-        self.worker.run(move |host| host.ensure_network(spec)).await
+        self.worker
+            .run(move |host| host.ensure_any_network(spec))
+            .await
     }
 
     /// Returns a network of this host with the addresses of its endpoints, or `None` if it does not exist.
@@ -132,11 +148,16 @@ impl Net {
     /// Removes a network and its endpoints. Removing the last network also removes the tables and restores the sysctls.
     pub async fn remove_network(&self, id: &str) -> Result<()> {
         let id = id.to_owned();
-        self.worker.run(move |host| host.remove_network(&id)).await
+        let remove = move |host: &mut Host| {
+            host.remove_lan(&id)?;
+            host.remove_network(&id)
+        };
+        self.worker.run(remove).await
     }
 
     /// Sets the interfaces of a namespace: creates missing ones, and removes those that are not listed. The first one
-    /// in a network that is not internal gets the default route.
+    /// in a network that is not internal gets the default route. Those in `macvlan` and `ipvlan` networks are only
+    /// declared; [`Net::connect_lans`] creates them.
     pub async fn attach(&self, netns_id: &str, endpoints: &[EndpointSpec]) -> Result<()> {
         let (id, endpoints) = (netns_id.to_owned(), endpoints.to_vec());
         // The worker's thread is behind the relay, and cannot see the addresses of the host.
@@ -146,9 +167,27 @@ impl Net {
             if let Some(addresses) = addresses {
                 host.relayed_host = addresses;
             }
-            host.attach(&id, endpoints)
+            host.attach_any(&id, endpoints)
         };
         self.worker.run(attach).await
+    }
+
+    /// Creates the interfaces of a namespace in `macvlan` and `ipvlan` networks, and announces their addresses.
+    pub async fn connect_lans(&self, netns_id: &str) -> Result<()> {
+        let id = netns_id.to_owned();
+        self.worker.run(move |host| host.connect_lans(&id)).await
+    }
+
+    /// Removes those interfaces, which frees their addresses on the LAN.
+    pub async fn disconnect_lans(&self, netns_id: &str) -> Result<()> {
+        let id = netns_id.to_owned();
+        self.worker.run(move |host| host.disconnect_lans(&id)).await
+    }
+
+    /// Returns a receiver that changes when a parent interface appears for which [`Net::connect_lans`] has failed.
+    #[must_use]
+    pub fn parent_changes(&self) -> watch::Receiver<()> {
+        self.parent_changes.clone()
     }
 
     /// Removes all interfaces of a namespace, like [`Net::attach`] with an empty list.
@@ -186,8 +225,9 @@ impl Net {
             return Ok(());
         }
         let id = netns_id.to_owned();
-        let sockets = self.worker.run(move |host| host.open_dns(&id)).await?;
-        self.dns.serve(netns_id, sockets)
+        let open = move |host: &mut Host| Ok((host.open_dns(&id)?, host.lan_member(&id)));
+        let (sockets, lan_member) = self.worker.run(open).await?;
+        self.dns.serve(netns_id, sockets, lan_member)
     }
 
     /// Returns the process that uses a port of this host, or `None` if the port is free or this engine publishes it.
@@ -212,6 +252,9 @@ impl Net {
 
     /// Connects to the address of a container.
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        if let Some(inside) = self.lan_addresses.owner(address.ip()) {
+            return inside.connect(address).await;
+        }
         // Only a container in the host's network has a loopback address.
         if self.relay.is_none() || address.ip().is_loopback() {
             return TcpStream::connect(address).await;
@@ -254,7 +297,12 @@ impl Net {
 
     /// Returns the networks and namespaces that exist for this engine's id.
     pub async fn inventory(&self) -> Result<Inventory> {
-        self.worker.run(|host| Ok(host.inventory())).await
+        let list = |host: &mut Host| {
+            let mut inventory = host.inventory();
+            inventory.networks.extend(host.networks_with_own_parent()?);
+            Ok(inventory)
+        };
+        self.worker.run(list).await
     }
 
     /// Compares the kernel's state with the desired state, and repairs differences. The worker also does this by itself
@@ -272,6 +320,7 @@ impl Net {
     /// Restores the sysctls.
     pub async fn teardown_all(&self) -> Result<()> {
         self.dns.stop_all();
+        self.worker.run(Host::remove_lans).await?;
         self.worker.run(Host::teardown).await
     }
 }

@@ -347,7 +347,7 @@ fn free_name(prefix: &str, thing: &str, observed: &Observed) -> String {
 }
 
 /// Returns the FNV-1a hash, which is used only to distribute names.
-fn hash(text: &str) -> u64 {
+pub(crate) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |sum, byte| {
         (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })

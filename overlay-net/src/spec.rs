@@ -31,7 +31,7 @@ pub struct NetConfig {
     pub key: Option<PrivateKey>,
 }
 
-/// A network on this host: a routed bridge with a gateway address.
+/// A network on this host: a routed bridge with a gateway address, unless it has [`NetworkSpec::lan`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkSpec {
     /// The id, chosen by the caller.
@@ -56,6 +56,8 @@ pub struct NetworkSpec {
     pub reach4: GatewayMode,
     /// The same for IPv6.
     pub reach6: GatewayMode,
+    /// Set for a `macvlan` or `ipvlan` network. Its gateways are routers on the LAN.
+    pub lan: Option<crate::LanSpec>,
 }
 
 /// How other hosts reach the addresses of a network's members, for one address family. Published ports work in every
@@ -300,7 +302,7 @@ impl std::fmt::Display for PortOwner {
 /// The networks and namespaces of an engine on this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inventory {
-    /// Networks that have a bridge.
+    /// Networks that have a bridge, or a parent interface that the engine has created.
     pub networks: Vec<NetworkId>,
     /// Namespaces that are mounted.
     pub netns: Vec<NetnsId>,

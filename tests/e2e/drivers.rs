@@ -153,15 +153,15 @@ fn unknown_driver_options_are_refused_with_their_location() {
         ));
         machine.orc(&["up", "-d"])
     };
-    up("networks:\n  x: {driver: macvlan}")
+    up("networks:\n  x: {driver: weave}")
         .exits(1)
         .says("compose.yaml:6:15")
-        .says("`bridge` is the only");
+        .says("the network drivers are");
     let unknown = up("networks:\n  x: {driver_opts: {parent: eth1}}");
     unknown
         .exits(1)
-        .says("compose.yaml:6:21")
-        .says("`com.docker.network.driver.mtu`");
+        .says("compose.yaml:6:")
+        .says("needs `driver: macvlan`");
     up("networks:\n  x: {driver_opts: {com.docker.network.driver.mtu: 12}}")
         .exits(1)
         .says("from 1280 to 65535");

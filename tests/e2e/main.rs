@@ -38,6 +38,7 @@ mod inherited;
 mod inspect;
 mod jobs;
 mod kept_logs;
+mod lan;
 mod lifecycle;
 mod limits;
 mod logging;

@@ -207,7 +207,9 @@ impl Machine {
                 Outcome::Done
             }
             Action::SetBalance(_) => Outcome::Balanced(Vec::new()),
-            Action::ServeDns(_) => Outcome::Done,
+            Action::ServeDns(_) | Action::ConnectLans(_) | Action::DisconnectLans(_) => {
+                Outcome::Done
+            }
             Action::SaveRecord(task, record) => {
                 match record {
                     Some(record) => self.records.insert(*task, record.clone()),

@@ -239,6 +239,7 @@ fn spec(addresses: NetworkV4) -> NetworkSpec {
         mtu: None,
         is_encrypted: false,
         enable_icc: false,
+        lan: None,
         masquerade: true,
         reach4: GatewayMode::default(),
         reach6: GatewayMode::default(),

@@ -47,6 +47,8 @@ pub enum Input {
     Unreachable(BTreeSet<cluster::NodeId>),
     /// The leader has new weights, or the last ones are stale.
     Weights(cluster::load::Weights),
+    /// The parent interface of a `macvlan` or `ipvlan` network has appeared.
+    ParentAppeared,
     /// The host goes down. All containers must stop, and this agent starts no more.
     ShutDown,
     /// The time of the last [`Output::WakeAt`] has come. It does no harm to send this early or
@@ -153,6 +155,10 @@ pub enum Action {
     Attach(TaskId, Vec<EndpointSpec>),
     /// Starts the DNS server in the task's network namespace.
     ServeDns(TaskId),
+    /// Creates the task's interfaces in `macvlan` and `ipvlan` networks.
+    ConnectLans(TaskId),
+    /// Removes those interfaces.
+    DisconnectLans(TaskId),
     /// Creates the task's container, or updates one that is not running.
     CreateContainer(Box<ContainerConfig>),
     /// Checks that the task's container can start. The flag says that nothing prepares its mounted files before that.
@@ -294,6 +300,8 @@ impl fmt::Display for Action {
                 all.try_for_each(|(interface, ip)| write!(f, " {interface}={ip}"))
             }
             Action::ServeDns(task) => write!(f, "serve dns {task}"),
+            Action::ConnectLans(task) => write!(f, "connect lans {task}"),
+            Action::DisconnectLans(task) => write!(f, "disconnect lans {task}"),
             Action::CreateContainer(config) => write!(f, "create {}", config.id),
             Action::Check(task, _) => write!(f, "check {task}"),
             Action::Start(task) => write!(f, "start {task}"),

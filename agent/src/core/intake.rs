@@ -62,12 +62,21 @@ impl AgentCore {
                 self.weights = weights;
                 self.endpoint_sync.request_update([]);
             }
+            Input::ParentAppeared => self.retry_lan_links(),
             Input::ShutDown => self.begin_shutdown(now),
             Input::Wake => {
                 self.next_wake = None;
                 for key in self.timers.due(now) {
                     self.timer(key);
                 }
+            }
+        }
+    }
+
+    fn retry_lan_links(&mut self) {
+        for (id, local) in &mut self.tasks {
+            if local.retry_lan_links() {
+                self.touched.tasks.insert(*id);
             }
         }
     }

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use cluster::attributes::Found;
 
+use crate::failure::{Failure, Outcome};
+
 /// Problems of the attributes of services. They have no places yet, because another host may have found them.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Findings {
@@ -39,6 +41,25 @@ impl Findings {
             message,
             hint: hint.into(),
         });
+    }
+
+    /// Adds an error about a value of a network. `path` leads to it from the network.
+    pub(super) fn network_error(&mut self, key: &str, path: &[&str], message: String, hint: &str) {
+        let start = ["networks", key];
+        self.list.push(Finding {
+            is_error: true,
+            path: start.iter().chain(path).map(ToString::to_string).collect(),
+            message,
+            hint: hint.to_owned(),
+        });
+    }
+
+    /// Fails with the first error, for values that do not come from a file.
+    pub(crate) fn into_outcome(self) -> Outcome {
+        let first = self.list.into_iter().find(|found| found.is_error);
+        first.map_or(Ok(()), |found| {
+            Err(Failure::new(found.message).hint(found.hint))
+        })
     }
 
     /// Adds an error about an attribute that the site limits.

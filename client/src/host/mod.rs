@@ -5,6 +5,7 @@ pub(crate) mod abilities;
 pub(crate) mod docker;
 mod findings;
 pub(crate) mod labels;
+pub(crate) mod lan;
 mod limits;
 mod mounts;
 pub(crate) mod user_namespace;
@@ -37,6 +38,7 @@ pub(crate) fn check_all(project: &Project) -> Findings {
 fn check(project: &Project) -> Findings {
     let mut findings = Findings::default();
     mounts::check(project, &mut findings);
+    lan::parents(project, &mut findings);
     labels::selinux(project, &mut findings);
     findings.list.extend(labels::apparmor(project).list);
     for (name, service) in project

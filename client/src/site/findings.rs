@@ -18,6 +18,15 @@ impl Site {
         let Some(project) = &loaded.project else {
             return findings;
         };
+        let mut of_lans = host::lan::check(project).place(loaded);
+        // The support table has already refused options that no driver has.
+        let place = |finding: &Diagnostic| finding.span.map(|span| (span.file, span.line));
+        of_lans.retain(|new| {
+            !findings
+                .iter()
+                .any(|known| known.code == Code::Unsupported && place(known) == place(new))
+        });
+        findings.extend(of_lans);
         // In a cluster, the scheduler finds a node that has what a service needs.
         if !self.is_node() && self.is_known() {
             let found = match self.remote() {
@@ -42,6 +51,27 @@ impl Site {
         // A source shows only its first error, and other corrections would be in vain.
         let of_source = self.source.iter().flat_map(|source| source.check(loaded));
         of_source.chain(findings).collect()
+    }
+
+    /// Checks that the engine's host can have a `macvlan` or `ipvlan` network that belongs to no project. This blocks, because
+    /// it may ask another host.
+    pub fn check_network(&self, spec: &cluster::NetworkSpec) -> Outcome {
+        if !spec.is_lan() || self.is_node() || !self.is_known() {
+            return Ok(());
+        }
+        // Hosts only check the networks that a service uses.
+        let mut project = compose_spec::Project::default();
+        let mut user = compose_spec::Service::default();
+        user.networks.insert(spec.name.0.clone(), None);
+        project.services.insert("user".to_owned(), Box::new(user));
+        project
+            .networks
+            .insert(spec.name.0.clone(), spec.compose.clone());
+        let found = match self.remote() {
+            Some(remote) => remote.check_host(&project, std::path::Path::new("/")),
+            None => host::check_all(&project),
+        };
+        found.into_outcome()
     }
 
     /// Loads a project to run it here, and reports its [findings](Site::findings).

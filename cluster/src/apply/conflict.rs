@@ -3,10 +3,10 @@
 mod volumes;
 
 use crate::apply::claims::Claims;
-use crate::apply::{address, check_version, conflict, conflict_with_hint};
+use crate::apply::{address, check_version, conflict, conflict_with_hint, lan};
 use crate::{
-    ApplyStack, Network, NetworkName, NetworkSpec, NodeId, Refusal, Service, ServiceKey,
-    ServiceSpec, StackSpec, State, Version, limits,
+    ApplyStack, Network, NetworkSpec, NodeId, Refusal, Service, ServiceKey, ServiceSpec, StackSpec,
+    State, Version, limits,
 };
 
 /// Checks a whole request. Nothing is changed before all checks have passed.
@@ -39,6 +39,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
         check_network(state, request, spec)?;
     }
     address::check_stack(state, request)?;
+    lan::check_stack(state, request)?;
     volumes::check_volumes(state, request)
 }
 
@@ -298,6 +299,7 @@ pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Ref
             "set `enable_ipv6: true`, or remove `enable_ipv4: false`",
         ));
     }
+    lan::check_network(spec, state.networks.values().map(|other| &other.spec))?;
     for text in spec.subnets() {
         let subnet: ipnet::IpNet = text.parse().map_err(|_| {
             conflict(format!(
@@ -321,18 +323,24 @@ pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Ref
         if let Some((other, theirs)) =
             others.find_map(|other| Some((other, other.overlap(subnet)?)))
         {
-            return Err(conflict(format!(
-                "network `{name}`: subnet {subnet} overlaps with {theirs} of network `{}`",
-                other.spec.name
-            )));
+            let other_name = &other.spec.name;
+            let message = format!(
+                "network `{name}`: subnet {subnet} overlaps with {theirs} of network `{other_name}`"
+            );
+            let hint = format!(
+                "to share the LAN, declare it with `external: true` and `name: {other_name}`"
+            );
+            let hint = (spec.is_lan() && other.spec.is_lan()).then_some(hint);
+            return Err(Refusal::Conflict { message, hint });
         }
         let mut existing = state
             .networks
             .get(name)
+            .filter(|old| old.spec.is_lan() == spec.is_lan())
             .into_iter()
             .flat_map(Network::subnets);
         if !existing.any(|own| own == subnet.trunc())
-            && let Some(message) = node_conflict(state, name, subnet, None)
+            && let Some(message) = node_conflict(state, spec, subnet, None)
         {
             return Err(conflict_with_hint(
                 message,
@@ -348,7 +356,7 @@ pub(super) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Ref
 /// A `joining` node does not count. Its stacks are checked before and after its admission, and both checks must agree.
 pub(super) fn node_conflict(
     state: &State,
-    network: &NetworkName,
+    network: &NetworkSpec,
     subnet: ipnet::IpNet,
     joining: Option<NodeId>,
 ) -> Option<String> {
@@ -356,6 +364,8 @@ pub(super) fn node_conflict(
     let range = cluster.node_subnet;
     let cause = if crate::overlap(subnet, range.into()) {
         format!("overlaps with {range}, which the nodes use in the overlay network")
+    } else if network.is_lan() {
+        return None;
     } else {
         let mut nodes = state.nodes.values().filter(|node| Some(node.id) != joining);
         nodes.find_map(|node| {
@@ -371,5 +381,8 @@ pub(super) fn node_conflict(
             ))
         })?
     };
-    Some(format!("network `{network}`: subnet {subnet} {cause}"))
+    Some(format!(
+        "network `{}`: subnet {subnet} {cause}",
+        network.name
+    ))
 }

@@ -233,7 +233,9 @@ pub(super) fn check_address(state: &State, candidate: &Candidate) -> Result<(), 
                 "join with another address of the machine: `orc join --advertise ADDRESS`",
             ));
         }
-        for (name, network) in &state.networks {
+        // The subnet of a `macvlan` or `ipvlan` network is usually that of the nodes.
+        let networks = state.networks.iter();
+        for (name, network) in networks.filter(|(_, network)| !network.spec.is_lan()) {
             if let Some(subnet) = network.subnets().find(|subnet| subnet.contains(&address)) {
                 return Err(conflict_with_hint(
                     format!("its address {address} is in subnet {subnet} of network `{name}`"),
@@ -248,15 +250,15 @@ pub(super) fn check_address(state: &State, candidate: &Candidate) -> Result<(), 
 /// Checks the declared subnets, too, because `--recreate` keeps them.
 fn node_conflicts(state: &State, node: NodeId, import: &Import) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (name, network) in &import.networks {
+    for network in import.networks.values() {
         let subnets = network.subnets();
-        found.extend(subnets.filter_map(|subnet| node_conflict(state, name, subnet, Some(node))));
+        found.extend(
+            subnets.filter_map(|subnet| node_conflict(state, &network.spec, subnet, Some(node))),
+        );
     }
     for spec in import.stacks.values().flat_map(|own| own.networks.values()) {
         let subnets = spec.subnets().filter_map(|text| text.parse().ok());
-        found.extend(
-            subnets.filter_map(|subnet| node_conflict(state, &spec.name, subnet, Some(node))),
-        );
+        found.extend(subnets.filter_map(|subnet| node_conflict(state, spec, subnet, Some(node))));
     }
     found
 }

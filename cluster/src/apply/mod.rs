@@ -19,6 +19,7 @@ mod homes;
 mod import;
 mod jobs;
 mod kept;
+mod lan;
 mod lost_node;
 mod managers;
 mod membership;

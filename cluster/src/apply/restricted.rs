@@ -41,6 +41,7 @@ impl State {
         if let Some(found) = attributes::restricted(spec) {
             return Err(conflict(found.refusal()));
         }
+        super::lan::check_restricted(self, spec)?;
         guest.check_permits(guest.needs(spec))
     }
 

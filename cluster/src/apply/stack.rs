@@ -18,6 +18,7 @@ impl Step<'_> {
         for spec in request.spec.services.values_mut() {
             self.state.resolve_files(spec)?;
         }
+        super::lan::drop_unreachable_ports(self.state, &mut request.spec);
         self.keep_places(&mut request);
         self.recreate_redirected(&mut request);
         super::conflict::check_stack(self.state, &request)?;

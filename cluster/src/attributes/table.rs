@@ -179,7 +179,8 @@ classify! { |at|
     Network {
         everywhere: attachable, enable_ipv4, enable_ipv6, external, internal, ipam, labels;
         limited:
-        driver => [] [] [values("drivers other than `bridge` and `overlay`", !is_virtual(driver))];
+        driver => [values("`macvlan` and `ipvlan` networks", is(driver, "macvlan") || is(driver, "ipvlan"))] []
+            [values("drivers other than `bridge` and `overlay`", !is_virtual(driver))];
         driver_opts => [values("networks without NAT", driver_opts.iter().any(is_routed))] []
             [values("all but `encrypted`, `mtu` and `enable_icc`", !driver_opts.keys().all(|name| is_inner_option(name)))];
         name => [] [] [values("`host`", is(name, "host"))];

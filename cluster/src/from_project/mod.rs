@@ -75,10 +75,9 @@ impl StackSpec {
             // do not name any, and external networks must exist only if a service uses them.
             .filter(|(key, spec)| {
                 let own =
-                    !spec.compose.external && *key != DEFAULT_NETWORK && !spec.name.is_shared();
+                    !spec.compose.external && key != DEFAULT_NETWORK && !spec.name.is_shared();
                 own || used_networks.contains(&spec.name)
             })
-            .map(|(key, spec)| (key.to_owned(), spec))
             .collect();
         let volumes = names
             .volumes()
@@ -102,6 +101,14 @@ pub fn own_volumes(project: &Project) -> BTreeSet<VolumeName> {
         .filter(|(_, spec)| !spec.compose.external)
         .map(|(_, spec)| spec.name)
         .collect()
+}
+
+/// Returns the network that a service joins because its `network_mode` is that network's full name.
+fn named_network(service: &compose_spec::Service) -> Option<NetworkName> {
+    let mode = service.network_mode.as_deref()?;
+    let is_name =
+        !matches!(mode, "" | "host" | "none" | "bridge" | "default") && !mode.contains(':');
+    is_name.then(|| NetworkName(mode.to_owned()))
 }
 
 /// Resolves keys of a project to full names.
@@ -155,7 +162,25 @@ impl Names<'_> {
         })
     }
 
-    fn networks(&self) -> impl Iterator<Item = (&str, NetworkSpec)> {
+    /// Returns all networks by their keys. One that only a `network_mode` names is external, and has a key like `:NAME`.
+    fn networks(&self) -> impl Iterator<Item = (String, NetworkSpec)> {
+        let declared = self.declared_networks();
+        let mut all = Vec::from_iter(declared.map(|(key, spec)| (key.to_owned(), spec)));
+        let services = self.project.services.values();
+        for name in services.filter_map(|service| named_network(service)) {
+            if all.iter().all(|(_, spec)| spec.name != name) {
+                let compose = compose_spec::Network {
+                    name: Some(name.0.clone()),
+                    external: true,
+                    ..Default::default()
+                };
+                all.push((format!(":{name}"), NetworkSpec { name, compose }));
+            }
+        }
+        all.into_iter()
+    }
+
+    fn declared_networks(&self) -> impl Iterator<Item = (&str, NetworkSpec)> {
         let keys: BTreeSet<&str> = self
             .project
             .networks

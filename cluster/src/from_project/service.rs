@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 use compose_spec::{FileReference, MountKind};
 
-use super::{DEFAULT_NETWORK, FileDigests, Names};
+use super::{DEFAULT_NETWORK, FileDigests, Names, named_network};
 use crate::hash::mix;
 use crate::options::EndpointOptions;
 use crate::{
     Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
 };
-use crate::{limits, routes};
+use crate::{lan, limits, routes};
 
 /// The permission bits of secrets and configs without `mode`.
 const DEFAULT_FILE_MODE: u32 = 0o444;
@@ -35,6 +35,14 @@ pub(super) fn service_spec(
         service.network_mode = Some(mode);
     }
     let networks = attachments(names, &service)?;
+    if named_network(&service).is_some() {
+        service.network_mode = None;
+    }
+    let joined = names.networks().map(|(_, spec)| spec);
+    let joined = Vec::from_iter(joined.filter(|spec| networks.contains_key(&spec.name)));
+    if lan::is_lan_only(joined.iter().map(|spec| &spec.compose)) {
+        service.ports.clear();
+    }
     if let Some(port) = service
         .ports
         .iter()
@@ -55,7 +63,7 @@ pub(super) fn service_spec(
     add_route_secrets(&mut service, files)?;
     mark_jobs(&mut service)?;
     let files = file_mounts(&service, files)?;
-    let hash = container_hash(names, name, &networks, &volumes, &files)?;
+    let hash = container_hash(names, name, &joined, &volumes, &files)?;
     let mut spec = ServiceSpec {
         networks,
         files,
@@ -172,7 +180,7 @@ fn file_mounts(
 fn container_hash(
     names: &Names<'_>,
     name: &str,
-    networks: &BTreeMap<NetworkName, Attachment>,
+    networks: &[NetworkSpec],
     volumes: &BTreeMap<String, VolumeSpec>,
     files: &[FileMount],
 ) -> Result<String, String> {
@@ -188,11 +196,7 @@ fn container_hash(
         }
     }
     // Containers need new interfaces if a network's definition has changed.
-    for spec in names
-        .networks()
-        .map(|(_, spec)| spec)
-        .filter(|spec| networks.contains_key(&spec.name))
-    {
+    for spec in networks {
         let default = compose_spec::Network {
             name: spec.compose.name.clone(),
             ..Default::default()
@@ -252,7 +256,7 @@ fn docker_network_mode(
 }
 
 /// Returns the networks of a service: those that it names, else the default network. The result is empty if
-/// `network_mode` defines how its containers are connected.
+/// `network_mode` connects its containers without a network.
 fn attachments(
     names: &Names<'_>,
     service: &compose_spec::Service,
@@ -265,7 +269,10 @@ fn attachments(
                 Attachment::default(),
             )]));
         }
-        Some(_) => return Ok(BTreeMap::new()),
+        Some(_) => {
+            let named = named_network(service).map(|name| (name, Attachment::default()));
+            return Ok(named.into_iter().collect());
+        }
     }
     let default = BTreeMap::from([(DEFAULT_NETWORK.to_owned(), None)]);
     let requested = if service.networks.is_empty() {

@@ -336,3 +336,19 @@ fn external_networks_are_only_declared_if_used() {
     );
     assert_eq!(stack.networks.keys().collect::<Vec<_>>(), ["theirs"]);
 }
+
+#[test]
+fn a_network_mode_can_name_a_network() {
+    let spec = stack(
+        "services:\n  a: {image: x, network_mode: edge}\n  b: {image: x, network_mode: shop_default}\n  c: {image: x}\n",
+    );
+    for (service, network, is_external) in [("a", "edge", true), ("b", "shop_default", false)] {
+        let service = &spec.services[service];
+        assert_eq!(service.compose.network_mode, None);
+        let name = NetworkName(network.to_owned());
+        assert_eq!(Vec::from_iter(service.networks.keys()), [&name]);
+        let declared = spec.networks.values().filter(|spec| spec.name == name);
+        let externals = Vec::from_iter(declared.map(|spec| spec.compose.external));
+        assert_eq!(externals, [is_external]);
+    }
+}

@@ -160,6 +160,12 @@ impl State {
     pub(crate) fn task_endpoint(&self, task: &Task) -> TaskEndpoint {
         let mut endpoint = task_endpoint(task);
         endpoint.is_withheld = self.is_loading_dump(&task.service);
+        let is_lan = |name: &&NetworkName| {
+            self.networks
+                .get(*name)
+                .is_some_and(|network| network.spec.is_lan())
+        };
+        endpoint.lans = endpoint.addresses.keys().filter(is_lan).cloned().collect();
         if self.cluster.is_some() {
             let node = self.nodes.get(&task.node);
             let is_down = !self.is_up(task.node);
@@ -242,6 +248,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
             .map(|e| (e.network.clone(), e.addresses()))
             .collect(),
         encrypted: Vec::new(),
+        lans: Vec::new(),
         running: task.is_serving(),
         ready: task.is_ready(),
         is_doubted: false,

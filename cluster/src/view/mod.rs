@@ -166,6 +166,9 @@ pub struct TaskEndpoint {
     /// Those of its networks that are encrypted. Nodes that only publish its ports do not know them otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub encrypted: Vec<NetworkName>,
+    /// Those of its networks that have the driver `macvlan` or `ipvlan`. No node routes or translates these addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lans: Vec<NetworkName>,
     /// Whether the container runs.
     pub running: bool,
     /// Whether the container can receive new connections.

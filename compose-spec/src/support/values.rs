@@ -31,8 +31,8 @@ pub(super) const VALUES: &[(&str, &str, Support)] = &[
 pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
     (
         "networks.*.driver",
-        &["bridge", "overlay"],
-        Planned("`bridge` is the only network driver; `overlay` means the same"),
+        &["bridge", "overlay", "macvlan", "ipvlan"],
+        Planned("the network drivers are `bridge`, `overlay`, `macvlan` and `ipvlan`"),
     ),
     (
         "networks.*.ipam.driver",
@@ -80,11 +80,6 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
         "services.*.logging.driver",
         &["json-file", "local", "none", "syslog", "journald"],
         Planned("orc does not have this log driver"),
-    ),
-    (
-        "services.*.network_mode",
-        &["host", "none", "service", "container", "bridge", "default"],
-        Planned("a network name cannot be used as a mode; use `networks`"),
     ),
     (
         "services.*.pid",
@@ -159,6 +154,10 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
         "networks.*.driver_opts",
         &[
             "encrypted",
+            "parent",
+            "macvlan_mode",
+            "ipvlan_mode",
+            "ipvlan_flag",
             "com.docker.network.driver.mtu",
             "com.docker.network.bridge.enable_icc",
             "com.docker.network.bridge.enable_ip_masquerade",
@@ -167,7 +166,8 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
             "com.docker.network.bridge.host_binding_ipv4",
         ],
         Refused(
-            "a network accepts `encrypted`, `com.docker.network.driver.mtu` and, with the prefix \
+            "a network accepts `encrypted`, `parent`, `macvlan_mode`, `ipvlan_mode`, `ipvlan_flag`, \
+             `com.docker.network.driver.mtu` and, with the prefix \
              `com.docker.network.bridge.`, `enable_icc`, `enable_ip_masquerade`, `gateway_mode_ipv4`, `gateway_mode_ipv6` \
              and `host_binding_ipv4`; its name cannot be changed",
         ),

@@ -98,7 +98,7 @@ fn an_overlay_network_is_a_bridge_without_encryption() {
         unsupported(&fixture, Target::Cluster)
     };
     assert_eq!(check("driver: overlay, attachable: true"), "");
-    assert!(check("driver: macvlan").contains("not supported yet"));
+    assert!(check("driver: weave").contains("not supported yet"));
     assert_eq!(check("driver: overlay, driver_opts: {encrypted: ''}"), "");
 }
 

@@ -232,6 +232,8 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             .as_ref()
             .filter(|_| endpoint == task.endpoints.first());
         let asked_mac = attachment.and_then(|own| own.mac.as_ref()).or(of_service);
+        let lan = network.and_then(|network| network.spec.lan());
+        let with_own_mac = alive.filter(|_| lan.is_none_or(|lan| lan.driver.has_own_mac()));
         let fixed =
             attachment.filter(|own| own.ipv4.or(own.ipv6).is_some() || !own.link_local.is_empty());
         json!({
@@ -240,7 +242,7 @@ pub(crate) fn networks(view: &View, container: Container<'_>) -> Object {
             "Aliases": (!aliases.is_empty()).then_some(&aliases),
             "DNSNames": (name != "bridge" && endpoint.is_some()).then(|| Vec::from_iter(names)),
             "NetworkID": ids::network(name), "EndpointID": alive.map(|_| ids::hash(&format!("{name}/{}", task.id))).unwrap_or_default(),
-            "MacAddress": asked_mac.cloned().or_else(|| default_mac(alive?)).unwrap_or_default(),
+            "MacAddress": asked_mac.cloned().or_else(|| default_mac(with_own_mac?)).unwrap_or_default(),
             "Gateway": text(network.and_then(|network| network.gateway4).map(IpAddr::V4)), "IPAddress": text(v4), "IPPrefixLen": prefix(v4).unwrap_or(0),
             "IPv6Gateway": text(network.and_then(|network| network.gateway6).map(IpAddr::V6)),
             "GlobalIPv6Address": text(v6), "GlobalIPv6PrefixLen": prefix(v6).unwrap_or(0),

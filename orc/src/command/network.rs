@@ -75,7 +75,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "NAME=ADDRESS")]
     aux_address: Vec<String>,
     /// Network driver
-    #[arg(short, long, default_value = "bridge", value_parser = ["bridge", "overlay"])]
+    #[arg(short, long, default_value = "bridge", value_parser = ["bridge", "overlay", "macvlan", "ipvlan"])]
     driver: String,
     /// Gateway IP address for a subnet
     #[arg(long, value_name = "ADDRESS")]
@@ -96,7 +96,7 @@ pub(crate) struct CreateArgs {
     /// Add a label
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
-    /// Set a driver option
+    /// Set a driver option, such as `parent=eth0` for `macvlan` and `ipvlan`
     #[arg(short, long, value_name = "NAME=VALUE")]
     opt: Vec<String>,
     /// Subnet in CIDR notation [default: a free subnet]
@@ -110,7 +110,7 @@ pub(crate) struct CreateArgs {
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
     match command {
-        Command::Create(args) => create(&mut client, args, output).await,
+        Command::Create(args) => create(&mut client, args, global, output).await,
         Command::Ls {
             quiet,
             filter,
@@ -154,7 +154,12 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
     }
 }
 
-async fn create(client: &mut Client, args: &CreateArgs, output: &Output) -> Outcome {
+async fn create(
+    client: &mut Client,
+    args: &CreateArgs,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     let name = &args.network;
     resource::check_name("network", name)?;
     let invalid =
@@ -181,6 +186,7 @@ async fn create(client: &mut Client, args: &CreateArgs, output: &Output) -> Outc
         compose,
     };
     spec.options().map_err(invalid)?;
+    global.site()?.check_network(&spec)?;
     let mut watch = resource::watch(client).await?;
     let doing = format!("cannot create network `{name}`");
     let version = client

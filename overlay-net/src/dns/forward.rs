@@ -1,5 +1,5 @@
 //! Forwards queries for other names as the host's C library would: to one server after the other, with the settings of
-//! `/etc/resolv.conf`. It asks from the engine's own namespace.
+//! `/etc/resolv.conf`. It asks from the engine's own namespace, unless it was created for another one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use resolv_conf::{Config, ScopedIp};
 
 use super::upstream::{FAILURE, Reply, Upstream};
+use crate::lan::Inside;
 use crate::limits;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -20,6 +21,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 #[derive(Default)]
 pub(super) struct Forwarder {
     known: Mutex<Known>,
+    inside: Option<Inside>,
 }
 
 #[derive(Default)]
@@ -44,6 +46,14 @@ impl std::fmt::Debug for Forwarder {
 }
 
 impl Forwarder {
+    /// Creates a forwarder that asks from the namespace of a container.
+    pub(super) fn from_inside(inside: Inside) -> Self {
+        Self {
+            known: Mutex::default(),
+            inside: Some(inside),
+        }
+    }
+
     /// Returns these servers, or those of the host if the list is empty.
     pub(super) fn servers(&self, named: &[IpAddr]) -> Arc<Servers> {
         let file = std::fs::metadata(RESOLV_CONF).ok();
@@ -54,13 +64,13 @@ impl Forwarder {
         }
         let servers = known.servers.entry(named.to_vec());
         servers
-            .or_insert_with(|| Arc::new(Servers::new(named)))
+            .or_insert_with(|| Arc::new(Servers::new(named, self.inside.as_ref())))
             .clone()
     }
 }
 
 impl Servers {
-    fn new(named: &[IpAddr]) -> Self {
+    fn new(named: &[IpAddr], inside: Option<&Inside>) -> Self {
         let text = std::fs::read(RESOLV_CONF).unwrap_or_default();
         // The C library skips invalid lines, too.
         let (mut config, _) = Config::parse_with_errors(&text);
@@ -70,8 +80,8 @@ impl Servers {
             named => named.iter().copied().map(ScopedIp::from).collect(),
         };
         let list = addresses.into_iter().filter_map(|address| match address {
-            ScopedIp::V4(ip) => Upstream::new(ip.into(), None, &config),
-            ScopedIp::V6(ip, interface) => Upstream::new(ip.into(), interface, &config),
+            ScopedIp::V4(ip) => Upstream::new(ip.into(), None, inside, &config),
+            ScopedIp::V6(ip, interface) => Upstream::new(ip.into(), interface, inside, &config),
         });
         Self {
             list: list.collect(),

@@ -14,6 +14,8 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
+use crate::lan::Inside;
+use crate::nft::container::DNS_ADDRESS;
 use crate::spec::{DnsView, NetnsId, ZoneChanges};
 use crate::{Error, Result, limits};
 
@@ -70,6 +72,8 @@ struct Client {
     bucket: Mutex<Bucket>,
     /// Limits the number of forwarded queries.
     forwards: Arc<Semaphore>,
+    /// Asks the servers that a member of a `macvlan` or `ipvlan` network names. The host may have no way to them.
+    own_forwarder: Option<Forwarder>,
 }
 
 impl Dns {
@@ -108,7 +112,12 @@ impl Dns {
     }
 
     /// Starts serving on sockets that were opened in the namespace.
-    pub(crate) fn serve(&self, netns: &str, sockets: Sockets) -> Result<()> {
+    pub(crate) fn serve(
+        &self,
+        netns: &str,
+        sockets: Sockets,
+        lan_member: Option<Inside>,
+    ) -> Result<()> {
         let failed = |source| Error::system(format!("serve names in {netns}"), source);
         let _context = self.runtime.enter();
         let udp = UdpSocket::from_std(sockets.udp).map_err(failed)?;
@@ -118,6 +127,7 @@ impl Dns {
             shared: self.shared.clone(),
             bucket: Mutex::new(Bucket::new(self.shared.started.elapsed())),
             forwards: Arc::new(Semaphore::new(limits::DNS_FORWARDS)),
+            own_forwarder: lan_member.map(Forwarder::from_inside),
         });
         let tasks = [
             self.runtime
@@ -205,7 +215,11 @@ impl Client {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .resolvers(&self.netns);
-        let (servers, query) = (self.shared.forwarder.servers(&resolvers), &question.query);
+        // Inside the namespace, queries to the server's own address would come back to it.
+        let names_servers = !resolvers.is_empty() && !resolvers.contains(&DNS_ADDRESS.into());
+        let own = self.own_forwarder.as_ref().filter(|_| names_servers);
+        let forwarder = own.unwrap_or(&self.shared.forwarder);
+        let (servers, query) = (forwarder.servers(&resolvers), &question.query);
         let reply = match question.is_word() {
             true => servers.search(query, &domains).await,
             false => servers.ask(query.name(), query.query_type()).await,

@@ -10,10 +10,12 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use hickory_resolver::Resolver;
 use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::net::runtime::iocompat::AsyncIoTokioAsStd;
 use hickory_resolver::net::runtime::{DnsUdpSocket, RuntimeProvider, TokioRuntimeProvider};
 use hickory_resolver::net::{DnsError, NetError};
 use tokio::net::UdpSocket;
 
+use crate::lan::Inside;
 use crate::limits;
 
 /// Records, and whether the name exists.
@@ -30,6 +32,7 @@ impl Upstream {
     pub(super) fn new(
         ip: IpAddr,
         interface: Option<String>,
+        inside: Option<&Inside>,
         config: &resolv_conf::Config,
     ) -> Option<Self> {
         let server = match config.use_vc {
@@ -40,6 +43,7 @@ impl Upstream {
         let sockets = Sockets {
             tokio: TokioRuntimeProvider::default(),
             interface,
+            inside: inside.cloned(),
         };
         let mut builder = Resolver::builder_with_config(servers, sockets);
         let options = builder.options_mut();
@@ -70,6 +74,8 @@ impl Upstream {
 struct Sockets {
     tokio: TokioRuntimeProvider,
     interface: Option<String>,
+    /// The namespace to ask from, instead of that of the engine.
+    inside: Option<Inside>,
 }
 
 type Opening<T> = Pin<Box<dyn Send + Future<Output = io::Result<T>>>>;
@@ -100,14 +106,21 @@ impl RuntimeProvider for Sockets {
         own: Option<SocketAddr>,
         wait: Option<Duration>,
     ) -> Opening<Self::Tcp> {
+        if let Some(inside) = self.inside.clone() {
+            return Box::pin(async move { inside.connect(server).await.map(AsyncIoTokioAsStd) });
+        }
         self.tokio
             .connect_tcp(on_link(server, self.link()), own, wait)
     }
 
     fn bind_udp(&self, own: SocketAddr, server: SocketAddr) -> Opening<Connected> {
         let server = on_link(server, self.link());
+        let inside = self.inside.clone();
         Box::pin(async move {
-            let socket = UdpSocket::bind(own).await?;
+            let socket = match inside {
+                Some(inside) => inside.bind_udp(own)?,
+                None => UdpSocket::bind(own).await?,
+            };
             // This also binds the socket to the link.
             socket.connect(server).await?;
             Ok(Connected(socket))

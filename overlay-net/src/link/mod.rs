@@ -6,6 +6,7 @@
 //! Requests use the types of `netlink-packet-route`. Answers are searched for the few attributes that matter, because
 //! that crate rejects a whole message if a newer kernel has changed any attribute.
 
+pub(crate) mod child;
 pub(crate) mod netns;
 pub(crate) mod policy;
 mod port_filter;

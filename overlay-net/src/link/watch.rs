@@ -167,9 +167,12 @@ async fn repair(
             filter_damage(bytes, &names, own)
         }));
         damage = damage.max(drain(&mut links, |bytes| link_damage(bytes, &names, own)));
-        let repair = move |host: &mut Host| match damage {
-            Damage::Order => host.restore_order(),
-            _ => host.resync(damage == Damage::Content),
+        let repair = move |host: &mut Host| {
+            host.repair_lans();
+            match damage {
+                Damage::Order => host.restore_order(),
+                _ => host.resync(damage == Damage::Content),
+            }
         };
         match worker.run(repair).await {
             Err(Error::Closed) => return,
@@ -243,6 +246,12 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
                 .is_some_and(|link| foreign(&link) || ours(&link.name) && is_lowered(&link)) =>
         {
             Damage::Perhaps
+        }
+        // It may be the parent interface of a `macvlan` or `ipvlan` network, which each repair looks for.
+        NEW_LINK | DEL_LINK
+            if parse_link(message.payload).is_some_and(|link| !ours(&link.name)) =>
+        {
+            Damage::Order
         }
         _ => Damage::None,
     });

@@ -130,6 +130,9 @@ pub(crate) fn options_for(purpose: &str) -> Vec<&'static str> {
         ("tproxy", "CONFIG_NFT_TPROXY"),
         ("create the bridge", "CONFIG_BRIDGE"),
         ("and its port", "CONFIG_VETH"),
+        ("macvlan interface", "CONFIG_MACVLAN"),
+        ("ipvlan interface", "CONFIG_IPVLAN"),
+        ("create the VLAN", "CONFIG_VLAN_8021Q"),
         ("queue of port", "CONFIG_NET_SCH_INGRESS"),
         ("frames of port", "CONFIG_NET_CLS_BPF"),
     ];

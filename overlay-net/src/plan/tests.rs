@@ -21,6 +21,7 @@ fn network(id: &str) -> NetworkSpec {
         mtu: None,
         is_encrypted: false,
         enable_icc: true,
+        lan: None,
         masquerade: true,
         reach4: GatewayMode::Nat,
         reach6: GatewayMode::Nat,

@@ -536,6 +536,7 @@ pub(super) fn network(number: u8) -> NetworkSpec {
         mtu: None,
         is_encrypted: false,
         enable_icc: true,
+        lan: None,
         masquerade: true,
         reach4: GatewayMode::Nat,
         reach6: GatewayMode::Nat,

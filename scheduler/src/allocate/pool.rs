@@ -64,8 +64,8 @@ pub(crate) fn check_limits(round: &Round<'_>, service: &Service) -> Result<(), W
     Err(WaitReason::permanent(text))
 }
 
-/// Returns addresses that are never chosen automatically: gateways, `aux_addresses` and fixed
-/// addresses.
+/// Returns addresses that are never chosen automatically: gateways, `aux_addresses`, fixed
+/// addresses, and those that the nodes have on a LAN.
 fn reserved_addresses(state: &State, network: &Network) -> BTreeSet<IpAddr> {
     let name = &network.spec.name;
     let places = state
@@ -98,5 +98,13 @@ fn reserved_addresses(state: &State, network: &Network) -> BTreeSet<IpAddr> {
                 .filter(move |(key, _)| is_here(key))
         });
     let asked = asked.chain(in_files.flat_map(|(_, addresses)| addresses.iter().copied()));
-    aux.chain(asked).chain(network.gateways()).collect()
+    let nodes = network.spec.is_lan().then(|| state.nodes.values());
+    let of_nodes = nodes
+        .into_iter()
+        .flatten()
+        .flat_map(|node| node.description.addresses.iter().copied());
+    aux.chain(asked)
+        .chain(network.gateways())
+        .chain(of_nodes)
+        .collect()
 }

@@ -102,6 +102,7 @@ pub(super) fn grow(round: &mut Round<'_>, network: &Network) {
     let (spec, name) = (&network.spec, &network.spec.name);
     let is_chosen = spec.subnets().any(|text| text.parse::<Ipv4Net>().is_ok());
     if is_chosen
+        || spec.is_lan()
         || network.further_subnets.len() >= FURTHER_SUBNETS
         || round.grown.contains_key(name)
     {

@@ -24,7 +24,14 @@ impl Needs {
             self.unanswered = Some("the architecture of its image".to_owned());
         }
         let emulator = crate::images::needed_emulator(state, &service.spec);
-        for need in service.spec.host_needs().into_iter().chain(emulator) {
+        let parents = state.parent_needs(&key.stack, &service.spec);
+        for need in service
+            .spec
+            .host_needs()
+            .into_iter()
+            .chain(emulator)
+            .chain(parents)
+        {
             let nodes = || state.nodes.values();
             let exists = nodes().any(|node| node.provides(&need) == Some(true));
             if nodes().any(|node| node.state == NodeState::Ready && node.provides(&need).is_none())

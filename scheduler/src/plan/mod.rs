@@ -275,7 +275,8 @@ impl Planner {
                 }
                 if let Some(mut cause) = replaces.and_then(|id| self.cause_of_replacement(id)) {
                     let service = self.state.service(service);
-                    if let Some(blocker) = service.and_then(update::start_first_blocker) {
+                    let blocker_of = |service| update::start_first_blocker(&self.state, service);
+                    if let Some(blocker) = service.and_then(blocker_of) {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
                     self.plan
@@ -331,7 +332,7 @@ impl Planner {
                 Some(service) if self.has_successor(task, service) => {}
                 Some(service) if service.wants_slot(task.slot) => {
                     let mut cause = cause::of_replacement(&self.state, task, service);
-                    if let Some(blocker) = update::start_first_blocker(service) {
+                    if let Some(blocker) = update::start_first_blocker(&self.state, service) {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
                     self.plan

@@ -53,7 +53,10 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
 fn answers(state: &State) -> impl Iterator<Item = ChangeKind> {
     let services = state.cluster.iter().flat_map(|_| state.services());
     let needs: BTreeSet<_> = services
-        .flat_map(|(_, service)| service.spec.host_needs())
+        .flat_map(|(key, service)| {
+            let parents = state.parent_needs(&key.stack, &service.spec);
+            service.spec.host_needs().into_iter().chain(parents)
+        })
         .collect();
     let ready = state
         .nodes

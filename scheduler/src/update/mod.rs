@@ -211,7 +211,9 @@ impl RolloutPass<'_> {
         let capacity = if is_paused { 0 } else { capacity };
         let start_first = self.starts_first();
         // On another node, the new task can start beside the old one unless both need the same address.
-        let moves_first = !self.is_exclusive && !has_fixed_address(self.service);
+        let moves_first = !self.is_exclusive
+            && !has_fixed_address(self.service)
+            && !self.state.is_on_lan(self.service);
         let candidates = candidates.into_iter().enumerate();
         candidates.map(move |(index, (.., task))| {
             let next = match (index < capacity, is_paused) {
@@ -228,7 +230,9 @@ impl RolloutPass<'_> {
     }
 
     fn starts_first(&self) -> bool {
-        self.policy.start_first && !self.is_exclusive && start_first_blocker(self.service).is_none()
+        self.policy.start_first
+            && !self.is_exclusive
+            && start_first_blocker(self.state, self.service).is_none()
     }
 
     /// Returns the next step for an outdated task whose successor exists.

@@ -1,7 +1,7 @@
 //! The policy of an update: `update_config` or `rollback_config` of a service.
 
 use cluster::compose_spec::UpdateConfig;
-use cluster::{Service, Update, UpdateState};
+use cluster::{Service, State, Update, UpdateState};
 
 use crate::limits::MONITOR_MS;
 
@@ -82,13 +82,16 @@ pub(super) fn has_fixed_address(service: &Service) -> bool {
 
 /// Returns why a service with `order: start-first` cannot start its new tasks before the old ones stop, or
 /// `None` if it can or has another order.
-pub(crate) fn start_first_blocker(service: &Service) -> Option<&'static str> {
+pub(crate) fn start_first_blocker(state: &State, service: &Service) -> Option<&'static str> {
     if !Policy::of(service).start_first {
         return None;
     }
     let spec = &service.spec;
     if has_fixed_address(service) {
         return Some("its address is fixed");
+    }
+    if state.is_on_lan(service) {
+        return Some("the new one takes over its address on the LAN");
     }
     if spec.database_mount().is_some() {
         return Some("a second container would corrupt its database");

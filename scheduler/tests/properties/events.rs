@@ -70,7 +70,7 @@ pub(crate) struct ServiceShape {
     pub(crate) port: u8,
     pub(crate) vip: bool,
     pub(crate) volume: bool,
-    /// Whether it joins a second network, which has IPv6, and in one stack no IPv4.
+    /// Whether it joins a second network, which has IPv6, and in one stack no IPv4. Its driver depends on `image`.
     pub(crate) extra: bool,
     /// Selects its `update_config`, or that it runs once on each node.
     pub(crate) update: u8,
@@ -161,6 +161,7 @@ pub(crate) fn project(stack: u8, shapes: &[ServiceShape]) -> Project {
                 name: Some(SHARED.into()),
                 enable_ipv4: Some(stack > 0),
                 enable_ipv6: Some(true),
+                driver: (shape.image == 1).then(|| "macvlan".into()),
                 ..Network::default()
             };
             project.networks.insert("extra".into(), extra);

@@ -122,7 +122,7 @@ impl NodeView<'_> {
                 false => weighted.unwrap_or(targets),
             };
             for (network, address) in &service.vips {
-                if !self.networks.contains(network) {
+                if !self.networks.contains(network) || self.is_lan(network) {
                     continue;
                 }
                 let all = nearest
@@ -229,9 +229,11 @@ impl NodeView<'_> {
         })
     }
 
-    /// Returns a task's addresses in its first network that is not `internal`. Encrypted ones come first.
+    /// Returns a task's addresses in its first bridge network that is not `internal`. Encrypted ones come first.
     fn public_addresses(&self, endpoint: &TaskEndpoint) -> Vec<IpAddr> {
-        let is_external = |network: &&NetworkName| !self.network(network).is_some_and(is_internal);
+        let is_external = |network: &&NetworkName| {
+            !self.network(network).is_some_and(is_internal) && !endpoint.lans.contains(network)
+        };
         let encrypted = endpoint
             .encrypted
             .iter()
@@ -240,6 +242,12 @@ impl NodeView<'_> {
         network
             .map(|network| addresses(endpoint, network))
             .unwrap_or_default()
+    }
+
+    /// Returns whether a network has no load balancer, because its packets do not pass through the host.
+    fn is_lan(&self, name: &NetworkName) -> bool {
+        self.network(name)
+            .is_some_and(|network| network.spec.is_lan())
     }
 
     fn network(&self, name: &NetworkName) -> Option<&Network> {

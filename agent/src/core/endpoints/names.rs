@@ -47,7 +47,8 @@ impl NodeView<'_> {
         };
         let targets = self.targets(service).into_iter();
         let all = targets.flat_map(|(_, endpoint)| addresses(endpoint, network));
-        let vip = service.vips.get(network).map(|vip| vec![*vip]);
+        let vip = service.vips.get(network).filter(|_| !self.is_lan(network));
+        let vip = vip.map(|vip| vec![*vip]);
         let resolved = vip.unwrap_or_else(|| all.collect());
         let own = [
             key.service.clone(),

@@ -94,7 +94,9 @@ impl NodeView<'_> {
             let Some(node) = self.assigned.nodes.get(&endpoint.node) else {
                 continue;
             };
-            for network in endpoint.addresses.keys() {
+            // The LAN itself carries the packets of `macvlan` and `ipvlan` networks.
+            let networks = endpoint.addresses.keys();
+            for network in networks.filter(|name| !endpoint.lans.contains(name)) {
                 let claim = Claim {
                     running: self.status_of(*id, endpoint).running,
                     is_local: endpoint.node == self.node,

@@ -53,7 +53,10 @@ impl LocalTask {
             None => {}
         }
         self.note_address(context);
-        self.advance(&goal, context, now).err()?.into_action()
+        let todo = self.advance(&goal, context, now);
+        self.with_lan_links(todo, &goal, context)
+            .err()?
+            .into_action()
     }
 
     fn advance(&mut self, goal: &Goal, context: &TaskContext<'_>, now: Timestamp) -> Todo {

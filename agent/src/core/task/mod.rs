@@ -9,6 +9,7 @@ mod checks;
 mod container;
 pub(super) mod exit;
 pub(super) mod health;
+mod lan;
 mod outcome;
 mod pre_start;
 mod prepare;
@@ -31,6 +32,7 @@ use super::shared::RetryState;
 use super::sharing::JoinState;
 use super::translate;
 pub(super) use container::{Container, FinishedRun, NetnsState};
+use lan::LanLinks;
 pub(super) use progress::Files;
 use progress::{HealthChecks, Hooks, Preparation, Report, Starts};
 use record::{Origin, Record};
@@ -50,6 +52,7 @@ pub(crate) struct LocalTask {
     pub(super) has_new_endpoints: bool,
     /// Whether Docker's API has connected or disconnected a network, and waits for the report of that.
     pub(super) reports_networks: bool,
+    lan_links: LanLinks,
     /// The resources that the container shares with others, once it exists.
     pub(super) join_state: Option<Box<JoinState>>,
     /// The action that waits for the container's exit.
@@ -70,6 +73,8 @@ pub(super) struct Lane {
     /// Whether the action in progress takes unusually long.
     pub(super) is_slow: bool,
     pub(super) retry: Option<RetryState>,
+    /// Whether the last action was a failed attempt to create the links in `macvlan` and `ipvlan` networks.
+    waits_for_parent: bool,
     /// When to reconcile the task again.
     pub(super) wake: Option<Timestamp>,
 }
@@ -86,6 +91,8 @@ pub(crate) enum Step {
     Netns,
     Attach,
     Dns,
+    ConnectLans,
+    DisconnectLans,
     Create,
     Check,
     Refresh,
@@ -172,6 +179,7 @@ impl LocalTask {
             netns: NetnsState::Absent,
             has_new_endpoints: false,
             reports_networks: false,
+            lan_links: LanLinks::Unknown,
             join_state: None,
             watch: None,
             lane: Lane::default(),

@@ -5,6 +5,7 @@ use runtime::Started;
 
 use super::adopt::ended;
 use super::health::Monitor;
+use super::lan::LanLinks;
 use super::progress::Hooks;
 use super::{Container, FinishedRun, LocalTask, NetnsState, Step};
 use crate::core::action::{ActionId, Failure, FailureKind, Outcome};
@@ -19,6 +20,13 @@ impl LocalTask {
             .take_if(|(in_progress, _)| *in_progress == id)
         else {
             return;
+        };
+        self.lane.waits_for_parent = step == Step::ConnectLans && result.is_err();
+        self.lan_links = match (&step, result.is_ok()) {
+            (Step::ConnectLans, true) => LanLinks::Present,
+            (Step::DisconnectLans, true) => LanLinks::Absent,
+            (Step::ConnectLans | Step::Netns | Step::Attach, _) => LanLinks::Unknown,
+            _ => self.lan_links,
         };
         match result {
             Ok(outcome) => {
@@ -73,7 +81,7 @@ impl LocalTask {
                 self.hooks.pre_start.image = Some((id, config))
             }
             (Step::PreStart, Outcome::Exited(exit)) => self.pre_start_ended(&exit),
-            (Step::StopPreStart, _) => {}
+            (Step::StopPreStart | Step::ConnectLans | Step::DisconnectLans, _) => {}
             (Step::PostStart, Outcome::Probed(result)) => self.post_start_ended(&result),
             (Step::PreStop, _) => self.pre_stop_ended(),
             // The stop continues, and the container's exit shows the effect of signals.

@@ -323,8 +323,11 @@ fn devices(origin: &Origin, context: &TaskContext<'_>) -> Devices {
     origin.volumes.iter().filter_map(device).collect()
 }
 
+/// Returns the host's address in the task's first network that has one. On a LAN, the gateway is another machine.
 fn gateway(task: &Task, context: &TaskContext<'_>) -> Option<IpAddr> {
-    let first = task.endpoints.first()?;
-    let network = context.assigned?.networks.get(&first.network)?;
+    let assigned = &context.assigned?.networks;
+    let endpoints = task.endpoints.iter();
+    let mut networks = endpoints.filter_map(|endpoint| assigned.get(&endpoint.network));
+    let network = networks.find(|network| !network.spec.is_lan())?;
     network.gateways().next()
 }

@@ -489,6 +489,7 @@ fn task_endpoint(task: &Task) -> TaskEndpoint {
     let v4 = task.endpoints.first().and_then(|endpoint| endpoint.v4);
     TaskEndpoint {
         encrypted: Vec::new(),
+        lans: Vec::new(),
         is_doubted: false,
         is_withheld: false,
         slot: task.slot,

@@ -45,6 +45,7 @@ pub(super) fn scene(tasks: &str) -> Scene {
         }
         let endpoint = TaskEndpoint {
             encrypted: Vec::new(),
+            lans: Vec::new(),
             is_doubted: false,
             is_withheld: false,
             slot: u32::try_from(number).unwrap(),

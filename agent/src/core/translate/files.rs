@@ -141,7 +141,7 @@ fn extra_hosts(task: &Task, gateway: Option<IpAddr>) -> Result<String, String> {
             .ok_or_else(|| format!("`extra_hosts: {entry}` is not of the form NAME=ADDRESS"))?;
         let address = address.trim_start_matches('[').trim_end_matches(']');
         if address == "host-gateway" {
-            let gateway = gateway.ok_or("`host-gateway` needs a network")?;
+            let gateway = gateway.ok_or("`host-gateway` needs a network through which the container can reach the host, such as `default`")?;
             line(&mut text, &gateway.to_string(), name);
         } else {
             line(&mut text, address, name);

@@ -1,8 +1,11 @@
 //! Translates networks, and the interfaces of a task.
 
 use cluster::compose_spec::Port;
-use cluster::{Network, Task};
-use overlay_net::{EndpointSpec, GatewayMode, NetworkSpec, NetworkV4, NetworkV6, Protocol};
+use cluster::{Network, Task, lan};
+use overlay_net::{
+    EndpointSpec, GatewayMode, IpvlanFlag, IpvlanMode, LanDriver, LanSpec, MacvlanMode,
+    NetworkSpec, NetworkV4, NetworkV6, Protocol,
+};
 
 /// The beginning of the id of a network whose name is too long to be its id. No name begins with it.
 pub(crate) const SHORTENED: &str = "_long-";
@@ -40,6 +43,39 @@ pub(crate) fn network_spec(network: &Network) -> NetworkSpec {
         masquerade: options.is_none_or(|options| options.masquerade),
         reach4: options.map_or(GatewayMode::Nat, |options| gateway_mode(options.gateway4)),
         reach6: options.map_or(GatewayMode::Nat, |options| gateway_mode(options.gateway6)),
+        lan: network.spec.lan().map(lan_spec),
+    }
+}
+
+fn lan_spec(options: lan::Lan) -> LanSpec {
+    let driver = match options.driver {
+        lan::Driver::Macvlan { mode } => LanDriver::Macvlan {
+            mode: match mode {
+                lan::MacvlanMode::Bridge => MacvlanMode::Bridge,
+                lan::MacvlanMode::Private => MacvlanMode::Private,
+                lan::MacvlanMode::Vepa => MacvlanMode::Vepa,
+                lan::MacvlanMode::Passthru => MacvlanMode::Passthru,
+            },
+        },
+        lan::Driver::Ipvlan { mode, flag } => LanDriver::Ipvlan {
+            mode: match mode {
+                lan::IpvlanMode::L2 => IpvlanMode::L2,
+                lan::IpvlanMode::L3 => IpvlanMode::L3,
+                lan::IpvlanMode::L3s => IpvlanMode::L3s,
+            },
+            flag: match flag {
+                lan::IpvlanFlag::Bridge => IpvlanFlag::Bridge,
+                lan::IpvlanFlag::Private => IpvlanFlag::Private,
+                lan::IpvlanFlag::Vepa => IpvlanFlag::Vepa,
+            },
+        },
+    };
+    let vlan = options.parent.as_deref().and_then(lan::split_vlan);
+    LanSpec {
+        driver,
+        vlan: vlan.map(|(base, id)| (base.to_owned(), id)),
+        parent: options.parent,
+        router6: options.router6,
     }
 }
 

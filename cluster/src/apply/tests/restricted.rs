@@ -247,3 +247,18 @@ fn a_permit_covers_parts_of_subnets_and_of_repositories() {
             .all(|text| permit(text).is_err())
     );
 }
+
+#[test]
+fn a_restricted_source_cannot_join_a_macvlan_network() {
+    let mut state = site();
+    let name = NetworkName("shop_default".into());
+    state.networks.get_mut(&name).unwrap().spec.compose.driver = Some("macvlan".into());
+    let external = json!({"networks": {"lan": {"name": name, "external": true}}});
+    for project in [
+        (json!({"networks": {"lan": null}}), external),
+        (json!({"network_mode": name}), json!({})),
+    ] {
+        let found = push(&mut state, "blog", project);
+        assert!(found.contains("direct access to the node's LAN"), "{found}");
+    }
+}

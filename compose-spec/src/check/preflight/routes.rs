@@ -65,11 +65,11 @@ impl Checker<'_> {
                 "it has only internal networks".to_owned(),
                 "add a network without `internal: true`",
             ),
-            None | Some("bridge" | "default") => return,
-            Some(mode) => (
+            Some(mode) if matches!(mode, "" | "host" | "none") || mode.contains(':') => (
                 format!("it has `network_mode: {mode}`"),
                 "move the route to a service that has its own IP address",
             ),
+            _ => return,
         };
         self.add(
             &[ROUTES],

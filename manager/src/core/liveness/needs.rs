@@ -25,6 +25,7 @@ impl Liveness {
         for key in touched {
             let needs = state.service(key).map(|service| {
                 let mut needs = service.spec.host_needs();
+                needs.extend(state.parent_needs(&key.stack, &service.spec));
                 // A service needs no emulator while one node, such as this one, is of its kind.
                 needs.extend(scheduler::emulator_need(
                     &service.spec,

@@ -2,6 +2,7 @@
 
 mod allocation;
 mod compose;
+mod lan;
 mod moves;
 mod nodes;
 mod one_off;
