@@ -203,8 +203,9 @@ impl Mixed<'_> {
             })?;
             for replica in replicas {
                 let mut config = self.file.config(index, command);
-                // Compose leaves a stopped container on its old network.
+                // Compose notices a new name only if it has created the old volume or network itself.
                 if !is_by_orc(command) {
+                    config.volume.clone_from(&replica.config.volume);
                     config.network.clone_from(&replica.config.network);
                 }
                 check(replica.config == config, || {

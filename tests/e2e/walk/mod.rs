@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `ORC_WALK_SEED` | 1 | the first seed |
 //! | `ORC_WALK_SEEDS` | 1 | the number of sequences, each with the next seed |
-//! | `ORC_WALK_STEPS` | 20 | the steps of each sequence |
+//! | `ORC_WALK_STEPS` | 25 | the steps of each sequence |
 //! | `ORC_WALK_TRIES` | 200 | the most sequences to try in search of a shorter one that fails |
 
 #![allow(clippy::print_stdout, reason = "the test runner captures the output")]
@@ -62,7 +62,7 @@ fn check_seeds(
     steps_of: fn(u64, u64) -> Vec<Step>,
     mut walk: impl FnMut(&[Step]) -> Result<(), (usize, String)>,
 ) {
-    let (first, length) = (number("ORC_WALK_SEED", 1), number("ORC_WALK_STEPS", 20));
+    let (first, length) = (number("ORC_WALK_SEED", 1), number("ORC_WALK_STEPS", 25));
     let mut failed = Vec::new();
     for seed in first..first + number("ORC_WALK_SEEDS", 1) {
         let (steps, start) = (steps_of(seed, length), Instant::now());

@@ -245,9 +245,14 @@ impl Generator {
             flags.push("--env=ONE_OFF=1".to_owned());
         }
         let program = self.random.pick(&[Program::Orc, Program::Compose]);
+        // `run` handles variables itself, for `--env`.
+        let directories: &[&str] = match verb {
+            "run" => &[ROOT, SUBDIRECTORY],
+            _ => &[ROOT, ROOT, ROOT, SUBDIRECTORY],
+        };
         Command {
             program: self.alternates.then_some(program),
-            directory: self.random.pick(&[ROOT, ROOT, ROOT, SUBDIRECTORY]),
+            directory: self.random.pick(directories),
             profile: self.random.below(5) == 0,
             verb,
             flags,
