@@ -1,6 +1,6 @@
 //! `macvlan` and `ipvlan` networks. The machine's `eth0` is the parent, and the machine outside is the LAN's router.
 
-use crate::support::{Cluster, Machine, eventually};
+use crate::support::{Cluster, Dockerd, Machine, eventually};
 
 const WEB: &str = "image: orc/demo, command: [demo, serve], stop_grace_period: 0s";
 
@@ -144,7 +144,7 @@ fn containers_wait_for_their_parent_and_return_with_it() {
 fn services_join_a_network_that_was_created_by_hand() {
     let machine = machine("macvlan-external", &["macvlan"]);
     machine.compose(&format!(
-        "services:\n  a: {{{WEB}, network_mode: lan, ports: ['8080:80']}}\n  b: {{{WEB}, networks: [lan]}}\nnetworks: {{lan: {{external: true}}}}\n"
+        "services:\n  a: {{{WEB}, network_mode: lan, ports: ['8080:80']}}\n  b: {{{WEB}, networks: [lan], ports: ['8080:80']}}\nnetworks: {{lan: {{external: true}}}}\n"
     ));
     machine
         .run("up -d")
@@ -188,6 +188,41 @@ fn ipvlan_works_on_a_vlan_that_the_engine_creates_and_removes() {
     machine.run("down").ok();
     machine.shell("ip link").exits(0).never_says("eth0.10");
     machine.leaves_nothing();
+}
+
+#[test]
+fn only_root_can_create_these_networks() {
+    let machine = Machine::for_user("macvlan-user");
+    machine.compose(&format!(
+        "services:\n  web: {{{WEB}, networks: [lan]}}\nnetworks: {{lan: {{driver: ipvlan}}}}\n"
+    ));
+    for command in ["up -d", "network create -d macvlan lan"] {
+        machine
+            .run(command)
+            .exits(1)
+            .says("only root can use `macvlan` and `ipvlan` networks");
+    }
+}
+
+#[test]
+#[ignore = "downloads Docker"]
+fn containers_of_the_docker_backend_join_the_lan() {
+    let machine = machine("macvlan-docker", &["macvlan"]);
+    let router = machine.outside();
+    let _docker = Dockerd::start(&machine);
+    machine.run("engine backend docker").ok();
+    let network = lan("macvlan", "parent: eth0", "198.51.100.53/32");
+    machine.compose(&format!(
+        "services:\n  web: {{{WEB}, networks: [lan], x-probe: {{tcp: 80}}}}\n{network}"
+    ));
+    for command in ["up -d --wait", "up -d --wait --force-recreate"] {
+        machine.run(command).ok();
+        router
+            .get("198.51.100.53:80", "/")
+            .expect("the LAN reaches it");
+    }
+    machine.run("down").ok();
+    machine.run("engine stop").ok();
 }
 
 #[test]

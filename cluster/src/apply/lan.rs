@@ -90,6 +90,19 @@ pub(super) fn drop_unreachable_ports(state: &State, stack: &mut StackSpec) {
     }
 }
 
+/// Drops the ports that [`drop_unreachable_ports`] would drop if all external networks were LANs. Without the state, a
+/// conflict between such ports is not certain.
+pub(super) fn drop_uncertain_ports(stack: &mut StackSpec) {
+    let mut assumed = stack.clone();
+    for network in assumed.networks.values_mut() {
+        if std::mem::take(&mut network.compose.external) {
+            network.compose.driver = Some("macvlan".to_owned());
+        }
+    }
+    drop_unreachable_ports(&State::new(), &mut assumed);
+    stack.services = assumed.services;
+}
+
 /// Refuses these networks to a restricted source, even with a permit: the host's firewall does not see their packets.
 pub(super) fn check_restricted(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
     let declared = stack.networks.values();

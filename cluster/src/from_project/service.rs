@@ -216,7 +216,9 @@ fn bind_ports(names: &Names<'_>, spec: &mut ServiceSpec) -> Result<(), String> {
         let known = names
             .networks()
             .map(|(_, known)| known)
-            .find(|known| known.name == *name);
+            .find(|known| known.name == *name)
+            // The checks of a site report these errors with their locations, and the state refuses them.
+            .filter(|known| lan::parse(&known.compose).is_ok());
         binding = binding.or(known
             .map(|known| known.options())
             .transpose()?
