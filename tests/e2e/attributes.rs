@@ -66,7 +66,7 @@ fn a_privileged_container_may_do_everything() {
     let status = inside(&machine, &["status"]);
     status.exits(0).says("Seccomp: 0");
     assert!(
-        !status.stdout.contains("CapEff: 00000000a00425fb"),
+        !status.stdout.contains("CapEff: 00000000a80425fb"),
         "{status}"
     );
     inside(&machine, &["cat", "/proc/self/mountinfo"])

@@ -18,8 +18,8 @@ fn the_default_confinement_applies_to_main_process_and_exec() {
     let [exec, first] = run_both_ways(&machine, &["status"]);
     assert_eq!(exec, first);
     for line in [
-        "CapEff: 00000000a00425fb",
-        "CapBnd: 00000000a00425fb",
+        "CapEff: 00000000a80425fb",
+        "CapBnd: 00000000a80425fb",
         "Seccomp: 2",
         "NoNewPrivs: 0",
     ] {

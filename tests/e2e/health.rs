@@ -300,7 +300,7 @@ volumes: {{notes: }}
             .exits(0)
             .says("Uid:\t5\t5")
             .says("Gid:\t6\t6")
-            .never_says("CapBnd:\t00000000a00425fb");
+            .never_says("CapBnd:\t00000000a80425fb");
         machine.kill(pid, "TERM");
     };
     // Starts the engine first. Otherwise it would be a child of the command below.

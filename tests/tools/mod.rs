@@ -189,6 +189,8 @@ fn try_operation(args: &[String]) -> Outcome {
                 device,
             )
         }
+        "tun" => create_and_open(10, 200),
+        "null" => create_and_open(1, 3),
         "audit" => login_record(),
         "chroot" => rustix::process::chroot("/proc"),
         "sethostname" => rustix::system::sethostname(b"taken"),
@@ -199,7 +201,7 @@ fn try_operation(args: &[String]) -> Outcome {
         "setuid" => rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534)),
         _ => {
             return Err(format!(
-                "`{what}` is not one of mount, mknod, audit, chroot, sethostname, settime, setuid"
+                "`{what}` is not one of mount, mknod, tun, null, audit, chroot, sethostname, settime, setuid"
             ));
         }
     };
@@ -208,6 +210,15 @@ fn try_operation(args: &[String]) -> Outcome {
         Err(error) => print(&format!("refused: {}", io::Error::from(error))),
     }
     Ok(0)
+}
+
+/// Creates the node of a character device, and opens it.
+fn create_and_open(major: u32, minor: u32) -> rustix::io::Result<()> {
+    use rustix::fs::{CWD, FileType, Mode};
+    let path = format!("/dev/own-{major}-{minor}");
+    let device = rustix::fs::makedev(major, minor);
+    rustix::fs::mknodat(CWD, &path, FileType::CharacterDevice, Mode::RWXU, device)?;
+    rustix::fs::open(&path, rustix::fs::OFlags::RDWR, Mode::empty()).map(drop)
 }
 
 /// Sends a login record to the kernel's audit system, as `sshd` does for each session. A kernel

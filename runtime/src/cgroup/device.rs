@@ -1,4 +1,4 @@
-//! Restricts devices on cgroup v2 with a small BPF program.
+//! Restricts devices, on cgroup v2 with a small BPF program.
 //!
 //! Without it, a container that can create device nodes could open every disk of the host. On v1, the OCI runtime
 //! fills the `devices` controller.
@@ -9,7 +9,8 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-use crate::device::{Access, Kind, Rule};
+use super::Cgroup;
+use crate::device::{Access, Devices, Kind, Rule};
 
 /// Devices that every container may use: null, zero, full, random, urandom, tty, console, ptmx, and the terminals
 /// in its own `/dev/pts`.
@@ -25,7 +26,7 @@ const DEFAULT: [Rule; 9] = [
     character(136, None),
 ];
 
-const fn character(major: u32, minor: Option<u32>) -> Rule {
+pub(crate) const fn character(major: u32, minor: Option<u32>) -> Rule {
     Rule {
         kind: Some(Kind::Character),
         major: Some(major),
@@ -70,8 +71,8 @@ fn op(code: u8, target: u8, source: u8, offset: i16, immediate: i32) -> Instruct
 }
 
 /// Translates the rules to BPF. The kernel passes `struct bpf_cgroup_dev_ctx` in r1 (access << 16 | type, major,
-/// minor) and expects 1 in r0 to allow access. Creating a node is always allowed, as in runc: only opening it matters.
-fn compile(rules: &[Rule]) -> Vec<Instruction> {
+/// minor) and expects 1 in r0 to allow access. `creates_any` allows creating every node, as runc does.
+fn compile(rules: &[Rule], creates_any: bool) -> Vec<Instruction> {
     let mut code = vec![
         // r2: type, r3: access, r4: major, r5: minor.
         op(LOAD_WORD, 2, 1, 0, 0),
@@ -80,11 +81,14 @@ fn compile(rules: &[Rule]) -> Vec<Instruction> {
         op(SHIFT_RIGHT, 3, 0, 0, 16),
         op(LOAD_WORD, 4, 1, 4, 0),
         op(LOAD_WORD, 5, 1, 8, 0),
-        op(MOVE_NUMBER, 0, 0, 0, 1),
-        op(JUMP_IF_NOT, 3, 0, 1, i32::from(Access::MKNOD.0)),
-        op(EXIT, 0, 0, 0, 0),
     ];
-    for rule in DEFAULT.iter().chain(rules) {
+    let any_node = creates_any.then_some(Rule {
+        kind: None,
+        major: None,
+        minor: None,
+        access: Access::MKNOD,
+    });
+    for rule in DEFAULT.iter().chain(rules).chain(&any_node) {
         code.extend(compile_rule(rule));
     }
     code.push(op(MOVE_NUMBER, 0, 0, 0, 0));
@@ -152,13 +156,36 @@ const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
 const BPF_CGROUP_DEVICE: u32 = 6;
 const BPF_F_ALLOW_MULTI: u32 = 2;
 
+impl Cgroup {
+    /// Returns whether the kernel can keep the container from opening the host's devices.
+    pub(crate) fn can_restrict_devices(&self) -> bool {
+        self.unified().or(self.controller("devices")).is_some()
+    }
+
+    /// Restricts a container to its devices. The engine and other programs of the host open the container's files, so
+    /// without need it must not be able to disguise a disk or a watchdog as one of them.
+    pub(crate) fn restrict_devices(&self, devices: &Devices) -> io::Result<()> {
+        if let Some(directory) = self.unified() {
+            return restrict(directory, &devices.rules, devices.creates_any);
+        }
+        let Some(directory) = self.controller("devices").filter(|_| !devices.creates_any) else {
+            return Ok(());
+        };
+        // The OCI runtime has added these rules to those of the container.
+        for rule in ["b *:* m", "c *:* m"] {
+            std::fs::write(directory.join("devices.deny"), rule)?;
+        }
+        Ok(())
+    }
+}
+
 /// Restricts the processes of a cgroup to the default devices and those that `rules` allow.
 ///
 /// # Errors
 /// Fails if the kernel lacks cgroup BPF, or if the caller may not load programs.
-pub(crate) fn restrict(directory: &Path, rules: &[Rule]) -> io::Result<()> {
+fn restrict(directory: &Path, rules: &[Rule], creates_any: bool) -> io::Result<()> {
     let group = File::open(directory)?;
-    let code = compile(rules);
+    let code = compile(rules, creates_any);
     let load = Load {
         kind: BPF_PROG_TYPE_CGROUP_DEVICE,
         instructions: u32::try_from(code.len()).map_err(io::Error::other)?,
@@ -203,7 +230,7 @@ mod tests {
     /// Interprets the program as the kernel would, and returns r0.
     fn run(rules: &[Rule], kind: u32, access: u32, major: u32, minor: u32) -> u64 {
         let context = [access << 16 | kind, major, minor];
-        let code = compile(rules);
+        let code = compile(rules, false);
         let mut registers = [0_u64; 11];
         let mut at = 0_usize;
         loop {
@@ -248,11 +275,12 @@ mod tests {
         }
         for (major, minor) in [(1, 1), (1, 2), (10, 229), (5, 3), (4, 64)] {
             check(character, open, major, minor, 0);
-            check(character, mknod, major, minor, 1);
+            check(character, mknod, major, minor, 0);
         }
         check(block, open, 8, 0, 0);
         check(block, open, 1, 3, 0);
-        check(block, mknod, 8, 0, 1);
+        check(block, mknod, 8, 0, 0);
+        check(character, mknod, 1, 3, 1);
         check(block, mknod | open, 8, 0, 0);
     }
 
@@ -324,7 +352,7 @@ mod tests {
         };
         let devices = ["/dev/null", "/dev/kmsg"];
         let before = devices.map(opens);
-        let result = restrict(&directory, &[]);
+        let result = restrict(&directory, &[], true);
         let after = devices.map(opens);
         std::fs::remove_dir(&directory).unwrap();
         let _ = std::fs::remove_dir(root.join("orc"));

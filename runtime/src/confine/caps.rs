@@ -3,15 +3,16 @@
 use rustix::thread::CapabilitySet;
 use units::CAPABILITIES;
 
-/// Docker's default set without MKNOD, because the engine creates all device nodes. `sshd` needs AUDIT_WRITE for
-/// logins. With NET_RAW a container can send any packet, but its interface drops those with a foreign address.
-const DEFAULT: [&str; 13] = [
+/// Docker's default set. With NET_RAW a container can send any packet, but its interface drops those with a foreign
+/// address. With MKNOD it can create device nodes, but its cgroup allows only those of devices that it may use.
+const DEFAULT: [&str; 14] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
     "FOWNER",
     "FSETID",
     "KILL",
+    "MKNOD",
     "NET_BIND_SERVICE",
     "NET_RAW",
     "SETFCAP",
@@ -21,7 +22,9 @@ const DEFAULT: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
+pub(crate) const NET_ADMIN: Caps = Caps(1 << 12);
 pub(crate) const SYS_ADMIN: Caps = Caps(1 << 21);
+pub(crate) const MKNOD: Caps = Caps(1 << 27);
 
 /// A set of capabilities, with one bit for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,6 +96,12 @@ pub(crate) fn resolve(privileged: bool, add: &[String], drop: &[String]) -> Resu
     })
 }
 
+/// Returns whether a container has asked for a capability, and does not just have it by default.
+pub(crate) fn is_requested(config: &crate::ContainerConfig, capability: Caps) -> bool {
+    let added = read(&config.cap_add);
+    config.privileged || added.is_ok_and(|(all, added)| all || added.contains(capability))
+}
+
 fn read(names: &[String]) -> Result<(bool, Caps), String> {
     let mut all = false;
     let mut caps = Caps(0);
@@ -142,6 +151,7 @@ mod tests {
             "NET_BIND_SERVICE",
             "NET_RAW",
             "SYS_CHROOT",
+            "MKNOD",
             "AUDIT_WRITE",
             "SETFCAP",
         ];
@@ -165,6 +175,7 @@ mod tests {
                 "NET_BIND_SERVICE",
                 "NET_RAW",
                 "SYS_CHROOT",
+                "MKNOD",
                 "AUDIT_WRITE",
             ]),
         );
@@ -180,7 +191,9 @@ mod tests {
 
     #[test]
     fn names_are_at_the_position_of_their_number() {
+        assert_eq!(CapabilitySet::NET_ADMIN, NET_ADMIN.set());
         assert_eq!(CapabilitySet::SYS_ADMIN, SYS_ADMIN.set());
+        assert_eq!(CapabilitySet::MKNOD, MKNOD.set());
         assert_eq!(
             CapabilitySet::CHECKPOINT_RESTORE.bits(),
             1 << (CAPABILITIES.len() - 1)

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use crate::bundle::Failure;
 use crate::config::{ContainerConfig, Device};
+use crate::confine::caps;
 use crate::limits;
 
 /// The type of a device node.
@@ -61,6 +62,8 @@ pub(crate) struct Rule {
     pub(crate) access: Access,
 }
 
+const TUN: Rule = crate::cgroup::device::character(10, Some(200));
+
 /// A device node in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
@@ -81,6 +84,8 @@ pub(crate) struct Node {
 pub(crate) struct Devices {
     pub(crate) nodes: Vec<Node>,
     pub(crate) rules: Vec<Rule>,
+    /// Whether the container may also create nodes for devices that no rule allows. It cannot open them.
+    pub(crate) creates_any: bool,
     /// The `blockIO` section of the OCI configuration.
     pub(crate) block_io: serde_json::Value,
     /// Mounts of CDI devices, in OCI format. CDI devices also add the hooks, variables and groups below.
@@ -115,6 +120,10 @@ impl Devices {
                 ))
             })?);
         }
+        // VPN clients create `/dev/net/tun` themselves.
+        all.rules.extend(caps::is_requested(config, caps::NET_ADMIN).then_some(TUN));
+        let is_wildcard = |rule: &Rule| rule.major.is_none();
+        all.creates_any = caps::is_requested(config, caps::MKNOD) || all.rules.iter().any(is_wildcard);
         remove_duplicates(&mut all.nodes);
         Ok(all)
     }

@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::bundle::{Bundle, Failure, Launched};
-use crate::cgroup::{self, Cgroup};
+use crate::cgroup::Cgroup;
 use crate::container_dirs::{self, ContainerDirs};
 use crate::device::Devices;
 use crate::error::Error;
@@ -175,7 +175,7 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
     join::mount_namespaces(bundle)?;
     let devices = Devices::of(&bundle.config)?;
     let users = mapping.map(|mapping| mapping.users.clone());
-    let process = process_config::main_process(bundle, &devices, &root, users)?;
+    let process = process_config::main_process(bundle, &devices, cgroup, &root, users)?;
     let guard = mapping.map(Mapping::create_as_root).transpose()?;
     prepare::create_working_directory(&root, &process.cwd);
     drop((root, guard));
@@ -232,8 +232,9 @@ fn complete_cgroup(
     }
     // Only root may load the filter. The containers of other users cannot create device nodes.
     let is_filtered = bundle.abilities.is_root() && !bundle.config.privileged;
-    if let Some(directory) = cgroup.unified().filter(|_| is_filtered) {
-        cgroup::device::restrict(directory, &devices.rules)
+    if is_filtered {
+        cgroup
+            .restrict_devices(devices)
             .map_err(Error::system("cannot restrict devices"))?;
     }
     if bundle.config.resources.oom_kill_disable {

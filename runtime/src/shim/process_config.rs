@@ -22,9 +22,25 @@ use crate::user_namespace::Users;
 /// `PATH` if the image does not set it; the same value as Docker's.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// Returns the container's bounding set. It has MKNOD by default only if a device filter guards it, and not if it should
+/// have got a user namespace, as the containers of restricted sources should.
+fn capabilities(bundle: &Bundle, cgroup: &Cgroup) -> Result<Caps, Failure> {
+    let config = &bundle.config;
+    let all = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop);
+    let all = all.map_err(Failure::new)?;
+    let namespace = config.user_namespace.as_ref();
+    let is_untrusted = namespace.is_some_and(|own| own.need != crate::Need::ByDefault);
+    let is_unguarded = bundle.abilities.is_root() && !cgroup.can_restrict_devices();
+    match (is_untrusted || is_unguarded) && !caps::is_requested(config, caps::MKNOD) {
+        true => Ok(all.minus(caps::MKNOD)),
+        false => Ok(all),
+    }
+}
+
 pub(super) fn main_process(
     bundle: &Bundle,
     devices: &Devices,
+    cgroup: &Cgroup,
     root: &OwnedFd,
     users: Option<Rc<Users>>,
 ) -> Result<Process, Failure> {
@@ -33,8 +49,7 @@ pub(super) fn main_process(
     user.groups.extend(&devices.groups);
     check_range(&user, users.as_deref())?;
     let own_ids = OwnIds::create(config, &user, &bundle.abilities)?;
-    let caps = caps::resolve(config.privileged, &config.cap_add, &config.cap_drop)
-        .map_err(Failure::new)?;
+    let caps = capabilities(bundle, cgroup)?;
     let args = spec::args(config, &bundle.libraries);
     let env = environment(config, &devices.env, &user, config.tty);
     check_size(&args, &env)?;

@@ -62,8 +62,8 @@ async fn root_has_default_capabilities_and_a_filter() {
     runtime.wait("c").await.unwrap();
     let status = confinement(&crate::support::output(&runtime, "c").await);
     let expect = "Uid 0\t0\t0\t0\nGid 0\t0\t0\t0\nGroups 0\nNoNewPrivs 0\nSeccomp 2\nSeccomp_filters 3\n\
-                  CapInh 0000000000000000\nCapPrm 00000000a00425fb\nCapEff 00000000a00425fb\n\
-                  CapBnd 00000000a00425fb\nCapAmb 0000000000000000";
+                  CapInh 0000000000000000\nCapPrm 00000000a80425fb\nCapEff 00000000a80425fb\n\
+                  CapBnd 00000000a80425fb\nCapAmb 0000000000000000";
     assert_eq!(status, expect);
     runtime.remove("c").await.unwrap();
 
@@ -75,7 +75,7 @@ async fn root_has_default_capabilities_and_a_filter() {
     })
     .await;
     assert_eq!(field(&text, "Seccomp"), "0");
-    assert_ne!(field(&text, "CapEff"), "00000000a00425fb");
+    assert_ne!(field(&text, "CapEff"), "00000000a80425fb");
     runtime.remove("c").await.unwrap();
     machine.assert_clean();
 }
@@ -94,7 +94,7 @@ async fn other_users_have_no_capabilities_and_own_their_output() {
     let (_, text) = run(&runtime, first).await;
     let expect = "Uid 4242\t4242\t4242\t4242\nGid 4343\t4343\t4343\t4343\nGroups 4343 65534\nNoNewPrivs 1\n\
                   Seccomp 2\nSeccomp_filters 3\nCapInh 0000000000000000\nCapPrm 0000000000000000\n\
-                  CapEff 0000000000000000\nCapBnd 00000000a00425fb\nCapAmb 0000000000000000";
+                  CapEff 0000000000000000\nCapBnd 00000000a80425fb\nCapAmb 0000000000000000";
     assert_eq!(confinement(&text), expect);
     // A program may open its own standard output by name, which fails for a pipe that belongs to root.
     assert_eq!(

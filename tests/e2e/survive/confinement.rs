@@ -160,7 +160,7 @@ networks: {lan: {ipam: {config: [{subnet: 10.77.8.0/24}]}}}
     machine.orc(&["up", "-d"]).ok();
     inside(&machine, "forger", &["status"])
         .exits(0)
-        .says("CapEff: 00000000a00425fb");
+        .says("CapEff: 00000000a80425fb");
     let pid = |service: &str| machine.container(service)["Pid"].as_u64().expect("it runs");
     let victim = SocketAddrV4::new(Ipv4Addr::new(10, 77, 8, 11), 5000);
     let server = machine.inside(pid("victim"), || {
