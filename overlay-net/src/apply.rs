@@ -1,12 +1,13 @@
 //! Carries out planned steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::host::Host;
+use crate::interface::{Interface, configure_interface};
 use crate::link::requests::Requests;
 use crate::link::sysctl;
 use crate::link::{Link, Links, Peer};
@@ -19,19 +20,6 @@ use crate::{Error, Result};
 pub(crate) const FIRST_TABLE: u32 = 1_000;
 /// Prefix lengths of link-local subnets for IPv4 and IPv6 (RFC 3927, RFC 4291).
 const LINK_LOCAL_LENGTHS: (u8, u8) = (16, 64);
-
-/// The configuration of an interface inside its namespace.
-#[derive(Debug)]
-struct Interface {
-    name: String,
-    addresses: Vec<(IpNet, IpAddr)>,
-    link_local: Vec<IpNet>,
-    /// The subnets of its network.
-    subnets: Vec<IpNet>,
-    gateway_mac: [u8; 6],
-    has_default_route: bool,
-    sysctls: BTreeMap<String, String>,
-}
 
 impl Host {
     /// Runs steps in order. New ports are completed together at the end, because the routes of a namespace depend on
@@ -141,6 +129,12 @@ impl Host {
             (format!("net/ipv6/conf/{name}/accept_dad"), "0"),
         ] {
             sysctl::write_if_known(&setting, value)?;
+        }
+        // The strict check would drop what a container forwards from a tunnel. The ports check source addresses instead.
+        let reverse_path = |device: &str| format!("net/ipv4/conf/{device}/rp_filter");
+        let modes = ["all", name].map(|device| sysctl::read(&reverse_path(device)));
+        if modes.iter().flatten().any(|mode| mode == "1") {
+            sysctl::write(&reverse_path(name), "2")?;
         }
         let mut requests = Requests::default();
         requests.group(link.index, BRIDGE_GROUP);
@@ -295,43 +289,6 @@ impl Host {
             Ok(())
         })
     }
-}
-
-fn configure_interface(links: &mut Links, interface: &Interface) -> Result<()> {
-    let index = links.get(&interface.name)?.index;
-    for (name, value) in &interface.sysctls {
-        let name = name.replacen("IFNAME", &interface.name, 1);
-        sysctl::write(&name.replace('.', "/"), value)?;
-    }
-    let mut requests = Requests::default();
-    for (address, _) in &interface.addresses {
-        requests.address(index, *address, false);
-    }
-    for address in &interface.link_local {
-        requests.address(index, *address, true);
-    }
-    requests.up(index);
-    let table = Some(FIRST_TABLE + index).filter(|_| !interface.has_default_route);
-    for (address, gateway) in &interface.addresses {
-        let everywhere = everywhere(*gateway);
-        requests.route(IpNet::from(*gateway), None, index, None);
-        requests.neighbour(index, *gateway, interface.gateway_mac);
-        for subnet in interface
-            .subnets
-            .iter()
-            .filter(|subnet| everywhere.contains(*subnet))
-        {
-            requests.route(*subnet, Some(*gateway), index, None);
-        }
-        if let Some(table) = table {
-            // Packets from this address leave through its own network, for example answers to other hosts.
-            requests.route(IpNet::from(*gateway), None, index, Some(table));
-            requests.rule(address.addr(), table);
-        }
-        requests.route(everywhere, Some(*gateway), index, table);
-    }
-    links.apply(requests)?;
-    links.wait_for_carrier(&interface.name)
 }
 
 fn raise_bridge(requests: &mut Requests, bridge: u32, spec: &NetworkSpec) {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::host::{Host, endpoint_owner};
+use crate::host::{Host, endpoint_owner, network_owner};
 use crate::nft::names::{FamilyNames, KEPT_FROM, KEPT_OUT, OPEN, SAME, V4, V6, WITHIN};
 use crate::nft::{Datum, Element, Value};
 use crate::plan;
@@ -55,6 +55,20 @@ impl Host {
             let entry = endpoint_entry(endpoint, &port.name, network, &self.relayed_host);
             changes.insert(owner, Some(entry));
         }
+        Ok(changes)
+    }
+
+    /// Returns the table elements of everything on this host.
+    pub(crate) fn all_entries(&mut self) -> Result<Changes> {
+        let mut changes = Changes::new();
+        for (id, spec) in &self.wanted.networks {
+            changes.insert(network_owner(id), Some(self.network_entry(spec)?));
+        }
+        for netns in self.wanted.endpoints.keys() {
+            changes.extend(self.endpoint_entries(netns)?);
+        }
+        changes.extend(self.balancer.renamed_bridges(&self.observed.bridges()));
+        changes.extend(self.overlay_entries());
         Ok(changes)
     }
 }
@@ -119,6 +133,11 @@ fn endpoint_entry(
         entry
             .bridge
             .insert(Element::new(names.allowed_sources, own(&ip), Value::None));
+        if network.enable_icc {
+            entry
+                .bridge
+                .insert(Element::new(names.link, own(&ip), Value::None));
+        }
         entry.inet.insert(Element::new(
             names.hairpin,
             vec![ip.clone(), ip.clone()],

@@ -39,8 +39,10 @@ pub(crate) struct Host {
     pub(crate) wireguard: WireGuard,
     /// The relay, with the balancer that was last asked for.
     pub(crate) uplink: Option<(Uplink, Option<BalancerSpec>)>,
-    /// The IPv4 addresses that led to the host through the relay, when an endpoint was last kept from it.
-    pub(crate) relayed_host: Vec<std::net::IpAddr>,
+    /// The IPv4 addresses that led to the host through the relay, when an endpoint last needed them.
+    pub(crate) relayed_host: Vec<IpAddr>,
+    /// The addresses in the last [`BalancerSpec`] that routers must not use.
+    pub(crate) balancer_addresses: Vec<IpAddr>,
 }
 
 impl Host {
@@ -71,6 +73,7 @@ impl Host {
             wireguard: WireGuard::new(config),
             uplink: uplink.map(|uplink| (uplink, None)),
             relayed_host: Vec::new(),
+            balancer_addresses: Vec::new(),
             names,
         };
         host.namespaces.sweep()?;
@@ -96,7 +99,7 @@ impl Host {
             let owners = former
                 .iter()
                 .map(|endpoint| (endpoint_owner(id, &endpoint.interface), None));
-            self.tables.update(owners.collect())?;
+            self.update_tables(owners.collect())?;
         }
         self.namespaces.remove(id)
     }
@@ -150,8 +153,7 @@ impl Host {
         ))?;
         self.group_bridge(id)?;
         let entry = self.network_entry(&self.wanted.networks[id])?;
-        self.tables
-            .update([(network_owner(id), Some(entry))].into())?;
+        self.update_tables([(network_owner(id), Some(entry))].into())?;
         self.tables.accept_in_foreign_chains()
     }
 
@@ -167,7 +169,7 @@ impl Host {
             endpoints.retain(|endpoint| endpoint.network != id);
         }
         if !self.tables.is_absent() {
-            self.tables.update(changes)?;
+            self.update_tables(changes)?;
         }
         self.clean_up_if_empty()
     }
@@ -232,7 +234,7 @@ impl Host {
         if changes.is_empty() {
             Ok(())
         } else {
-            self.tables.update(changes)
+            self.update_tables(changes)
         }
     }
 
@@ -242,6 +244,7 @@ impl Host {
         &mut self,
         wanted: &BalancerSpec,
     ) -> Result<(Vec<Conflict>, Vec<IpAddr>)> {
+        self.balancer_addresses = wanted.taken_addresses();
         let (relayed, mut conflicts) = self.relay_ports(wanted)?;
         let wanted = relayed.as_ref().unwrap_or(wanted);
         let mut transition = self.begin_overlay(wanted)?;
@@ -275,7 +278,7 @@ impl Host {
         if self.tables.is_absent() && nothing_to_say {
             return Ok(());
         }
-        self.tables.update(changes)?;
+        self.update_tables(changes)?;
         if self.tables.needs_install() {
             self.tables.install()
         } else {
@@ -310,7 +313,7 @@ impl Host {
         self.run(&ops)?;
         self.refresh_bridges()?;
         let entries = self.all_entries()?;
-        self.tables.update(entries)?;
+        self.update_tables(entries)?;
         if self.tables.is_installed() && (damaged || !self.tables.are_intact()?) {
             tracing::warn!("another program changed the packet filter; restoring it");
             self.tables.install()?;
@@ -324,7 +327,9 @@ impl Host {
         if self.wanted.networks.is_empty() && self.overlay.is_empty() {
             Ok(())
         } else {
-            self.tables.follow_addresses()?;
+            if !self.tables.is_absent() {
+                self.update_tables(Changes::new())?;
+            }
             self.tables.accept_in_foreign_chains()
         }
     }
@@ -372,22 +377,9 @@ impl Host {
         self.observed = Observed::new(&self.names, self.links.list()?);
         Ok(())
     }
-
-    fn all_entries(&mut self) -> Result<Changes> {
-        let mut changes = Changes::new();
-        for (id, spec) in &self.wanted.networks {
-            changes.insert(network_owner(id), Some(self.network_entry(spec)?));
-        }
-        for netns in self.wanted.endpoints.keys() {
-            changes.extend(self.endpoint_entries(netns)?);
-        }
-        changes.extend(self.balancer.renamed_bridges(&self.observed.bridges()));
-        changes.extend(self.overlay_entries());
-        Ok(changes)
-    }
 }
 
-fn network_owner(id: &str) -> String {
+pub(crate) fn network_owner(id: &str) -> String {
     format!("network {id}")
 }
 

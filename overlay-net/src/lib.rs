@@ -16,6 +16,7 @@ mod error;
 mod forwarding;
 mod helper;
 mod host;
+mod interface;
 mod lan;
 mod legacy;
 pub mod limits;
@@ -26,6 +27,7 @@ mod nft;
 mod overlay;
 mod plan;
 pub mod relay;
+mod routers;
 mod spec;
 mod tables;
 #[cfg(test)]

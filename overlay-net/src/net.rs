@@ -161,8 +161,11 @@ impl Net {
     pub async fn attach(&self, netns_id: &str, endpoints: &[EndpointSpec]) -> Result<()> {
         let (id, endpoints) = (netns_id.to_owned(), endpoints.to_vec());
         // The worker's thread is behind the relay, and cannot see the addresses of the host.
-        let is_kept = self.relay.is_some() && endpoints.iter().any(|own| own.is_kept_from_host);
-        let addresses = is_kept.then(crate::relay::host_addresses).transpose()?;
+        let is_limited = |own: &EndpointSpec| own.is_kept_from_host || own.is_router;
+        let needs_addresses = self.relay.is_some() && endpoints.iter().any(is_limited);
+        let addresses = needs_addresses
+            .then(crate::relay::host_addresses)
+            .transpose()?;
         let attach = move |host: &mut Host| {
             if let Some(addresses) = addresses {
                 host.relayed_host = addresses;

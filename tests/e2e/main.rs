@@ -65,6 +65,7 @@ mod replacement;
 mod resources;
 mod restart;
 mod rootless;
+mod routers;
 mod routes;
 mod run;
 mod secrets;

@@ -126,6 +126,7 @@ impl Build {
             .collect();
         let own = EndpointSpec {
             is_kept_from_host: self.restriction.is_some(),
+            is_router: false,
             ..endpoint(NETWORK, "eth0", address)
         };
         let endpoints: Vec<_> = [own].into_iter().chain(in_stack).collect();
@@ -227,6 +228,7 @@ fn endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
         link_local: BTreeSet::new(),
         open_ports: BTreeSet::new(),
         is_kept_from_host: false,
+        is_router: false,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lets a container send frames only from its own addresses, on a kernel without nftables for bridges. Each port gets a program of
 //! classic BPF, which traffic control runs.
 //!
-//! Neighbour entries are permanent, so only link-local addresses need ARP and neighbour discovery.
+//! Unlike the table for bridges, this filter lets no container use further addresses as a router.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +32,7 @@ const SOURCE4: u32 = 26;
 const NEXT_HEADER: u32 = 20;
 const SOURCE6: u32 = 22;
 const PAYLOAD6: u32 = 54;
+const NEIGHBOR_TARGET: u32 = 62;
 
 const IPV6: [u8; 2] = [0x86, 0xdd];
 const ICMP6: u8 = 58;
@@ -108,9 +109,11 @@ fn rules(elements: &BTreeSet<Element>) -> Vec<(Vec<Check>, u32)> {
     let arp = from(V4.link, [8, 6], |mac, ip| {
         bytes(ARP_SENDER, &[mac, ip].concat())
     });
-    // Neighbour solicitations and advertisements.
-    let discovery = from(V6.link, IPV6, source6)
-        .flat_map(|source| [135, 136].map(|kind| [source.clone(), icmp(kind)].concat()));
+    let solicitations = from(V6.link, IPV6, source6).map(|source| [source, icmp(135)].concat());
+    let advertisements =
+        from(V6.link, IPV6, source6).zip(from(V6.link, IPV6, |_, ip| bytes(NEIGHBOR_TARGET, ip)));
+    let discovery = solicitations
+        .chain(advertisements.map(|(source, target)| [source, icmp(136), target].concat()));
     all.extend(
         ipv4.chain(arp)
             .chain(discovery)

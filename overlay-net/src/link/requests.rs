@@ -21,6 +21,9 @@ use crate::netlink::{ACK, CREATE, EXCL, Message};
 
 pub(super) const CREATE_OR_REPLACE: u16 = CREATE | netlink_packet_core::NLM_F_REPLACE;
 
+/// Higher than the default metrics, which are 0 for IPv4 and 1,024 for IPv6.
+const FALLBACK_METRIC: u32 = 2_048;
+
 /// Requests that are sent together, each with a description for errors.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -84,6 +87,18 @@ impl Requests {
             message.attributes.push(RouteAttribute::Gateway(via.into()));
         }
         let purpose = format!("route {to} through link {index}");
+        self.push(&NewRoute(message), CREATE_OR_REPLACE, purpose);
+    }
+
+    /// Adds a direct route to a subnet that looks like the kernel's own, but ranks behind routes without a metric.
+    pub(crate) fn fallback_route(&mut self, to: IpNet, source: IpAddr, index: u32) {
+        let mut message = route_message(to, index);
+        message.header.protocol = RouteProtocol::Kernel;
+        message.attributes.extend([
+            RouteAttribute::PrefSource(source.into()),
+            RouteAttribute::Priority(FALLBACK_METRIC),
+        ]);
+        let purpose = format!("route {to} directly through link {index}");
         self.push(&NewRoute(message), CREATE_OR_REPLACE, purpose);
     }
 

@@ -1,4 +1,4 @@
-//! The chains and rules of an engine's tables.
+//! The chains and rules of an engine's table for IP packets.
 
 use super::data::protocol_number;
 use super::names::{FamilyNames, KEPT_FROM, KEPT_OUT, Names, OPEN, SAME, V4, V6, WITHIN};
@@ -8,10 +8,7 @@ use super::rule::{Family, Field, Rule, Statement};
 use super::table::{Chain, Hook, base, bridge_name, chain, goto, rule};
 use crate::spec::Protocol;
 
-use Field::{
-    ArpSenderIp, ArpSenderMac, Daddr4, DestPort, EtherSource, Iifname, L4Proto, Oifname, Saddr4,
-    Saddr6,
-};
+use Field::{Daddr4, DestPort, Iifname, L4Proto, Oifname, Saddr4};
 
 /// Returns the chains of both families: first those for address translation and for traffic to the host.
 pub(super) fn base_chains(names: &Names) -> Vec<Chain> {
@@ -239,80 +236,4 @@ fn to_network_rules(names: &Names, family: &FamilyNames) -> Vec<Rule> {
         rule([in_set(&addr, family.open_ports), Accept]),
         rule([Drop]),
     ]
-}
-
-/// Returns the chains for bridged frames.
-pub(super) fn bridge_chains(names: &Names) -> Vec<Chain> {
-    vec![own_addresses(names), between_ports(names)]
-}
-
-/// Returns the chain that drops frames from a container unless they come from its own port with its own MAC and IP
-/// address.
-fn own_addresses(names: &Names) -> Chain {
-    use Statement::{Accept, Drop, IsEthertype};
-    base(
-        "own-addresses",
-        ("filter", Hook::Prerouting, -300),
-        vec![
-            rule([not_a_port(names), Accept]),
-            rule([
-                IsEthertype(0x0800),
-                in_set(&[Iifname, EtherSource, Saddr4], V4.allowed_sources),
-                Accept,
-            ]),
-            rule([
-                IsEthertype(0x0806),
-                in_set(&[Iifname, EtherSource, ArpSenderIp], V4.allowed_sources),
-                in_set(&[Iifname, ArpSenderMac, ArpSenderIp], V4.allowed_sources),
-                Accept,
-            ]),
-            rule([
-                IsEthertype(0x86dd),
-                in_set(&[Iifname, EtherSource, Saddr6], V6.allowed_sources),
-                Accept,
-            ]),
-            rule([Drop]),
-        ],
-    )
-}
-
-/// Returns the chain for frames between containers. They do not need to exchange ARP or neighbour messages, because the
-/// host routes all packets. Only their link-local addresses are an exception, because these are not routed.
-fn between_ports(names: &Names) -> Chain {
-    use Statement::{Accept, Drop, Icmpv6Type, IsEthertype, IsL4Proto};
-    base(
-        "between-ports",
-        ("filter", Hook::Forward, -200),
-        vec![
-            rule([not_a_port(names), Accept]),
-            rule([
-                IsEthertype(0x0806),
-                in_set(&[Iifname, EtherSource, ArpSenderIp], V4.link),
-                Accept,
-            ]),
-            rule([IsEthertype(0x0806), Drop]),
-            rule([
-                IsEthertype(0x86dd),
-                in_set(&[Iifname, EtherSource, Saddr6], V6.link),
-                IsL4Proto(58),
-                // Neighbour solicitation and advertisement.
-                Icmpv6Type(135, 136),
-                Accept,
-            ]),
-            rule([
-                IsEthertype(0x86dd),
-                IsL4Proto(58),
-                Icmpv6Type(133, 137),
-                Drop,
-            ]),
-        ],
-    )
-}
-
-fn not_a_port(names: &Names) -> Statement {
-    Statement::NameBegins {
-        field: Iifname,
-        prefix: names.port_prefix(),
-        not: true,
-    }
 }

@@ -224,6 +224,7 @@ fn load(m: &mut Message, field: Field, register: u32) {
         Field::EtherSource => payload(m, Base::Link, 6, 6, register),
         Field::ArpSenderMac => payload(m, Base::Network, 8, 6, register),
         Field::ArpSenderIp => payload(m, Base::Network, 14, 4, register),
+        Field::NeighborTarget => payload(m, Base::Transport, 8, 16, register),
         // NFTA_NG_DREG, NFTA_NG_MODULUS, NFTA_NG_TYPE = random
         Field::Random(modulus) => expression(m, "numgen", |m| {
             m.attr_be32(1, register)

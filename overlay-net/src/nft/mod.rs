@@ -1,5 +1,6 @@
 //! nftables without the `nft` program: the tables as values that print as text, and their encoding.
 
+mod bridge;
 mod chains;
 pub(crate) mod container;
 mod data;

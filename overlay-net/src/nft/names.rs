@@ -143,8 +143,10 @@ pub(crate) struct FamilyNames {
     pub(crate) encrypted: &'static str,
     /// In the bridge table: who may send what.
     pub(crate) allowed_sources: &'static str,
-    /// The same of link-local addresses: their members find one another without this machine.
+    /// Those of them that neighbors can look up with ARP or neighbor discovery.
     pub(crate) link: &'static str,
+    /// The addresses that routers must not use.
+    pub(crate) taken: &'static str,
     pub(super) chains: [&'static str; 7],
 }
 
@@ -179,6 +181,7 @@ pub(crate) const V4: FamilyNames = FamilyNames {
     encrypted: "encrypted4",
     allowed_sources: "own4",
     link: "link4",
+    taken: "taken4",
     chains: [
         "container-nat4",
         "host-nat4",
@@ -221,6 +224,7 @@ pub(crate) const V6: FamilyNames = FamilyNames {
     encrypted: "encrypted6",
     allowed_sources: "own6",
     link: "link6",
+    taken: "taken6",
     chains: [
         "container-nat6",
         "host-nat6",
@@ -234,6 +238,8 @@ pub(crate) const V6: FamilyNames = FamilyNames {
 
 /// Pairs of a bridge with itself: traffic inside one network.
 pub(crate) const SAME: &str = "same";
+/// In the bridge table: the ports and MAC addresses of containers that may use further IP addresses.
+pub(crate) const ROUTERS: &str = "routers";
 /// Bridges with a way out of the machine.
 pub(crate) const OPEN: &str = "open";
 /// Pairs of an internal network's bridge with itself: the only place that its members reach.

@@ -57,6 +57,8 @@ pub(crate) enum Field {
     EtherSource,
     ArpSenderMac,
     ArpSenderIp,
+    /// The address that an IPv6 neighbor advertisement claims.
+    NeighborTarget,
     /// A number below this one, drawn with equal probability. `nft` cannot say this inside a key; the kernel can:
     /// every part of a key is just the next register.
     Random(u32),
@@ -67,7 +69,7 @@ impl Field {
     pub(crate) fn padded_len(self) -> usize {
         match self {
             Field::Iifname | Field::Oifname => 16,
-            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 => 16,
+            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 | Field::NeighborTarget => 16,
             Field::EtherSource | Field::ArpSenderMac => 8,
             _ => 4,
         }
@@ -81,7 +83,7 @@ impl Field {
             Field::L4Proto => 12,
             Field::DestPort => 13,
             Field::Saddr4 | Field::Daddr4 | Field::OriginalDaddr4 | Field::ArpSenderIp => 7,
-            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 => 8,
+            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 | Field::NeighborTarget => 8,
             Field::EtherSource | Field::ArpSenderMac => 9,
             Field::Random(_) => 19,
         }
@@ -97,7 +99,9 @@ impl Field {
             Field::Saddr4 | Field::Daddr4 | Field::OriginalDaddr4 | Field::ArpSenderIp => {
                 "ipv4_addr"
             }
-            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 => "ipv6_addr",
+            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 | Field::NeighborTarget => {
+                "ipv6_addr"
+            }
             Field::EtherSource | Field::ArpSenderMac => "ether_addr",
             Field::Random(_) => "mark",
         }
@@ -121,6 +125,7 @@ impl fmt::Display for Field {
             Field::EtherSource => "ether saddr",
             Field::ArpSenderMac => "arp saddr ether",
             Field::ArpSenderIp => "arp saddr ip",
+            Field::NeighborTarget => "icmpv6 taddr",
             Field::Random(modulus) => return write!(f, "numgen random mod {modulus}"),
         })
     }
@@ -232,6 +237,7 @@ impl fmt::Display for Statement {
             Statement::IsL4Proto(17) => f.write_str("meta l4proto udp"),
             Statement::IsL4Proto(58) => f.write_str("meta l4proto icmpv6"),
             Statement::IsL4Proto(other) => write!(f, "meta l4proto {other}"),
+            Statement::Icmpv6Type(from, to) if from == to => write!(f, "icmpv6 type {from}"),
             Statement::Icmpv6Type(from, to) => write!(f, "icmpv6 type {from}-{to}"),
             Statement::IsLoopback4(field) => write!(f, "{field} 127.0.0.0/8"),
             Statement::ToLoopback6 => f.write_str("ip6 daddr ::1"),

@@ -7,9 +7,10 @@
 
 use std::fmt;
 
-use super::chains::{base_chains, bridge_chains, family_chains};
+use super::chains::{base_chains, family_chains};
 use super::names::{
-    DATA_PORT, FamilyNames, GUARDED, KEPT_FROM, KEPT_OUT, Names, OPEN, ROUTED, SAME, V4, V6, WITHIN,
+    DATA_PORT, FamilyNames, GUARDED, KEPT_FROM, KEPT_OUT, Names, OPEN, ROUTED, ROUTERS, SAME, V4,
+    V6, WITHIN,
 };
 use super::rule::{Family, Field, Rule, Statement};
 
@@ -182,8 +183,11 @@ fn bridge(names: &Names) -> Table {
             set(V6.allowed_sources, vec![Iifname, EtherSource, Saddr6]),
             set(V4.link, vec![Iifname, EtherSource, Saddr4]),
             set(V6.link, vec![Iifname, EtherSource, Saddr6]),
+            set(ROUTERS, vec![Iifname, EtherSource]),
+            set(V4.taken, vec![Saddr4]),
+            set(V6.taken, vec![Saddr6]),
         ],
-        chains: bridge_chains(names),
+        chains: super::bridge::chains(names),
     }
 }
 

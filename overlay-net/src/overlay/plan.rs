@@ -211,7 +211,7 @@ pub(crate) fn mark(marks: u32, node: Ipv4Addr, is_encrypted: bool) -> u32 {
 }
 
 /// Returns the IPv6 address of a node inside the overlay.
-pub(super) fn node_v6(address: Ipv4Addr) -> Ipv6Addr {
+pub(crate) fn node_v6(address: Ipv4Addr) -> Ipv6Addr {
     let [a, b, c, d, e, f] = PREFIX6;
     let [g, h, i, j] = address.octets();
     let last = [[g, h], [i, j]].map(u16::from_be_bytes);

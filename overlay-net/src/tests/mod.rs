@@ -7,3 +7,4 @@ mod matrix;
 mod overlay;
 mod reach;
 mod repair;
+mod routers;

@@ -121,9 +121,11 @@ impl Devices {
             })?);
         }
         // VPN clients create `/dev/net/tun` themselves.
-        all.rules.extend(caps::is_requested(config, caps::NET_ADMIN).then_some(TUN));
+        all.rules
+            .extend(caps::is_requested(config, caps::NET_ADMIN).then_some(TUN));
         let is_wildcard = |rule: &Rule| rule.major.is_none();
-        all.creates_any = caps::is_requested(config, caps::MKNOD) || all.rules.iter().any(is_wildcard);
+        all.creates_any =
+            caps::is_requested(config, caps::MKNOD) || all.rules.iter().any(is_wildcard);
         remove_duplicates(&mut all.nodes);
         Ok(all)
     }

@@ -120,9 +120,18 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
                 .unwrap_or_default(),
             open_ports: compose.ports.iter().filter_map(open_port).collect(),
             is_kept_from_host: false,
+            is_router: has_net_admin(compose),
         });
     }
     Ok(specs)
+}
+
+fn has_net_admin(service: &cluster::compose_spec::Service) -> bool {
+    let grants = |name: &String| {
+        let name = name.to_uppercase();
+        matches!(name.trim_start_matches("CAP_"), "NET_ADMIN" | "ALL")
+    };
+    service.privileged || service.cap_add.iter().any(grants)
 }
 
 /// Returns a published port of the container, without its host port.
