@@ -192,7 +192,8 @@ impl StackRequest {
         let named = |name: &str, external: bool| !external && !name.starts_with(&prefix);
         let networks: Vec<_> = networks
             .values()
-            .filter(|spec| named(&spec.name.0, spec.compose.external))
+            // Every stack may use the built-in `bridge` network.
+            .filter(|spec| named(&spec.name.0, spec.compose.external) && !spec.name.is_shared())
             .collect();
         let volumes: Vec<_> = volumes
             .values()

@@ -56,7 +56,7 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let mut found = Vec::new();
     for name in names {
         let (old, new) = (before.get(name), after.get(name));
-        if old == new || name == crate::jobs::MARK {
+        if old == new || name == crate::jobs::MARK || name == ServiceSpec::UNDERSCORE_NAMES {
             continue;
         }
         let mut texts = Vec::new();

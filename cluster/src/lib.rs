@@ -123,6 +123,7 @@ pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
 pub use store::{ImageOrders, Need, Presence, SOURCE_TAG, Store, has_source_tag};
 pub use stored_file::{ExternalFiles, FileKind, StoredFile};
+pub use task::pre_stop::PreStopReport;
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
     SentSignal, StopOptions, Task, TaskStatus,

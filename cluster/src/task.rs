@@ -3,6 +3,8 @@
 //! Each field has one writer: `spec` comes from the user, `desired`, `gate` and `generation` from the manager, and
 //! `status` from the agent.
 
+pub(crate) mod pre_stop;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -148,7 +150,7 @@ pub struct TaskStatus {
     /// The anonymous volumes of the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<crate::VolumeName>,
-    /// Set if a commit has replaced files that a container wrote.
+    /// Set if a commit has replaced files that a container wrote. Otherwise it can hold a [`crate::PreStopReport`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The ports that the image exposes, such as `80/tcp`. Proxies on other nodes need them.
@@ -282,7 +284,7 @@ pub struct CheckResult {
 impl Task {
     /// Returns what users must know about the task's data.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
-        self.warning.iter().chain(&self.status.warning)
+        self.warning.iter().chain(self.status.data_warning())
     }
 
     /// Returns whether the container has a living process, of any generation: running, paused or stopping.

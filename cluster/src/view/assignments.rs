@@ -284,9 +284,33 @@ impl ServiceSpec {
     pub fn container_name(&self, service: &ServiceKey, slot: u32) -> String {
         match &self.compose.container_name {
             Some(name) => name.clone(),
+            None if self.has_underscore_names() => {
+                let one_off =
+                    (service.service.rsplit_once("-run-")).filter(|_| self.one_off.is_some());
+                match one_off {
+                    Some((name, suffix)) => format!("{}_{name}_run_{suffix}", service.stack),
+                    None => format!("{}_{}_{slot}", service.stack, service.service),
+                }
+            }
             None if self.one_off.is_some() => format!("{}-{}", service.stack, service.service),
             None => format!("{}-{}-{slot}", service.stack, service.service),
         }
+    }
+
+    /// The extension that marks a service whose containers are named as in Compose V1.
+    pub(crate) const UNDERSCORE_NAMES: &str = "x-underscore-names";
+
+    /// Names new containers `STACK_SERVICE_SLOT`, for `--compatibility`. The hash stays the same, so existing containers
+    /// are neither replaced nor renamed.
+    pub fn use_underscore_names(&mut self) {
+        let extensions = &mut self.compose.extensions.0;
+        extensions.insert(Self::UNDERSCORE_NAMES.to_owned(), true.into());
+    }
+
+    /// Returns whether [`ServiceSpec::use_underscore_names`] was called.
+    #[must_use]
+    pub fn has_underscore_names(&self) -> bool {
+        (self.compose.extensions.0).contains_key(Self::UNDERSCORE_NAMES)
     }
 }
 

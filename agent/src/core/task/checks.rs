@@ -2,12 +2,15 @@
 
 use ::core::net::{IpAddr, Ipv4Addr};
 use cluster::compose_spec::Hook;
-use cluster::{Health, Timestamp};
+use cluster::{Health, PreStopReport, Timestamp};
 
 use super::LocalTask;
 use super::health::Due;
 use super::restart::Policy;
-use crate::core::action::{Action, ActionId, CheckOutput, Failure, Outcome, ProbeRequest};
+use super::stop::SIGKILL;
+use crate::core::action::{
+    Action, ActionId, CheckOutput, Failure, FailureKind, Outcome, ProbeRequest,
+};
 
 impl LocalTask {
     /// Returns the health check that is due, if there is one.
@@ -76,9 +79,29 @@ impl LocalTask {
         self.hooks.post_start_done = usize::MAX;
     }
 
-    pub(crate) fn pre_stop_ended(&mut self) {
-        if let Some(stop) = &mut self.stop {
-            stop.hook_ended();
+    /// Records the result of a `pre_stop` hook for the user. The stop continues in any case.
+    pub(crate) fn pre_stop_ended(&mut self, result: Result<&CheckOutput, &Failure>) {
+        let Some(stop) = &mut self.stop else {
+            return;
+        };
+        let number = stop.hook_ended();
+        let report = &mut self.hooks.pre_stop;
+        if number == 1 {
+            *report = PreStopReport::default();
+        }
+        match result {
+            Ok(result) => {
+                report.add_output(&result.output);
+                // A hook that shuts down the main process is killed together with the container.
+                let was_killed = result.code == 128 + SIGKILL;
+                if result.timed_out {
+                    report.add_timeout(number);
+                } else if result.code != 0 && !was_killed {
+                    report.add_failure(number, &format!("it exited with code {}", result.code));
+                }
+            }
+            Err(failure) if matches!(failure.kind, FailureKind::Gone) => {}
+            Err(failure) => report.add_failure(number, &failure.message),
         }
     }
 

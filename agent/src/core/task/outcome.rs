@@ -83,7 +83,7 @@ impl LocalTask {
             (Step::PreStart, Outcome::Exited(exit)) => self.pre_start_ended(&exit),
             (Step::StopPreStart | Step::ConnectLans | Step::DisconnectLans, _) => {}
             (Step::PostStart, Outcome::Probed(result)) => self.post_start_ended(&result),
-            (Step::PreStop, _) => self.pre_stop_ended(),
+            (Step::PreStop, Outcome::Probed(result)) => self.pre_stop_ended(Ok(&result)),
             // The stop continues, and the container's exit shows the effect of signals.
             (Step::Drain | Step::Signal | Step::Kill, _) => {}
             // This is a bug in the executor. Handle it like a failure.
@@ -170,7 +170,7 @@ impl LocalTask {
             // The container exited, so no more hooks can run. Its watch reports the exit.
             (Step::PostStart, FailureKind::Gone) => self.hooks.post_start_done = usize::MAX,
             (Step::PostStart, _) => self.post_start_failed(failure.message),
-            (Step::PreStop, _) => self.pre_stop_ended(),
+            (Step::PreStop, _) => self.pre_stop_ended(Err(&failure)),
             // The container exits by itself or is killed later. Its watch reports the exit.
             (Step::Signal | Step::Kill, _) => {}
             _ => self.lane.retry = Some(RetryState::after(self.lane.retry.as_ref(), failure, now)),

@@ -76,6 +76,7 @@ pub(crate) struct Hooks {
     /// The number of `post_start` hooks that were run.
     pub(crate) post_start_done: usize,
     pub(crate) post_start_failure: Option<String>,
+    pub(crate) pre_stop: cluster::PreStopReport,
 }
 
 /// The progress of the `pre_start` steps before the next start.

@@ -41,6 +41,11 @@ impl LocalTask {
             .problem(now)
             .or_else(|| conflict.filter(|_| !self.is_gone()).cloned());
         let sent = &self.report.sent;
+        let mut pre_stop = self.hooks.pre_stop.to_text();
+        if let Some(text) = &mut pre_stop {
+            task.spec.mask(text, &self.preparation.secrets);
+        }
+        let data_warning = self.report.warning.as_ref().or(sent.data_warning());
         let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
@@ -55,7 +60,7 @@ impl LocalTask {
             },
             is_pulling: self.is_pulling(),
             volumes: self.kept_volumes(),
-            warning: self.report.warning.clone().or_else(|| sent.warning.clone()),
+            warning: data_warning.cloned().or(pre_stop),
             exposed: self
                 .origin
                 .as_ref()

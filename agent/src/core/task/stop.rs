@@ -140,9 +140,10 @@ impl Stop {
         }
     }
 
-    /// Notes that a hook finished. Its result does not matter, because the container must stop.
-    pub(crate) fn hook_ended(&mut self) {
+    /// Notes that a hook finished, and returns its number.
+    pub(crate) fn hook_ended(&mut self) -> usize {
         self.hooks_done += 1;
+        self.hooks_done
     }
 
     pub(crate) fn signal_sent(&mut self, now: Timestamp) {
