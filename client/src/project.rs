@@ -113,9 +113,11 @@ pub fn stack(options: LoadRequest, output: &dyn Report) -> Outcome<Stack> {
             })
         }
         _ => {
-            // Networks and volumes that no service uses may still exist. Unsupported attributes only matter to `up`.
+            // Networks and volumes that no service uses may still exist. Unsupported attributes and
+            // environment files only matter to `up`.
             let request = LoadRequest {
                 all_resources: true,
+                no_env_resolution: true,
                 ..request(options)?
             };
             let loaded = load_briefly(&request, output)?;
@@ -152,7 +154,10 @@ pub async fn existing_stack(
 
 /// Returns the only stack that belongs to files with errors, and warns about the first error.
 async fn stored_stack(site: &Site, options: LoadRequest, output: &dyn Report) -> Option<Stack> {
-    let request = request(options).ok()?;
+    let request = LoadRequest {
+        no_env_resolution: true,
+        ..request(options).ok()?
+    };
     let loaded = compose_spec::load(&request, &DiskFiles::new(&request));
     let mut errors = loaded.diagnostics.iter().filter(|found| found.is_error());
     let error = errors.next().filter(|_| !loaded.files.is_empty())?;

@@ -3,7 +3,7 @@
 //! For each file: YAML, interpolation, `extends`, `include`, and merging into the previous files. Then for the whole
 //! project: schema, canonical forms, paths, variables, defaults, types, consistency and selection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -28,7 +28,7 @@ use crate::read::interpolate::PROJECT;
 use crate::read::loader::Loader;
 use crate::read::paths;
 use crate::read::variables;
-use crate::request::{LoadRequest, Loaded};
+use crate::request::{LoadOptions, LoadRequest, Loaded};
 use crate::support;
 use crate::yaml::node::{Map, Node, Value};
 
@@ -37,9 +37,15 @@ use crate::yaml::node::{Map, Node, Value};
 /// Reports all errors and warnings together. The project is `None` if there is an error.
 #[must_use]
 pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
+    load_with(request, LoadOptions::default(), files)
+}
+
+/// Like [`load`], with further options.
+#[must_use]
+pub fn load_with(request: &LoadRequest, options: LoadOptions, files: &dyn Files) -> Loaded {
     let mut loader = Loader::new(request, files);
     let mut loaded = Loaded::default();
-    run(&mut loader, &mut loaded);
+    run(&mut loader, options, &mut loaded);
     if loader.report.errors() > 0 {
         loaded.project = None;
         loaded.document = None;
@@ -131,7 +137,7 @@ fn add_include_chain(
     }
 }
 
-fn run(loader: &mut Loader<'_>, loaded: &mut Loaded) -> Option<()> {
+fn run(loader: &mut Loader<'_>, options: LoadOptions, loaded: &mut Loaded) -> Option<()> {
     let found = loader.discover()?;
     loaded.files.clone_from(&found.files);
     loaded
@@ -186,7 +192,13 @@ fn run(loader: &mut Loader<'_>, loaded: &mut Loaded) -> Option<()> {
     if tree.as_map().is_none_or(Map::is_empty) && loader.report.errors() == 0 {
         loader.report_empty_files(&loaded.files);
     }
-    let done = build_project(loader, &mut tree, &name, &declared, loaded, &scope);
+    loaded.content_variables = variables::of_contents(&tree, &loader.origins);
+    tree.set("name", Value::String(name.clone()));
+    loaded.is_normalized = !loader.request.no_normalize;
+    if loaded.is_normalized {
+        normalize::normalize(&mut tree, &name);
+    }
+    let done = build_project(loader, &mut tree, options, &declared, loaded, &scope);
     loaded.places = Some(tree);
     done
 }
@@ -247,16 +259,11 @@ fn canonicalize(loader: &mut Loader<'_>, tree: &mut Node) {
 fn build_project(
     loader: &mut Loader<'_>,
     tree: &mut Node,
-    name: &str,
+    options: LoadOptions,
     declared: &Declared,
     loaded: &mut Loaded,
     scope: &Scope,
 ) -> Option<()> {
-    tree.set("name", Value::String(name.to_owned()));
-    loaded.is_normalized = !loader.request.no_normalize;
-    if loaded.is_normalized {
-        normalize::normalize(tree, name);
-    }
     loaded.profiles = select::declared_profiles(tree);
     if loader.request.no_interpolate {
         loaded.document = Some(crate::yaml::document::to_json(tree));
@@ -271,13 +278,15 @@ fn build_project(
     ));
     let disabled = select::remove_disabled(tree, &profiles);
     // A service that does not start need not be supported, and its files need not exist on this machine.
-    let skipped = select::unselected(tree, &loader.request.services);
+    let unrelated = select::unselected(tree, &loader.request.services, false);
+    let skipped = select::unselected(tree, &loader.request.services, options.no_deps);
+    loaded.skipped_dependencies = &skipped - &unrelated;
     if !loader.request.no_requirements {
         let selected = (!skipped.is_empty()).then(|| select::with_only_builds_of(tree, &skipped));
         let selected = selected.as_ref().unwrap_or(tree);
         loaded.requirements = support::requirements(selected, loader.request.target);
     }
-    merge_value_files(loader, tree, &skipped);
+    loader.merge_value_files(tree, &skipped);
     finish::finish(tree, &PROJECT);
     let mut project = typed(loader, tree)?;
     project.relative_sources = std::mem::take(&mut loader.relative_sources);
@@ -304,30 +313,17 @@ fn build_project(
         &loaded.disabled,
         &mut loader.report,
     );
-    (project.services).retain(|name, _| !skipped.contains(name));
+    (project.services).retain(|name, _| !unrelated.contains(name));
     loaded.unstartable = consistency::addresses::check(&project, tree);
     if !loader.request.all_resources {
         select::remove_unused(&mut project);
     }
+    select::remove_dependencies(&mut project, &loaded.skipped_dependencies);
     if !loader.request.no_requirements {
         loaded.unstartable.extend(preflight::check(&project, tree));
     }
     loaded.project = Some(project);
     Some(())
-}
-
-/// Reads the `label_file` and `env_file` of the selected services.
-fn merge_value_files(loader: &mut Loader<'_>, tree: &mut Node, skipped: &BTreeSet<String>) {
-    let services = tree
-        .get_mut("services")
-        .into_iter()
-        .flat_map(Node::entries_mut);
-    for (_, entry) in services.filter(|(name, _)| !skipped.contains(*name)) {
-        loader.merge_label_files(&mut entry.node);
-        if !loader.request.no_env_resolution {
-            loader.merge_environment_files(&mut entry.node);
-        }
-    }
 }
 
 /// Converts the tree to types, service by service so that all errors are found.

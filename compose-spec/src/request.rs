@@ -55,6 +55,14 @@ pub struct LoadRequest {
     pub no_requirements: bool,
 }
 
+/// Further options for [`crate::load_with`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LoadOptions {
+    /// `--no-deps`: remove the dependencies of the selected services, see [`Loaded::skipped_dependencies`].
+    pub no_deps: bool,
+}
+
 /// The result of loading a project.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
@@ -90,6 +98,11 @@ pub struct Loaded {
     pub unset: Vec<Unset>,
     /// The paths of the host that the files give as absolute ones or with `~`. They do not move with the project.
     pub fixed_paths: BTreeSet<PathBuf>,
+    /// The dependencies that [`LoadOptions::no_deps`] has removed from the project. Providers stay, and so do services
+    /// that a selected one refers to in another way, such as with `volumes_from`.
+    pub skipped_dependencies: BTreeSet<String>,
+    /// The values that secrets and configs take from `environment`, by section and key.
+    pub(crate) content_variables: BTreeMap<(&'static str, String), String>,
     /// The project before services were selected; `None` if no build refers to a service or network.
     pub(crate) unselected: Option<Project>,
     /// The merged files, used only for their locations.
@@ -124,6 +137,18 @@ impl Loaded {
     pub fn project_for_builds(&self) -> Option<&Project> {
         let selected = self.project.as_ref()?;
         Some(self.unselected.as_ref().unwrap_or(selected))
+    }
+
+    /// Returns the value of the variable that a secret names in `environment`. An included file has its own variables.
+    #[must_use]
+    pub fn secret_variable(&self, key: &str) -> Option<&String> {
+        self.content_variables.get(&("secrets", key.to_owned()))
+    }
+
+    /// Like [`Loaded::secret_variable`], for a config.
+    #[must_use]
+    pub fn config_variable(&self, key: &str) -> Option<&String> {
+        self.content_variables.get(&("configs", key.to_owned()))
     }
 
     /// Returns the JSON that `config --format json` prints: the project in canonical form, with each `$` doubled so

@@ -96,13 +96,21 @@ pub fn image_name(project: &str, service: &str) -> String {
     format!("{project}-{service}")
 }
 
-/// Gives an image name to each service that has only a `build` section.
+/// Adds `sha256:` to an image id that lacks it. No name consists of 64 hexadecimal digits.
+fn complete_id(image: &mut String) {
+    if image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        image.insert_str(0, "sha256:");
+    }
+}
+
+/// Gives an image name to each service that has only a `build` section, and completes image ids.
 pub(crate) fn name_images(project: &mut Project) {
     let name = project.name.clone();
     for (service, spec) in &mut project.services {
         if spec.build.is_some() && spec.image.is_none() {
             spec.image = Some(image_name(&name, service));
         }
+        spec.image.iter_mut().for_each(complete_id);
     }
 }
 
@@ -262,12 +270,11 @@ fn read_secret(
         let message = format!("a build cannot use the external secret `{name}`");
         return Err(Failure::new(message).hint("define it with `file` or `environment`"));
     }
-    if let Some(name) = &secret.environment {
+    if let Some(source) = &secret.environment {
         let value = loaded
-            .environment
-            .get(name)
+            .secret_variable(name)
             .cloned()
-            .or_else(|| variable(name));
+            .or_else(|| variable(source));
         return Ok(value.unwrap_or_default().into_bytes());
     }
     let path = loaded

@@ -4,6 +4,7 @@
 
 mod connect;
 mod findings;
+mod selected;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -49,12 +49,9 @@ impl Contents<'_> {
                 continue;
             }
             let what = format!("secret `{key}`");
-            let content = self.content(
-                &what,
-                secret.file.as_deref(),
-                secret.environment.as_deref(),
-                None,
-            );
+            let variable = (secret.environment.as_deref())
+                .map(|name| (name, self.loaded.secret_variable(key)));
+            let content = self.content(&what, secret.file.as_deref(), variable, None);
             digests.secrets.insert(key.clone(), self.add(content));
         }
         for (key, config) in &project.configs {
@@ -64,7 +61,9 @@ impl Contents<'_> {
                 digests.configs.insert(key.clone(), stored);
                 continue;
             }
-            let (file, variable) = (config.file.as_deref(), config.environment.as_deref());
+            let file = config.file.as_deref();
+            let variable = (config.environment.as_deref())
+                .map(|name| (name, self.loaded.config_variable(key)));
             // An empty content is left out of a loaded project.
             let content = config.content.as_deref().or(Some(""));
             let content = self.content(&format!("config `{key}`"), file, variable, content);
@@ -105,7 +104,7 @@ impl Contents<'_> {
         &self,
         what: &str,
         file: Option<&str>,
-        variable: Option<&str>,
+        variable: Option<(&str, Option<&String>)>,
         content: Option<&str>,
     ) -> Outcome<Vec<u8>> {
         if let Some(file) = file {
@@ -116,8 +115,8 @@ impl Contents<'_> {
                 .doing(|| format!("cannot read {what} from `{}`", path.display()));
         }
         let text = match (variable, content) {
-            (Some(name), _) => {
-                let value = self.loaded.environment.get(name).cloned();
+            (Some((name, value)), _) => {
+                let value = value.or_else(|| self.loaded.environment.get(name)).cloned();
                 value.ok_or_else(|| {
                     Failure::new(format!(
                         "{what} comes from environment variable `{name}`, which is not set"

@@ -82,7 +82,7 @@ fn complete_service(service: &mut Node) {
 
 /// Returns the services in `links`, shared namespaces and `volumes_from`, whether their restart also restarts this
 /// service, and the location of the reference.
-fn implied_dependencies(service: &Node) -> Vec<(String, bool, Span)> {
+pub(crate) fn implied_dependencies(service: &Node) -> Vec<(String, bool, Span)> {
     let mut found = Vec::new();
     for link in service
         .get("links")

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::canonical::normalize::implied_dependencies;
 use crate::diagnostic::report::Report;
 use crate::diagnostic::suggest;
 use crate::diagnostic::{Code, Diagnostic};
@@ -81,24 +82,45 @@ pub(crate) fn remove_disabled(tree: &mut Node, wanted: &[String]) -> BTreeSet<St
 }
 
 /// Returns the services that are neither named nor a dependency of a named one. Without names, all are selected.
-pub(crate) fn unselected(tree: &Node, named: &[String]) -> BTreeSet<String> {
+///
+/// With `no_deps`, only those dependencies count that the configuration of a container is derived from.
+pub(crate) fn unselected(tree: &Node, named: &[String], no_deps: bool) -> BTreeSet<String> {
     if named.is_empty() {
         return BTreeSet::new();
     }
     let mut others = BTreeMap::from_iter(services_of(tree));
     let mut open = Vec::from_iter(named.iter().map(String::as_str));
     while let Some(name) = open.pop() {
-        let dependencies = others
-            .remove(name)
-            .and_then(|service| service.node.get("depends_on"));
-        open.extend(
-            dependencies
-                .into_iter()
-                .flat_map(Node::entries)
-                .map(|(name, _)| name),
-        );
+        let Some(service) = others.remove(name) else {
+            continue;
+        };
+        let implied = implied_dependencies(&service.node);
+        let dependencies = service.node.get("depends_on").into_iter();
+        for (dependency, _) in dependencies.flat_map(Node::entries) {
+            let is_provider =
+                (others.get(dependency)).is_some_and(|other| other.node.has("provider"));
+            if !no_deps || is_provider || implied.iter().any(|(name, ..)| name == dependency) {
+                open.push(dependency);
+            }
+        }
     }
     others.into_keys().map(str::to_owned).collect()
+}
+
+/// Removes dependencies with their secrets and configs. As in Docker Compose, their networks and volumes stay.
+pub(crate) fn remove_dependencies(project: &mut Project, names: &BTreeSet<String>) {
+    if names.is_empty() {
+        return;
+    }
+    project.services.retain(|name, _| !names.contains(name));
+    for service in project.services.values_mut() {
+        service.depends_on.retain(|name, _| !names.contains(name));
+    }
+    let networks = std::mem::take(&mut project.networks);
+    let volumes = std::mem::take(&mut project.volumes);
+    remove_unused(project);
+    project.networks = networks;
+    project.volumes = volumes;
 }
 
 /// Returns a copy of the tree in which these services have only their `build`, which a selected service may be based on.

@@ -1,5 +1,6 @@
 //! Resolves the variables and labels of services from the environment, from environment files and from label files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::diagnostic::source::Span;
@@ -27,6 +28,25 @@ pub(crate) fn inherit_values(service: &mut Node, origins: &Origins) {
     }
 }
 
+/// Returns the values that secrets and configs take from `environment`, by section and key.
+pub(crate) fn of_contents(
+    tree: &Node,
+    origins: &Origins,
+) -> BTreeMap<(&'static str, String), String> {
+    let mut values = BTreeMap::new();
+    for section in ["secrets", "configs"] {
+        for (key, entry) in tree.get(section).into_iter().flat_map(Node::entries) {
+            if let Some(name) = entry.node.get("environment")
+                && let Some(origin) = origins.of(name.span)
+                && let Some(value) = name.as_str().and_then(|name| origin.environment.get(name))
+            {
+                values.insert((section, key.to_owned()), value.to_owned());
+            }
+        }
+    }
+    values
+}
+
 fn fill(variables: &mut Node, origins: &Origins) {
     for (name, entry) in variables.entries_mut() {
         if entry.node.is_null()
@@ -39,8 +59,22 @@ fn fill(variables: &mut Node, origins: &Origins) {
 }
 
 impl Loader<'_> {
+    /// Reads the `label_file` and `env_file` of all services that are not skipped.
+    pub(crate) fn merge_value_files(&mut self, tree: &mut Node, skipped: &BTreeSet<String>) {
+        let services = tree
+            .get_mut("services")
+            .into_iter()
+            .flat_map(Node::entries_mut);
+        for (_, entry) in services.filter(|(name, _)| !skipped.contains(*name)) {
+            self.merge_label_files(&mut entry.node);
+            if !self.request.no_env_resolution {
+                self.merge_environment_files(&mut entry.node);
+            }
+        }
+    }
+
     /// Adds the variables of environment files to the service's `environment`, which takes precedence.
-    pub(crate) fn merge_environment_files(&mut self, service: &mut Node) {
+    fn merge_environment_files(&mut self, service: &mut Node) {
         let Some(files) = service.take("env_file") else {
             return;
         };
@@ -157,7 +191,7 @@ impl Loader<'_> {
     }
 
     /// Adds the labels of label files to the service's `labels`, which take precedence.
-    pub(crate) fn merge_label_files(&mut self, service: &mut Node) {
+    fn merge_label_files(&mut self, service: &mut Node) {
         let Some(files) = service.take("label_file") else {
             return;
         };
@@ -200,7 +234,7 @@ fn with_inherited_values(
     earlier: &Environment,
 ) -> Vec<Assignment> {
     // Only the last line of a name counts, and each other one would copy the value.
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for assignment in found.iter_mut().rev() {
         if assignment.value.is_none() && seen.insert(assignment.name.clone()) {
             let value = outside

@@ -84,12 +84,9 @@ fn check(build: &compose_spec::Build, project: &Project, loaded: &Loaded) -> Res
     if !build.ssh.is_empty() {
         return Err("`ssh` needs a user's SSH agent, which a source does not have".to_owned());
     }
-    let secrets = build
-        .secrets
-        .iter()
-        .filter_map(|secret| project.secrets.get(&secret.source));
-    let mut variables = secrets.filter_map(|secret| secret.environment.as_ref());
-    if let Some(name) = variables.find(|name| !loaded.environment.contains_key(*name)) {
+    let keys = build.secrets.iter().map(|secret| &secret.source);
+    let mut unset = keys.filter(|key| loaded.secret_variable(key).is_none());
+    if let Some(name) = unset.find_map(|key| project.secrets.get(key)?.environment.as_ref()) {
         return Err(format!(
             "a secret comes from environment variable `{name}`, which is not set"
         ));

@@ -103,8 +103,12 @@ impl Checker<'_> {
                 MountKind::Image => ("image", "an image"),
                 _ => continue,
             };
+            // The short syntax stores `:z` in `bind`, also for a volume.
+            let is_selinux_label = mount.bind.as_ref().is_some_and(|bind| {
+                bind.selinux.is_some() && bind.propagation.is_none() && bind.recursive.is_none()
+            });
             let options = [
-                ("bind", mount.bind.is_some()),
+                ("bind", mount.bind.is_some() && !is_selinux_label),
                 ("volume", mount.volume.is_some()),
                 ("tmpfs", mount.tmpfs.is_some()),
                 ("image", mount.image.is_some()),
