@@ -12,6 +12,7 @@ pub mod bundle;
 pub mod certificates;
 mod checks;
 mod client;
+mod compatibility;
 mod compose_containers;
 pub mod container_events;
 #[cfg(test)]

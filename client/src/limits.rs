@@ -156,3 +156,5 @@ pub(crate) const LEADERLESS_WAIT: Duration = Duration::from_secs(30);
 pub(crate) const LOG_PART_BYTES: usize = 16 << 10;
 /// The size up to which those parts are joined again. A search on the node has the same limit.
 pub(crate) const WHOLE_LINE_BYTES: usize = 256 << 10;
+/// Lines of a failed `pre_stop` hook's output that the error shows.
+pub(crate) const HOOK_OUTPUT_LINES: usize = 10;

@@ -4,6 +4,7 @@
 
 mod merge;
 mod node;
+mod printer;
 mod revisions;
 mod search;
 mod whole;
@@ -20,6 +21,8 @@ use crate::client::{self, Client};
 use crate::failure::{Failure, Outcome};
 use api::now_ms;
 
+pub use printer::Printer;
+use printer::{short_name, time};
 pub use search::Search;
 pub(crate) use search::remove_kept;
 
@@ -27,12 +30,6 @@ pub(crate) use search::remove_kept;
 const QUEUE: usize = 256;
 /// Number of tasks that a failure names.
 const NAMES: usize = 10;
-
-/// Prints log lines.
-pub trait Printer: Send {
-    /// Prints one line; `time` is in RFC 3339.
-    fn line(&mut self, name: &str, time: &str, line: &[u8]);
-}
 
 /// The lines to read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -329,7 +326,10 @@ impl Lines {
         }
         let source = self.sources.get(&line.task);
         let name = source.map_or(line.task.as_str(), |source| &source.name);
-        printer.line(name, &time(line), &line.line);
+        match line.stderr {
+            true => printer.error_line(name, &time(line), &line.line),
+            false => printer.line(name, &time(line), &line.line),
+        }
     }
 
     /// Prints the remaining lines of a container that has exited. The stream may deliver the last lines after the exit is
@@ -381,18 +381,4 @@ impl Lines {
         }
         Ok(())
     }
-}
-
-/// Shortens `shop-web-1` to `web-1`, as docker compose does.
-fn short_name<'a>(stack: &str, container: &'a str) -> &'a str {
-    container
-        .strip_prefix(&format!("{stack}-"))
-        .unwrap_or(container)
-}
-
-/// Formats the time of a line as Docker does: RFC 3339 with nanoseconds.
-fn time(line: &LogLine) -> String {
-    let nanos = i128::from(line.at_ms) * 1_000_000 + i128::from(line.at_nanos);
-    jiff::Timestamp::from_nanosecond(nanos)
-        .map_or_else(|_| "-".to_owned(), |time| format!("{time:.9}"))
 }

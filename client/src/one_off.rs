@@ -114,7 +114,8 @@ pub fn build_request_at(
             .environment
             .extend(own.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
     }
-    let stack_request = StackRequest::new_at(site, &loaded, &project, files)?;
+    let mut stack_request = StackRequest::new_at(site, &loaded, &project, files)?;
+    stack_request.apply_compatibility(&loaded);
     let spec = stack_request.put.spec.services.get(service);
     let mut spec = (**spec
         .ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?)

@@ -143,12 +143,50 @@ pub fn running<'a>(
     index: Option<u32>,
 ) -> Outcome<&'a TaskView> {
     let (service, index) = with_index(view, service, index);
-    let found = services(stack, view, &[service.to_owned()])?;
+    first_running(
+        services(stack, view, &[service.to_owned()])?,
+        service,
+        index,
+    )
+}
+
+/// Like [`running`], but falls back to a container of `orc run` if no replica runs. It also accepts the name of one.
+pub fn running_or_one_off<'a>(
+    stack: &Stack,
+    view: Option<&'a StackView>,
+    service: &str,
+    index: Option<u32>,
+) -> Outcome<&'a TaskView> {
+    if index.is_some() || replica(view, service).is_some() {
+        return running(stack, view, service, index);
+    }
+    let mut found = with_one_offs(stack, view, &[service.to_owned()])?;
+    // The engine's own containers for jobs and backups are only found by their names.
+    found.retain(|(name, candidate)| {
+        let one_off = candidate.spec.one_off.as_ref();
+        let is_run = name.starts_with(&format!("{service}-run-"))
+            && view.is_some_and(|view| candidate.spec.job_of_run(&view.name).is_none());
+        is_run || one_off.is_none_or(|one_off| one_off.service != service)
+    });
+    first_running(found, service, None)
+}
+
+fn first_running<'a>(
+    found: Vec<(&'a String, &'a ServiceView)>,
+    service: &str,
+    index: Option<u32>,
+) -> Outcome<&'a TaskView> {
     let tasks = found
         .into_iter()
         .flat_map(|(_, service)| service.tasks.values());
     let mut running: Vec<&TaskView> = tasks.filter(|task| task.task.is_alive()).collect();
-    running.sort_by_key(|task| (task.task.slot, !task.current));
+    running.sort_by_key(|task| {
+        (
+            task.task.spec.one_off.is_some(),
+            task.task.slot,
+            !task.current,
+        )
+    });
     let picked = running
         .into_iter()
         .find(|task| index.is_none_or(|index| task.task.slot == index));

@@ -1,6 +1,6 @@
 //! Services with a `provider`: a program runs them instead of a container, and returns variables for the services that
 //! depend on them. The protocol is that of docker compose: `PROGRAM compose --project-name=STACK up --OPTION=VALUE...
-//! SERVICE`, or `down`. The program prints one JSON object per line.
+//! SERVICE`, `stop` or `down`. The program prints one JSON object per line.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -66,6 +66,8 @@ struct Message {
 struct Metadata {
     up: Known,
     down: Known,
+    /// A provider is only asked to stop if it lists the command.
+    stop: Option<Known>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -85,6 +87,7 @@ struct Parameter {
 #[derive(Clone, Copy, Debug)]
 enum Call {
     Up,
+    Stop,
     Down,
 }
 
@@ -153,13 +156,22 @@ impl Providers {
 
     /// Removes the services in reverse start order. A failure does not stop the others.
     pub async fn down(&self, output: &dyn Report) -> Outcome {
+        (self.call_in_reverse(Call::Down, "cannot remove all provided services", output)).await
+    }
+
+    /// Like [`Providers::down`], but only stops the services. Providers that do not support this are skipped.
+    pub async fn stop(&self, output: &dyn Report) -> Outcome {
+        (self.call_in_reverse(Call::Stop, "cannot stop all provided services", output)).await
+    }
+
+    async fn call_in_reverse(&self, call: Call, summary: &str, output: &dyn Report) -> Outcome {
         let mut failures = Vec::new();
         for service in self.services.iter().rev() {
-            failures.extend(self.call(service, Call::Down, output).await.err());
+            failures.extend(self.call(service, call, output).await.err());
         }
         if failures.len() > 1 {
             let all = failures.into_iter().map(Failure::in_one_line);
-            return Err(Failure::new("cannot remove all provided services").causes(all));
+            return Err(Failure::new(summary).causes(all));
         }
         failures.pop().map_or(Ok(()), Err)
     }
@@ -174,6 +186,7 @@ impl Providers {
         let (name, kind) = (&service.name, &service.provider.kind);
         let (word, doing) = match call {
             Call::Up => ("up", "create"),
+            Call::Stop => ("stop", "stop"),
             Call::Down => ("down", "remove"),
         };
         let failed = |cause: String| {
@@ -187,8 +200,11 @@ impl Providers {
             ))
             .hint("install it in a Docker plugin directory, or in PATH")
         })?;
-        let options =
-            options(&service.provider, call, self.metadata(&program).await).map_err(failed)?;
+        let metadata = self.metadata(&program).await;
+        if matches!(call, Call::Stop) && metadata.stop.is_none() {
+            return Ok(BTreeMap::new());
+        }
+        let options = options(&service.provider, call, metadata).map_err(failed)?;
         let mut command = Command::new(&program);
         command
             .args(["compose", &format!("--project-name={}", self.stack), word])
@@ -242,6 +258,7 @@ fn options(provider: &Provider, call: Call, metadata: Metadata) -> Result<Vec<St
     let silent = metadata.up.parameters.is_none() && metadata.down.parameters.is_none();
     let known = match call {
         Call::Up => metadata.up,
+        Call::Stop => metadata.stop.unwrap_or_default(),
         Call::Down => metadata.down,
     };
     let known = known.parameters.unwrap_or_default();

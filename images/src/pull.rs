@@ -52,8 +52,16 @@ impl ImageStore {
         credentials: &Credentials,
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Image> {
-        // Only complete ids are accepted here: `cafe` is a name to pull, even if an id starts with it.
-        if let Ok(id) = Variant::split(reference).0.parse::<Digest>() {
+        // `cafe` is a name to pull, even if an id starts with it. So a short id needs the 12 digits that listings show.
+        let plain = Variant::split(reference).0;
+        if plain.len() >= 12
+            && plain.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && let Some(image) = self.get(plain)?
+            && image.id.trim_start_matches("sha256:").starts_with(plain)
+        {
+            return Ok(image);
+        }
+        if let Ok(id) = plain.parse::<Digest>() {
             let missing = || Error::NotPresent {
                 reference: id.to_string(),
             };

@@ -1,11 +1,14 @@
 //! `orc up` without `-d`: shows the logs until all containers exit or the user presses Ctrl-C.
 
+mod exit;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::cluster::view::{StackView, TaskView};
 use client::cluster::{ContainerState, Exit, RunAction, StopOptions, TaskId};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use self::exit::ContainerExit;
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
@@ -65,7 +68,8 @@ pub(crate) async fn attach(
         printer: LogPrinter::new(
             options.style,
             options.attached.iter().map(|name| format!("{name}-1")),
-        ),
+        )
+        .with_separate_streams(),
         block: Some(output.progress()).filter(|renderer| renderer.interval().is_some()),
         renderer: Plain::new(options.style.color),
         reported: BTreeMap::new(),
@@ -190,7 +194,7 @@ impl AttachSession<'_> {
                     .print_rest_of(exit.task, &mut self.printer)
                     .await?;
                 let name = self.lines.name(exit.task);
-                self.printer.note(name, &exit.text(name));
+                exit.print(name, &mut self.printer, self.output);
             }
         }
         match self.stopping {
@@ -326,44 +330,6 @@ impl AttachSession<'_> {
             }
         };
         client::exec_session::exit_with(code.unwrap_or(0))
-    }
-}
-
-/// An exit of a container.
-struct ContainerExit {
-    task: TaskId,
-    /// Identifies the exit: generation and number of restarts.
-    number: (u64, u32),
-    code: i32,
-    restarts: bool,
-}
-
-impl ContainerExit {
-    fn of(view: &TaskView) -> Option<Self> {
-        let container = view.task.container()?;
-        let restarts = match container.state {
-            ContainerState::Restarting { .. } => true,
-            ContainerState::Exited => false,
-            _ => return None,
-        };
-        // Ignore exits from before the requested start.
-        let exit = container
-            .exit
-            .as_ref()
-            .filter(|_| container.generation >= view.task.generation)?;
-        let number = (container.generation, container.restarts);
-        Some(Self {
-            task: view.task.id,
-            number,
-            code: exit.code,
-            restarts,
-        })
-    }
-
-    /// Returns the message of docker compose.
-    fn text(&self, name: &str) -> String {
-        let again = if self.restarts { " (restarting)" } else { "" };
-        format!("{name} exited with code {}{again}", self.code)
     }
 }
 

@@ -39,3 +39,5 @@ pub(crate) const LAST_LINE_DELAY_MS: u64 = 50;
 pub(crate) const LOG_CONTEXT_LINES: i64 = 1_000;
 /// Stacks that a hint names.
 pub(crate) const HINT_STACKS: usize = 10;
+/// Size of Docker's `config.json`, from which `ps` reads its default format.
+pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;

@@ -1,5 +1,7 @@
 //! Loads the project that the global flags select.
 
+use std::collections::BTreeMap;
+
 use client::files::DiskFiles;
 use client::project::variable;
 use compose_spec::{Code, LoadRequest};
@@ -15,7 +17,30 @@ use client::failure::{Failure, Outcome};
 
 /// Returns a request for the loader, with the working directory and the environment of this process.
 pub(crate) fn request(global: &Global, services: &[String]) -> Outcome<LoadRequest> {
-    client::project::request(load_options(global, services))
+    let mut request = client::project::request(load_options(global, services))?;
+    if global.compatibility {
+        (request.env).insert("COMPOSE_COMPATIBILITY".to_owned(), "true".to_owned());
+    }
+    Ok(request)
+}
+
+/// Like [`request`], for commands that create no container and therefore do not need the files in `env_file`.
+pub(crate) fn request_without_env_files(
+    global: &Global,
+    services: &[String],
+) -> Outcome<LoadRequest> {
+    Ok(LoadRequest {
+        no_env_resolution: true,
+        ..request(global, services)?
+    })
+}
+
+/// Returns the variables that the Compose file would see: those of this process and those of `.env`.
+pub(crate) fn environment(global: &Global) -> Outcome<BTreeMap<String, String>> {
+    let request = request_without_env_files(global, &[])?;
+    // Errors are reported by the command, if it needs the project.
+    let loaded = compose_spec::load(&request, &DiskFiles::new(&request));
+    Ok(request.env.into_iter().chain(loaded.environment).collect())
 }
 
 /// Returns the stack that a command refers to, by its name or its file.
@@ -41,7 +66,7 @@ async fn require_file_or_name(global: &Global) -> Outcome {
     if has_name || !global.files.is_empty() {
         return Ok(());
     }
-    let request = request(global, &[])?;
+    let request = request_without_env_files(global, &[])?;
     let files = DiskFiles::new(&request);
     let directory = (request.project_directory.as_ref()).unwrap_or(&request.working_dir);
     if compose_spec::default_files(directory, &files).is_some() {
@@ -72,14 +97,11 @@ async fn require_file_or_name(global: &Global) -> Outcome {
     )))
 }
 
-/// Resolves `--env` flags. `NAME` alone gets the value that the Compose file would see, and is dropped if it has none.
+/// Resolves flags such as `--env`. `NAME` alone gets the value that the Compose file would see, and is dropped if it has none.
 pub(crate) fn resolve_env_flags(global: &Global, flags: &[String]) -> Outcome<Vec<String>> {
     let mut environment = client::project::environment();
     if (flags.iter()).any(|flag| !flag.contains('=') && !environment.contains_key(flag)) {
-        let mut request = request(global, &[])?;
-        request.no_env_resolution = true;
-        // Errors are reported by the command, if it needs the project.
-        environment.extend(compose_spec::load(&request, &DiskFiles::new(&request)).environment);
+        environment = self::environment(global)?;
     }
     let resolve = |flag: &String| match flag.contains('=') {
         true => Some(flag.clone()),

@@ -27,7 +27,10 @@ fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
         }
     };
     machine.file("db.env", "sops_mac=ENC[AES256_GCM,data:YQ==,type:str]\n");
-    check("encrypted with SOPS");
+    // Only commands that create containers read `env_file`.
+    machine.run("ps").exits(0).never_says("SOPS");
+    let run = machine.run("run app demo env A");
+    run.exits(1).says("encrypted with SOPS");
     machine.file("db.env", "A=plain\n");
     machine.compose(&FILE.replace("command", "comand"));
     check("is not a known attribute");

@@ -318,3 +318,51 @@ volumes: {{notes: }}
     stop.wait().expect("it exits");
     machine.leaves_nothing();
 }
+
+#[test]
+fn the_output_and_the_failure_of_a_pre_stop_hook_are_reported() {
+    let machine = Machine::new("pre-stop");
+    machine.compose(
+        "
+services:
+  web:
+    image: orc/demo
+    command: [demo, sleep]
+    pre_stop: [{command: [demo, echo, goodbye]}, {command: [demo, exit, '3']}]
+  job: {image: orc/demo, command: [demo, cat, /nothing], depends_on: [web]}
+",
+    );
+    let problem = "`pre_stop` hook 2 failed: it exited with code 3";
+    let up = machine.run("up --abort-on-container-exit");
+    up.says(problem);
+    assert!(up.stdout.contains("web-1 ->  | goodbye"), "{up}");
+    assert!(
+        up.stderr.contains("/nothing") && !up.stdout.contains("/nothing"),
+        "{up}"
+    );
+    // The earlier failure is not reported again.
+    machine.run("stop").ok();
+    for line in ["stop", "down web", "down"] {
+        machine.run("up -d web").ok();
+        machine.run(line).exits(1).says(problem).says("goodbye");
+        assert_eq!(machine.pids_of("demo sleep"), [0; 0], "{line}");
+    }
+    assert_eq!(machine.run("ps -aq").ok(), "");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn the_wait_timeout_limits_the_wait_for_dependencies() {
+    let machine = Machine::new("dependency-timeout");
+    machine.compose(
+        "
+services:
+  job: {image: orc/demo, command: [demo, sleep]}
+  web: {image: orc/demo, depends_on: {job: {condition: service_completed_successfully}}}
+",
+    );
+    let up = machine.run("up -d --wait-timeout 1");
+    up.exits(1).says("`web` has waited 1 s for `job`");
+    machine.run("up --wait --wait-timeout 0 job").ok();
+    machine.leaves_nothing();
+}

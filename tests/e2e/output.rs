@@ -232,7 +232,6 @@ fn orc_called_as_docker_compose_behaves_like_it() {
         .says("\"demo serve\"");
     compose("--compatibility --verbose ps")
         .exits(0)
-        .says("has no effect")
         .says("shop-web-1");
     compose("version").exits(0).says("Docker Compose version v");
     compose("--version")
@@ -328,4 +327,44 @@ fn docker_runs_orc_as_its_compose_plugin() {
     docker("docker compose ps").exits(0).says("shop-web-1");
     docker("docker compose down -v").ok();
     assert_eq!(machine.run("ls -q").ok(), "");
+}
+
+#[test]
+fn ps_shows_labels_and_follows_the_format_in_the_docker_configuration() {
+    let machine = Machine::new("ps-labels");
+    let file = "name: shop
+services: {web: {image: orc/demo, command: demo sleep, labels: {hosts: 'a,b=c'}}}";
+    let format =
+        r#"{{.Name}} {{.Label \"hosts\"}} {{.Label \"com.docker.compose.project.working_dir\"}}"#;
+    machine.compose(file).file("moved/compose.yaml", file).file(
+        "docker/config.json",
+        &format!(r#"{{"psFormat": "{format}"}}"#),
+    );
+    let ps = |flags: &str| {
+        machine.shell(&format!(
+            "DOCKER_CONFIG=docker {} ps {flags}",
+            machine.orc_path()
+        ))
+    };
+    machine.run("up -d").ok();
+    let directory = machine.work().display().to_string();
+    assert_eq!(ps("").ok(), format!("shop-web-1 a,b=c {directory}"));
+    ps("--format table").exits(0).says("SERVICE");
+
+    // Neither another directory nor `--compatibility` replaces or renames a container.
+    let id = ps("-q").ok().to_owned();
+    machine
+        .run("-f moved/compose.yaml --compatibility up -d")
+        .ok();
+    assert_eq!(ps("-q").ok(), id);
+    assert_eq!(ps("").ok(), format!("shop-web-1 a,b=c {directory}/moved"));
+    machine.file(".env", "COMPOSE_COMPATIBILITY=true\n");
+    machine.run("up -d --force-recreate").ok();
+    machine.run("run -d web").exits(0).says("shop_web_run_");
+    machine.run("run --rm web demo resolve shop_web_1").ok();
+    machine
+        .run("events wbe")
+        .exits(1)
+        .says("has no service `wbe`");
+    machine.leaves_nothing();
 }

@@ -239,3 +239,22 @@ fn a_failed_provider_does_not_keep_down_from_calling_others() {
         .says("provider `cloud` cannot remove service `db`: the provider failed with");
     providers.without_providers().leaves_nothing();
 }
+
+#[test]
+fn stop_calls_the_providers_that_support_it() {
+    let providers = Providers::new("providers-stop");
+    let metadata = r#"{"up": {"parameters": []}, "stop": {"parameters": [{"name": "size"}]}}"#;
+    providers.0.file("bin/docker-cloud.metadata", metadata);
+    providers.set_answers("docker-cloud.stop", &[("info", "asleep")]);
+    providers
+        .orc(&["stop", "app"])
+        .exits(0)
+        .never_says("asleep");
+    providers.orc(&["stop"]).exits(0).says("db: asleep");
+    assert_eq!(
+        providers.calls("docker-cloud"),
+        ["compose --project-name=work stop --size=3 db"]
+    );
+    assert_eq!(providers.calls("vault").len(), 0);
+    providers.without_providers().leaves_nothing();
+}

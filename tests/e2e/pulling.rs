@@ -189,3 +189,38 @@ fn a_mirror_that_cannot_be_used_is_skipped_with_a_warning() {
     pulled.says("warning: cannot use mirror `127.0.0.1:1`: Connection refused");
     assert_eq!(registry.asked(), 1);
 }
+
+#[test]
+fn the_images_of_hooks_and_mounts_are_pinned_and_present_ones_are_not_pulled() {
+    let machine = Machine::new("pull-missing");
+    let [own, other] =
+        ["127.0.0.1:5077", "127.0.0.1:5078"].map(|address| Registry::new(&machine, address));
+    let (image, other_image) = (&own.image, &other.image);
+    machine.compose(&format!(
+        "services:
+  box:
+    image: '{image}'
+    pull_policy: missing
+    pre_start: [{{image: '{other_image}', command: [a]}}]
+    volumes: [{{type: image, source: '{other_image}', target: /files}}]"
+    ));
+    assert_eq!(
+        machine.run("config --images").ok(),
+        format!("{image}\n{other_image}")
+    );
+    machine.run("pull").exits(0).says(other_image);
+    machine
+        .run("pull")
+        .exits(0)
+        .says("already present")
+        .never_says("pulled");
+    assert_eq!((own.asked(), other.asked()), (1, 1));
+    let pinned = machine.run("config --resolve-image-digests");
+    assert_eq!(pinned.ok().matches("@sha256:").count(), 3, "{pinned}");
+
+    // The stack was never deployed, so only the file names its image.
+    let down = machine.run("down --rmi all");
+    down.exits(0).says(&format!("image `{image}` removed"));
+    machine.run("down --rmi all").exits(0).never_says(image);
+    machine.leaves_nothing();
+}

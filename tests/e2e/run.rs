@@ -444,3 +444,68 @@ fn run_and_exec_see_the_same_variables_as_up() {
     }
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_detached_command_keeps_its_input_open_and_exec_finds_it() {
+    let machine = Machine::new("run-detached");
+    machine
+        .compose("include: [{path: part/compose.yaml, env_file: part/words.env}]")
+        .file("part/words.env", "WORD=pear\n")
+        .file(
+            "part/compose.yaml",
+            "services: {app: {image: orc/demo, secrets: [word], volumes: ['data:/data:z'], network_mode: bridge}}
+secrets: {word: {environment: WORD}}
+volumes: {data: }",
+        );
+    let run = machine.run("run -d --volumes /scratch app demo cat");
+    let name = run.never_says("warning").ok();
+    for target in ["app", name] {
+        let exec = machine.run(&format!("exec -T {target} demo cat /run/secrets/word"));
+        assert_eq!(exec.ok(), "pear");
+    }
+    machine
+        .run("exec --index 1 app demo id")
+        .exits(1)
+        .says("is not running");
+
+    let commit = machine.orc(&["commit", "-c", "ENV WORD=plum", name]);
+    let id = commit.ok().trim_start_matches("sha256:");
+    machine.run("down -v -t 0").ok();
+    for image in [id, &id[..12]] {
+        machine.compose(&format!(
+            "services: {{app: {{image: '{image}', pull_policy: never}}}}"
+        ));
+        assert_eq!(machine.run("run --rm app demo env WORD").ok(), "plum");
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
+fn commands_check_only_what_they_use() {
+    let machine = Machine::new("run-no-deps");
+    machine.file(".env", "WORD=pear\n").compose(
+        "
+services:
+  web: {image: orc/demo, command: demo sleep, depends_on: [db]}
+  db: {image: orc/demo, env_file: missing.env, devices: [/dev/missing], secrets: [key], logging: {driver: missing}}
+secrets: {key: {file: missing.key}}
+",
+    );
+    machine.file("sub/more.env", "COPY=$WORD\n");
+    let run = "run --rm --no-deps --env-from-file more.env web demo env COPY";
+    let run = machine.shell(&format!("cd sub && {} {run}", machine.orc_path()));
+    assert_eq!(run.ok(), "pear");
+    for line in [
+        "up -d --no-deps web",
+        "scale --no-deps web=2",
+        "ps",
+        "pull",
+        "build",
+        "config --services",
+        "stop",
+    ] {
+        machine.run(line).exits(0).never_says("missing");
+    }
+    machine.run("run --rm web").exits(1).says("missing.env");
+    machine.leaves_nothing();
+}

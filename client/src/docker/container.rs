@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 
 use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
 use cluster::{ContainerState, Health, Task, Timestamp};
@@ -109,7 +110,7 @@ impl About<'_> {
             "Size": "0B",
             "CreatedAt": time(task.created_at),
             "RunningFor": format!("{} ago", ago(self.now, task.created_at)),
-            "Labels": self.labels(row),
+            "Labels": Vec::from_iter(self.labels(row).iter().map(|(name, value)| format!("{name}={value}"))).join(","),
             // Docker compose does not have these fields.
             "Slot": task.slot,
             "Node": match row.task.node.as_str() {
@@ -158,9 +159,9 @@ impl About<'_> {
         (names.join(","), volumes)
     }
 
-    /// Returns the labels of the image, of the file and of docker compose, as `NAME=VALUE`. Labels in the file override
+    /// Returns the labels of the image, of the file and of docker compose. Labels in the file override
     /// those of the image.
-    fn labels(&self, row: &Row<'_>) -> String {
+    pub fn labels(&self, row: &Row<'_>) -> Vec<(String, String)> {
         let task = &row.task.task;
         let compose = &task.spec.compose;
         let from_image = task
@@ -177,11 +178,14 @@ impl About<'_> {
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.as_str())),
         );
-        let mut labels =
-            Vec::from_iter(merged.iter().map(|(name, value)| format!("{name}={value}")));
+        let mut labels = Vec::from_iter(
+            merged
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned())),
+        );
         let files = self.stack.map_or(&[][..], |stack| &stack.config_files);
-        labels.extend(compose_labels(task, files).map(|(name, value)| format!("{name}={value}")));
-        labels.join(",")
+        labels.extend(compose_labels(task, files));
+        labels
     }
 
     /// Returns the labels of the service (`deploy.labels`) in its current spec.
@@ -227,10 +231,20 @@ pub fn compose_labels(
                 .map_or_else(String::new, |container| container.image.clone()),
         ),
     ];
+    // These two labels are not stored with the container, so moving the project does not replace it. The files of a
+    // Git-managed stack are in no directory of the host.
+    let first_file = files
+        .first()
+        .map(Path::new)
+        .filter(|file| file.is_absolute());
+    let directory = first_file.and_then(Path::parent);
+    let directory =
+        directory.map(|directory| ("project.working_dir", directory.display().to_string()));
     let files = (!files.is_empty()).then(|| ("project.config_files", files.join(",")));
     labels
         .into_iter()
         .chain(files)
+        .chain(directory)
         .map(|(name, value)| (format!("com.docker.compose.{name}"), value))
 }
 

@@ -1,15 +1,16 @@
 //! Removes a stack.
 
+mod images;
 mod part;
 
 use std::collections::BTreeSet;
 
 use cluster::view::{StackView, VolumeView};
-use cluster::{ServiceKey, StackName, StopOptions, VolumeName};
+use cluster::{RunAction, ServiceKey, StackName, StopOptions, VolumeName};
 
-use super::lifecycle::{OneOffs, Target};
+use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
-use crate::build::image_name;
+use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait;
@@ -66,12 +67,17 @@ pub async fn down_at(
         );
         return Err(Failure::new(message).hint(hint));
     }
+    let mut client = site.connect().await?;
+    let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
+    let images = images::select(&scope, watch.view(), options);
+    let mut hooks_result = Ok(());
     if names.is_empty() {
-        let mut client = site.connect().await?;
-        let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
         let kept = part::kept(&scope, watch.view());
         let has_containers = watch.view().is_some();
         part::remove_compose_containers(site, &scope, &kept, options, &mut watch, output).await?;
+        if !dry_run {
+            hooks_result = run_hooks(&kept, &options.stop, &mut client, &mut watch, output).await;
+        }
         match watch.view() {
             view if dry_run => plan(options, &scope, view, &mut client, output).await?,
             _ if kept.is_empty() => {
@@ -92,15 +98,62 @@ pub async fn down_at(
         let mut target =
             Target::find_at(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
         let slots = target.slots();
-        target.remove(options.stop.clone(), output).await?;
+        let hooks = PreStopHooks::of(target.tasks());
+        if dry_run || hooks.is_empty() {
+            target.remove(options.stop.clone(), output).await?;
+        } else {
+            client.refuse_followed(&scope.stack.name).await?;
+            target.stop(options.stop.clone(), output).await?;
+            hooks_result = hooks.report(target.watch.view(), output);
+            target.remove_after_stop(output).await?;
+        }
         if options.volumes {
             target.remove_anonymous(slots).await?;
         }
     }
+    images::remove(&mut client, images, dry_run, output).await;
     if dry_run {
         return Ok(());
     }
-    scope.stack.providers.only(names).down(output).await
+    scope.stack.providers.only(names).down(output).await?;
+    hooks_result
+}
+
+/// Stops all but the kept services if one of them has a `pre_stop` hook, and returns the result of the hooks. A removed
+/// container could no longer report it. The removal that follows reports all other problems.
+async fn run_hooks(
+    kept: &BTreeSet<String>,
+    how: &StopOptions,
+    client: &mut Client,
+    watch: &mut StackWatch,
+    output: &dyn Report,
+) -> Outcome {
+    let Some(view) = watch.stored().map(|view| part::without(view, kept)) else {
+        return Ok(());
+    };
+    let tasks = view
+        .services
+        .values()
+        .flat_map(|service| service.tasks.values());
+    let hooks = PreStopHooks::of(tasks.clone());
+    let stack = &view.name.0;
+    if hooks.is_empty()
+        || view.removing
+        || tasks.clone().any(|task| task.is_node_down)
+        || client.followed(stack).await.is_some()
+    {
+        return Ok(());
+    }
+    let names = Vec::from_iter(view.services.keys().cloned());
+    if let Ok(version) = client
+        .set_run(stack, &names, &RunAction::Stop(how.clone()))
+        .await
+        && watch.wait_for_version(version).await.is_ok()
+    {
+        let stopped = wait::WaitCondition::new(names, Goal::Stopped);
+        let _ = wait::until_converged(watch, &stopped, output, "cannot stop all services").await;
+    }
+    hooks.report(watch.view(), output)
 }
 
 /// Removes the whole stack. Returns whether it existed.
@@ -157,17 +210,12 @@ async fn remove(
         left.inspect_err(|_| renderer.finish())?;
     }
     renderer.finish();
-    finish(before.as_ref(), options, &mut client, output).await;
+    warn_of_down_nodes(before.as_ref(), output);
     Ok(true)
 }
 
-/// Reports the removed containers that may still run, and removes the images.
-async fn finish(
-    removed: Option<&StackView>,
-    options: &Options,
-    client: &mut Client,
-    output: &dyn Report,
-) {
+/// Reports the removed containers that may still run.
+fn warn_of_down_nodes(removed: Option<&StackView>, output: &dyn Report) {
     let tasks = removed
         .iter()
         .flat_map(|view| view.services.values())
@@ -181,7 +229,6 @@ async fn finish(
             "node {node} is down, and its containers may still run; it removes them when it returns"
         ));
     }
-    remove_images(client, images(removed, options.images), output).await;
 }
 
 /// How long a removal may be silent before [`check_nodes`] is due. The states of nodes are not part of a view.
@@ -285,61 +332,13 @@ async fn plan(
     to_remove.extend(networks.map(|name| format!("network {}", name.0)));
     let volumes = volumes_to_remove(options, scope, &kept, client, output).await?;
     to_remove.extend(volumes.iter().map(|name| format!("volume {}", name.0)));
-    let images = images(view.as_ref(), options.images).into_iter();
-    to_remove.extend(images.map(|name| format!("image {name}, unless it is in use")));
-    if to_remove.is_empty() {
+    if to_remove.is_empty() && options.images.is_none() {
         output.line("nothing to do");
     }
     to_remove
         .iter()
         .for_each(|object| output.line(&format!("remove  {object}")));
     Ok(())
-}
-
-/// Removes images, except those that are still in use.
-async fn remove_images(client: &mut Client, names: BTreeSet<String>, output: &dyn Report) {
-    for name in names {
-        let name = client.known_name(name.clone()).await.unwrap_or(name);
-        match client.remove_images(vec![name.clone()], false).await {
-            Ok(_) => output.note(&format!("image `{name}` removed")),
-            Err(Failure::Problem(problem)) => {
-                let why = problem.causes.first().unwrap_or(&problem.message);
-                output.warning(&format!("image `{name}` was kept: {why}"));
-            }
-            Err(Failure::Exit(_)) => {}
-        }
-    }
-}
-
-/// Returns the names of the images to remove with a stack.
-fn images(view: Option<&StackView>, which: Option<Images>) -> BTreeSet<String> {
-    let (Some(view), Some(which)) = (view, which) else {
-        return BTreeSet::new();
-    };
-    let mut images = BTreeSet::new();
-    for (name, service) in &view.services {
-        let spec = &service.spec;
-        // A container of `orc run` uses the image of its service.
-        let name = spec
-            .one_off
-            .as_ref()
-            .map_or(name, |one_off| &one_off.service);
-        let is_selected = |image: &&String| match which {
-            Images::All => true,
-            Images::Local => {
-                spec.compose.build.is_some() && **image == image_name(&view.name.0, name)
-            }
-        };
-        // A built image goes with all its platforms.
-        let platform = spec
-            .compose
-            .platform
-            .as_deref()
-            .filter(|_| spec.compose.build.is_none());
-        let selected = spec.compose.image.iter().filter(is_selected);
-        images.extend(selected.map(|image| units::variant(image, platform)));
-    }
-    images
 }
 
 /// Shows which parts of a stack are left in `view`.

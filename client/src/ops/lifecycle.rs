@@ -1,5 +1,6 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
+mod pre_stop;
 mod scale;
 mod send;
 mod start;
@@ -22,6 +23,7 @@ use crate::report::Report;
 use crate::watch::StackWatch;
 use crate::{Client, Site};
 
+pub use pre_stop::PreStopHooks;
 pub use scale::scale;
 pub(crate) use scale::warn_of_writers;
 
@@ -263,6 +265,11 @@ impl Target {
         }
         self.client.refuse_followed(&self.stack.name).await?;
         self.stop(how, output).await?;
+        self.remove_after_stop(output).await
+    }
+
+    /// The second half of [`Target::remove`].
+    pub(super) async fn remove_after_stop(&mut self, output: &dyn Report) -> Outcome {
         // Containers of `orc run --rm` were removed when they exited.
         self.retain(|_| true);
         self.remove_containers(output).await

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use cluster::RunState;
 use cluster::view::{ServiceView, StackView};
-use compose_spec::{Condition, Dependency, LoadRequest, Project};
+use compose_spec::{Condition, Dependency, LoadRequest, Project, Service};
 
 use crate::convergence::Goal;
 use crate::files::DiskFiles;
@@ -95,6 +95,12 @@ impl Scope {
     /// Returns the stack.
     pub fn stack(&self) -> &Stack {
         &self.stack
+    }
+
+    /// Returns the services of the file, also those of disabled profiles.
+    pub(super) fn declared_services(&self) -> impl Iterator<Item = (&str, &Service)> {
+        let services = self.file.iter().flat_map(|file| &file.project.services);
+        services.map(|(name, service)| (name.as_str(), &**service))
     }
 
     pub(super) fn has_file(&self) -> bool {

@@ -109,7 +109,11 @@ async fn transfer(
         (step.transfer, step.nodes) = (transfer, node.to_owned());
         board.renderer().update(&key, step);
     };
-    show(&format!("{verb}ing"), "", None, Status::Working);
+    let is_present = direction == (Direction::Pull { always: false })
+        && (client.images(Some(image.to_owned())).await).is_ok_and(|found| !found.is_empty());
+    if !is_present {
+        show(&format!("{verb}ing"), "", None, Status::Working);
+    }
     let job = async {
         let (reference, docker_config) = (image.to_owned(), docker_config_text());
         let mut stream = match direction {
@@ -152,6 +156,7 @@ async fn transfer(
     };
     let mut result = job.await;
     match &result {
+        Ok(id) if is_present => show("already present", id, None, Status::Done),
         Ok(id) => show(&format!("{verb}ed"), id, None, Status::Done),
         Err(_) => show("failed", "", None, Status::Failed),
     }

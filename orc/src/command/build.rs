@@ -164,7 +164,7 @@ pub(crate) struct ImageArgs {
 
 /// Builds the images of services.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let request = project::request(global, &args.services)?;
+    let request = project::request_without_env_files(global, &args.services)?;
     let loaded = project::load(&request, output)?;
     refuse_unsupported(&loaded, output)?;
     let output = &output.quiet_if(args.quiet);
@@ -179,12 +179,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let files = DiskFiles::new(&request);
     client::build::link_builds(&loaded, project, &files);
     let current = current_directory()?;
+    let build_args = variables(&project::resolve_env_flags(global, &args.build_arg)?);
     let mut builds = Vec::new();
     for name in in_build_order(project, &services)? {
         let Some(mut build) = BuildOptions::of_service(&loaded, project, &name, &files)? else {
             continue;
         };
-        build.args.extend(variables(&args.build_arg));
+        build.args.extend(build_args.clone());
         build
             .ssh
             .extend(agents(&given_agents(&args.ssh), &current)?);

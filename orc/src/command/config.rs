@@ -100,6 +100,13 @@ pub(crate) struct Args {
     names: Vec<String>,
 }
 
+impl Args {
+    /// Returns whether the output is a list of names, which does not depend on the files in `env_file`.
+    fn lists_names(&self) -> bool {
+        self.services || self.volumes || self.networks || self.models || self.profile_names
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// As a Compose file
@@ -121,7 +128,7 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
         no_normalize: args.no_normalize,
         no_path_resolution: args.no_path_resolution,
         no_consistency: args.no_consistency,
-        no_env_resolution: args.no_env_resolution,
+        no_env_resolution: args.no_env_resolution || args.lists_names(),
         no_requirements: !args.check,
         // Tools compare the JSON with that of docker compose.
         merge_included: args.format == Format::Json,
@@ -136,7 +143,7 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
         super::run_async(config_pin::pin(&mut loaded, global))?;
     }
     if args.lock_image_digests {
-        config_pin::keep_images(&mut loaded);
+        config_pin::keep_images(&mut loaded, output);
     }
     let text = text(args, &loaded)?;
     // The process exits after this. Freeing a large project would take longer than printing it.
@@ -213,15 +220,19 @@ fn names(loaded: &Loaded, section: &str) -> impl Iterator<Item = String> {
     section.into_iter().map(|(name, _)| name)
 }
 
-/// Returns the image of each service. An image that is built without a name is called after its service.
+/// Returns the images of each service and its `pre_start` hooks. An image that is built without a name is called after its service.
 fn images(loaded: &Loaded) -> impl Iterator<Item = String> {
     let file = loaded.to_json().unwrap_or_default();
     let project = file["name"].as_str().unwrap_or_default().to_owned();
     let services = file["services"].as_object().cloned().unwrap_or_default();
-    services.into_iter().map(move |(name, service)| {
-        service["image"]
+    services.into_iter().flat_map(move |(name, service)| {
+        let image = service["image"]
             .as_str()
-            .map_or_else(|| format!("{project}-{name}"), ToOwned::to_owned)
+            .map_or_else(|| format!("{project}-{name}"), ToOwned::to_owned);
+        let hooks = service["pre_start"].as_array().into_iter().flatten();
+        let others = hooks.filter_map(|hook| hook["image"].as_str());
+        let others = Vec::from_iter(others.filter(|other| *other != image).map(str::to_owned));
+        std::iter::once(image).chain(others)
     })
 }
 

@@ -45,6 +45,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let mut watch = StackWatch::open_project(&mut client, &stack.name).await?;
+    // Without a file, a name may belong to a service that is yet to be deployed.
+    if !stack.declared.is_empty() {
+        client::pick::services(&stack, watch.view(), &args.services)?;
+    }
     let wanted = |event: &ContainerEvent| {
         let named = args.services.is_empty() || args.services.contains(&event.service);
         named && until.is_none_or(|until| event.at.0 <= until)

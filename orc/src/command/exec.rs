@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
-    let task = pick::running(&stack, view.as_ref(), &args.service, args.index)?;
+    let task = pick::running_or_one_off(&stack, view.as_ref(), &args.service, args.index)?;
     let tty = !args.no_tty && !args.detach && terminal::interactive();
     let start = ExecStart {
         task: task.task.id.to_string(),

@@ -30,7 +30,8 @@ enum Format {
 
 /// Prints the graph.
 pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let loaded = project::load_briefly(&project::request(global, &args.services)?, output)?;
+    let request = project::request_without_env_files(global, &args.services)?;
+    let loaded = project::load_briefly(&request, output)?;
     let graph = DependencyGraph::new(project::project(&loaded)?);
     output.data(&match args.format {
         Format::Tree => graph.tree(),

@@ -6,7 +6,7 @@ use crate::project::{self};
 use client::convergence::Goal;
 use client::failure::Outcome;
 use client::ops::grace;
-use client::ops::lifecycle::{OneOffs, Target};
+use client::ops::lifecycle::{OneOffs, PreStopHooks, Target};
 use client::ops::scope::Scope;
 
 /// Flags of `orc start`.
@@ -89,10 +89,11 @@ pub(crate) async fn start(args: &StartArgs, global: &Global, output: &Output) ->
     let mut target = find(&args.services, OneOffs::Excluded, global, output).await?;
     let wait = args.wait || args.wait_timeout.is_some();
     let goal = if wait { Goal::Healthy } else { Goal::Running };
-    target.start(goal, args.wait_timeout, output).await
+    let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
+    target.start(goal, timeout, output).await
 }
 
-/// Stops services.
+/// Stops services. Then calls the providers.
 pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> Outcome {
     let (site, scope) = (global.site()?, existing_scope(global, output).await?);
     let mut target = Target::find_at(
@@ -103,7 +104,15 @@ pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> O
         global.dry_run,
     )
     .await?;
-    target.stop(grace(args.timeout), output).await
+    let hooks = PreStopHooks::of(target.tasks());
+    target.stop(grace(args.timeout), output).await?;
+    if global.dry_run {
+        return Ok(());
+    }
+    let hooks_result = hooks.report(target.watch.view(), output);
+    let providers = target.stack.providers.only(&args.services);
+    providers.stop(output).await?;
+    hooks_result
 }
 
 /// Restarts services.

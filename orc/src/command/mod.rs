@@ -88,7 +88,6 @@ pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
         run_async(remote_file::localize(&mut cli.global, command, output))?;
     }
     let global = &cli.global;
-    warn_of_flags(global, output);
     if effect.changes_engine()
         && let Some((context, _)) = global.remote()?
         && let Some(host) = global.site()?.host()
@@ -209,16 +208,6 @@ fn check_flags(effect: Effect, global: &Global) -> Outcome {
         Failure::new(format!("`{flag}` does not work with this command"))
             .hint(format!("it works with `{}`", names.join("`, `"))),
     )
-}
-
-/// Warns about flags of docker compose that have no effect, if users would expect one.
-fn warn_of_flags(global: &Global, output: &Output) {
-    if global.compatibility {
-        output.warning(
-            "`--compatibility` has no effect: containers are named STACK-SERVICE-NUMBER; to change a name, set \
-             `container_name`",
-        );
-    }
 }
 
 /// Runs a command that uses the engine. One thread is enough, and starts fastest.

@@ -1,14 +1,18 @@
 //! `orc ps`: lists containers and their state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use client::cluster::Timestamp;
 use client::cluster::view::{StackView, Wait};
+use client::files::DiskFiles;
+use compose_spec::Files;
 use serde_json::Value;
 
 use crate::global::Global;
+use crate::limits;
 use crate::output::Output;
-use crate::output::form::Form;
+use crate::output::form::{Form, OptionalForm};
 use crate::output::table::Table;
 use crate::project::{self, Stack};
 use client::docker::container::{About, Row, labels_of_images, row_ports};
@@ -38,7 +42,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "quiet")]
     services: bool,
     #[command(flatten)]
-    format: Form,
+    format: OptionalForm,
     /// Only show containers in this state
     #[arg(long, value_name = "STATE", value_parser = STATES)]
     status: Vec<String>,
@@ -90,7 +94,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let now = Timestamp(now_ms());
-    let (rows, pending) = select(args, global.as_compose, &stack, view.as_ref(), &pulls, now)?;
+    let format = (args.format.0.clone()).unwrap_or_else(|| configured_format(output));
+    // Scripts expect one container per replica; only the table also shows successors that wait.
+    let for_users = !args.quiet && !args.services && !global.as_compose && format.is_table();
+    let (rows, pending) = select(args, for_users, &stack, view.as_ref(), &pulls, now)?;
     if args.services {
         let names: BTreeSet<&str> = rows.iter().map(|row| row.service).collect();
         names.into_iter().for_each(|name| output.line(name));
@@ -101,7 +108,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .for_each(|row| output.line(&row.task.task.id.to_string()));
         return Ok(());
     }
-    let image_labels = match &args.format {
+    let image_labels = match &format {
         Form::Table => BTreeMap::new(),
         _ => labels_of_images(&mut client, &rows).await?,
     };
@@ -112,22 +119,49 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         whole: args.no_trunc,
     };
     let objects = || rows.iter().map(|row| about.object(row)).collect::<Vec<_>>();
-    match &args.format {
+    match &format {
         Form::Table if global.as_compose => output.data(&compose_table(&objects()).render()),
         Form::Table => {
             let width = output.width().filter(|_| !args.no_trunc);
             let table = table(&rows, &pending, now).without_empty_columns();
             output.data(&table.render_within(width));
         }
+        Form::Template(template) => {
+            let labels = Vec::from_iter(rows.iter().map(|row| about.labels(row)));
+            let text = template.render(&objects(), &labels);
+            output.data(&text.map_err(|failure| match args.format.0 {
+                Some(_) => failure,
+                None => failure.while_doing("cannot use `psFormat` from Docker's `config.json`"),
+            })?);
+        }
         format => format.objects(&objects(), output)?,
     }
     Ok(())
 }
 
+/// Returns `psFormat` from Docker's configuration file, or the table if there is none.
+fn configured_format(output: &Output) -> Form {
+    let read = |path: PathBuf| {
+        DiskFiles::default()
+            .read(&path, limits::DOCKER_CONFIG_BYTES)
+            .ok()
+    };
+    let text = client::project::docker_config()
+        .and_then(read)
+        .unwrap_or_default();
+    let config: Value = serde_json::from_slice(&text).unwrap_or_default();
+    Form::parse(config["psFormat"].as_str().unwrap_or_default()).unwrap_or_else(|reason| {
+        output.warning(&format!(
+            "ignoring `psFormat` in Docker's `config.json`: {reason}"
+        ));
+        Form::Table
+    })
+}
+
 /// Selects the containers to list, and the replicas that wait for one.
 fn select<'a>(
     args: &Args,
-    as_compose: bool,
+    for_users: bool,
     stack: &Stack,
     view: Option<&'a StackView>,
     pulls: &Pulls,
@@ -149,8 +183,6 @@ fn select<'a>(
             .one_off
             .as_ref()
             .map_or(name, |one_off| &one_off.service);
-        // Scripts expect one container per replica; only the table also shows successors that wait.
-        let for_users = !args.quiet && !args.services && !as_compose && args.format.is_table();
         for task in view
             .tasks
             .values()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::global::Global;
 use crate::output::{Output, ProgressMode};
 use crate::project;
+use client::build::image_name;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::ops::transfer;
@@ -36,27 +37,34 @@ pub(crate) struct Args {
 
 /// Pulls each image once.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let loaded = project::load_briefly(&project::request(global, &args.services)?, output)?;
+    let request = project::request_without_env_files(global, &args.services)?;
+    let loaded = project::load_briefly(&request, output)?;
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
     let (mut client, mut images) = (global.connect().await?, BTreeMap::new());
-    for (name, service) in &project::project(&loaded)?.services {
+    let project = project::project(&loaded)?;
+    for (name, service) in &project.services {
         let named = args.services.is_empty() || args.include_deps || args.services.contains(name);
-        let buildable = args.ignore_buildable && service.build.is_some();
-        let Some(image) = service.image.as_ref().filter(|_| named && !buildable) else {
+        if !named {
             continue;
-        };
-        let policy = args
-            .policy
-            .as_deref()
-            .or(service.pull_policy.as_deref())
-            .unwrap_or("always");
-        let wanted = policy != "never";
-        if wanted {
-            let always = images
-                .entry(client.name_for_platform(image, service).await?)
-                .or_insert(false);
-            *always |= !matches!(policy, "missing" | "if_not_present");
+        }
+        let policy = args.policy.as_deref().or(service.pull_policy.as_deref());
+        if let Some(image) = &service.image
+            && !(args.ignore_buildable && service.build.is_some())
+            && let Some(always) = refreshes(policy, image)
+        {
+            let image = client.name_for_platform(image, service).await?;
+            *images.entry(image).or_insert(false) |= always;
+        }
+        // The image of a hook cannot be built, unless it is the service's own.
+        let built = image_name(&project.name, name);
+        let policy = policy.map(|policy| if policy == "build" { "missing" } else { policy });
+        for image in service.pre_start.iter().flat_map(|hook| &hook.image) {
+            if image != service.image.as_ref().unwrap_or(&built)
+                && let Some(always) = refreshes(policy, image)
+            {
+                *images.entry(image.clone()).or_insert(false) |= always;
+            }
         }
     }
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
@@ -75,4 +83,40 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     Err(Failure::new(format!("cannot pull {}", failed.join(", ")))
         .hint("use `--ignore-pull-failures` to ignore missing images"))
+}
+
+/// Returns whether to pull an image even if it is present, or `None` if the policy does not allow pulling it.
+fn refreshes(policy: Option<&str>, image: &str) -> Option<bool> {
+    match policy {
+        Some("never" | "build") => None,
+        // As in Docker Compose, `latest` is expected to change.
+        Some("missing" | "if_not_present") => {
+            let last_part = image.rsplit('/').next().unwrap_or(image);
+            Some(!last_part.contains(':') || last_part.ends_with(":latest"))
+        }
+        _ => Some(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_policy_and_the_tag_decide_what_is_pulled() {
+        for (policy, image, expect) in [
+            (None, "db:1", Some(true)),
+            (Some("daily"), "db:1", Some(true)),
+            (Some("missing"), "db:1", Some(false)),
+            (Some("missing"), "db:latest@sha256:00", Some(false)),
+            (Some("missing"), "db:latest", Some(true)),
+            (Some("if_not_present"), "host:5000/db", Some(true)),
+            (Some("never"), "db", None),
+            (Some("build"), "db", None),
+        ] {
+            assert_eq!(
+                super::refreshes(policy, image),
+                expect,
+                "{policy:?} {image}"
+            );
+        }
+    }
 }

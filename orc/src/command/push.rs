@@ -27,7 +27,8 @@ pub(crate) struct Args {
 
 /// Pushes the images of services that have a `build` section, as docker compose does.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let loaded = project::load_briefly(&project::request(global, &args.services)?, output)?;
+    let request = project::request_without_env_files(global, &args.services)?;
+    let loaded = project::load_briefly(&request, output)?;
     let project = project::project(&loaded)?;
     let is_selected = |name: &String| {
         args.services.is_empty() || args.include_deps || args.services.contains(name)

@@ -48,7 +48,7 @@ Commands that list or describe things accept these values for `--format`:
 | `table` | Text for people. This is the default, except for the `inspect` commands. |
 | `jsonl` | One JSON object per line, with capitalized keys and RFC 3339 timestamps. |
 | `json` | JSON in a shape that depends on the command, and matches Docker where it has the command. |
-| A Go template | One line per object, such as `'{{.Name}}'`. Start with `table ` to get column headings. |
+| A Go template | One line per object, such as `'{{.Name}}'`. Start with `table ` to get column headings. With `ps`, `'{{.Label \"NAME\"}}'` prints one label. |
 
 Use `jsonl` in your own scripts, because all commands follow its conventions, although each has its
 own fields. Use `json` with tools that were written for Docker. `orc config` and `orc graph` have

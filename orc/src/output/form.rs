@@ -1,11 +1,13 @@
 //! Output formats of listings (`--format`): a table, JSON, JSON Lines, or a Go template as in Docker
 //! (`--format '{{.Name}}\t{{.State}}'`).
 
-use std::sync::Arc;
+mod functions;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
-use gotmpl::{MissingKey, TemplateError, Value};
+use gotmpl::TemplateError;
 
+use self::functions::compile;
 use super::Output;
 use super::escape::printable;
 use super::table::Table;
@@ -33,6 +35,9 @@ pub(crate) struct Template {
     /// Whether to align columns and print headings.
     table: bool,
 }
+
+/// The names and values of an object's labels. The last value of a name counts.
+pub(crate) type Labels = Vec<(String, String)>;
 
 /// Headings that cannot be derived from the names of the fields, as in Docker.
 const HEADINGS: [(&str, &str); 6] = [
@@ -67,7 +72,7 @@ impl Form {
         }
         // As in Docker, because tabs and line breaks are hard to type in a shell.
         let text = text.replace("\\t", "\t").replace("\\n", "\n");
-        compile(&text).map_err(|error| error.to_string())?;
+        compile(&text, None).map_err(|error| error.to_string())?;
         Ok(Self::Template(Template { text, table }))
     }
 
@@ -101,7 +106,7 @@ impl Form {
             }
             Self::Template(template) => {
                 let rows = Vec::from_iter(rows.iter().map(uniform::template_fields));
-                output.data(&template.render(&rows)?);
+                output.data(&template.render(&rows, &[])?);
             }
         }
         Ok(())
@@ -157,11 +162,39 @@ impl clap::FromArgMatches for Form {
     }
 }
 
+/// The value of `--format`, or `None` if the user did not pass the flag.
+#[derive(Clone, Debug)]
+pub(crate) struct OptionalForm(pub(crate) Option<Form>);
+
+impl clap::Args for OptionalForm {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        <Form as clap::Args>::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for OptionalForm {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_given = matches.value_source("format") == Some(ValueSource::CommandLine);
+        Ok(Self(
+            matches.get_one("format").filter(|_| is_given).cloned(),
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
 impl Template {
-    /// Formats rows, which are JSON objects.
-    fn render(&self, rows: &[serde_json::Value]) -> Outcome<String> {
-        let lines: Result<Vec<String>, Failure> = rows.iter().map(|row| self.row(row)).collect();
-        let lines = lines?;
+    /// Formats rows, which are JSON objects. `labels` has the labels of each row, if the listing supports `.Label`.
+    pub(crate) fn render(&self, rows: &[serde_json::Value], labels: &[Labels]) -> Outcome<String> {
+        let lines = (rows.iter().enumerate()).map(|(index, row)| self.row(row, labels.get(index)));
+        let lines = lines.collect::<Outcome<Vec<String>>>()?;
         let cells = |line: &str| line.split('\t').map(str::to_owned).collect::<Vec<_>>();
         if self.table {
             let headings: Vec<String> = self.text.split('\t').map(heading).collect();
@@ -181,9 +214,10 @@ impl Template {
         Ok(joined.collect())
     }
 
-    fn row(&self, row: &serde_json::Value) -> Outcome<String> {
+    fn row(&self, row: &serde_json::Value, labels: Option<&Labels>) -> Outcome<String> {
         let values = gotmpl::to_value(row);
-        let line = values.and_then(|values| compile(&self.text)?.execute_to_string(&values));
+        let line =
+            values.and_then(|values| compile(&self.text, labels)?.execute_to_string(&values));
         line.map_err(|error| {
             let fields = row.as_object().into_iter().flat_map(|fields| fields.keys());
             let known: Vec<String> = fields.map(|name| format!(".{name}")).collect();
@@ -198,78 +232,14 @@ impl Template {
     }
 }
 
-/// Compiles a template with the functions of Go and Docker.
-fn compile(text: &str) -> gotmpl::Result<gotmpl::Template> {
-    let on_text =
-        |change: fn(&str) -> String| move |args: &[Value]| Ok(string(&change(&text_of(args, 0)?)));
-    gotmpl::Template::new("--format")
-        .missing_key(MissingKey::Error)
-        .func("json", |args| {
-            Ok(string(
-                &json(args.first().unwrap_or(&Value::Nil)).to_string(),
-            ))
-        })
-        .func("lower", on_text(|text| text.to_lowercase()))
-        .func("upper", on_text(|text| text.to_uppercase()))
-        .func("join", |args| match args.first() {
-            Some(Value::List(list)) => {
-                let texts: Vec<String> = list.iter().map(ToString::to_string).collect();
-                Ok(string(&texts.join(&text_of(args, 1)?)))
-            }
-            _ => Err(TemplateError::Exec(
-                "join: expected a list and a text".to_owned(),
-            )),
-        })
-        .func("split", |args| {
-            let (text, separator) = (text_of(args, 0)?, text_of(args, 1)?);
-            Ok(Value::List(text.split(&*separator).map(string).collect()))
-        })
-        .func("truncate", |args| {
-            let length = args
-                .get(1)
-                .and_then(Value::as_int)
-                .and_then(|length| usize::try_from(length).ok());
-            Ok(string(
-                &text_of(args, 0)?
-                    .chars()
-                    .take(length.unwrap_or(usize::MAX))
-                    .collect::<String>(),
-            ))
-        })
-        .parse(text)
-}
-
-fn string(text: &str) -> Value {
-    Value::String(text.into())
-}
-
-fn text_of(args: &[Value], index: usize) -> gotmpl::Result<Arc<str>> {
-    match args.get(index) {
-        Some(Value::String(text)) => Ok(text.clone()),
-        _ => Err(TemplateError::Exec("expected a text".to_owned())),
-    }
-}
-
-/// Converts a value of a template to JSON.
-fn json(value: &Value) -> serde_json::Value {
-    match value {
-        Value::Bool(value) => (*value).into(),
-        Value::Int(value) => (*value).into(),
-        Value::Uint(value) => (*value).into(),
-        Value::Float(value) => (*value).into(),
-        Value::String(text) => (&**text).into(),
-        Value::List(list) => list.iter().map(json).collect(),
-        Value::Map(map) => map
-            .iter()
-            .map(|(name, value)| (name.to_string(), json(value)))
-            .collect(),
-        Value::Nil | Value::Function(_) => serde_json::Value::Null,
-    }
-}
-
 /// Returns the title of a column: the name of the first field in it.
 fn heading(column: &str) -> String {
     let inside = column.split_once("{{").map_or("", |(_, inside)| inside);
+    if let Some((_, rest)) = inside.split_once(".Label \"") {
+        let label = rest.split('"').next().unwrap_or_default();
+        let last_part = label.rsplit('.').next().unwrap_or_default();
+        return last_part.replace(['-', '_'], " ").to_uppercase();
+    }
     let names = inside
         .split('.')
         .skip(1)
@@ -303,7 +273,12 @@ mod tests {
             json!({"Name": "db", "ExitCode": 137, "Labels": [], "Detail": ""}),
         ];
         match Form::parse(form)? {
-            Form::Template(template) => template.render(&rows).map_err(Failure::in_one_line),
+            Form::Template(template) => template
+                .render(
+                    &rows,
+                    &[vec![("a.b".to_owned(), "c,d=e".to_owned())], Vec::new()],
+                )
+                .map_err(Failure::in_one_line),
             form => Ok(format!("{form:?}")),
         }
     }
@@ -330,6 +305,10 @@ mod tests {
             "shop\ndb failed\n",
         );
         check("{{index (split .Name \"-\") 0}}", "shop\ndb\n");
+        check(
+            "{{.Label \"a.b\"}}|{{upper (.Label `a.b`)}}",
+            "c,d=e|C,D=E\n|\n",
+        );
         check("{{.Detail}}|", "x\\u001b[2Jy|\n|\n");
         check(
             r"table {{.Name}}\t{{.ExitCode}}",
@@ -358,6 +337,7 @@ mod tests {
         check("{{.MemUsage}}", "MEM USAGE / LIMIT");
         check("{{json .CreatedAt}}", "CREATED AT");
         check("{{.ID}}", "ID");
+        check("{{.Label \"com.example.cost-center\"}}", "COST CENTER");
         check("plain.Text", "");
     }
 }

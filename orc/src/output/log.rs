@@ -39,6 +39,8 @@ pub(crate) struct LogPrinter {
     /// The colour of each known name.
     names: BTreeMap<String, AnsiColor>,
     width: usize,
+    /// Whether a container's standard error goes to standard error, as in `up` but not in `logs`.
+    separates_streams: bool,
 }
 
 impl LogPrinter {
@@ -48,11 +50,18 @@ impl LogPrinter {
             style,
             names: BTreeMap::new(),
             width: 0,
+            separates_streams: false,
         };
         for name in names {
             printer.color_of(&name);
         }
         printer
+    }
+
+    /// Makes the printer write a container's standard error to standard error.
+    pub(crate) fn with_separate_streams(mut self) -> Self {
+        self.separates_streams = true;
+        self
     }
 
     /// Prints an event of a container between the log lines.
@@ -91,6 +100,14 @@ impl Printer for LogPrinter {
     fn line(&mut self, name: &str, time: &str, line: &[u8]) {
         let text = self.format(name, time, line);
         raw::stdout(&text);
+    }
+
+    fn error_line(&mut self, name: &str, time: &str, line: &[u8]) {
+        let text = self.format(name, time, line);
+        match self.separates_streams {
+            true => raw::stderr_bytes(&text),
+            false => raw::stdout(&text),
+        }
     }
 }
 

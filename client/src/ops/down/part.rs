@@ -7,7 +7,7 @@ use cluster::{
     ApplyStack, ResourceAction, RevisionOrigin, RunAction, StackName, StopOptions, VolumeName,
 };
 
-use super::{Options, STALL, check_nodes, finish, show, volumes_to_remove};
+use super::{Options, STALL, check_nodes, show, volumes_to_remove, warn_of_down_nodes};
 use crate::failure::{Failure, Outcome};
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::scope::{Scope, declared_name, has_containers};
@@ -76,7 +76,7 @@ pub(super) async fn remove(
     let removed = remove_services(&kept, &options.stop, &mut client, &mut watch, output).await?;
     let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
     remove_volumes(&volumes, &mut client, output).await?;
-    finish(removed.as_ref(), options, &mut client, output).await;
+    warn_of_down_nodes(removed.as_ref(), output);
     output.note(&format!(
         "kept `{}` of disabled profiles; `orc --profile '*' down` removes everything",
         Vec::from_iter(kept).join("`, `")

@@ -164,9 +164,15 @@ pub async fn load_at(
     check: impl FnOnce(&BTreeSet<String>) -> Outcome,
     output: &dyn Report,
 ) -> Outcome<(StackRequest, Loaded)> {
-    let (loaded, findings) = site.load_runnable(to_load, &DiskFiles::new(to_load), &[], output)?;
+    let files = DiskFiles::new(to_load);
+    let (loaded, findings) = site.load_selected(to_load, options.no_deps, &files, output)?;
     let services = project::project(&loaded)?.services.keys();
-    check(&services.cloned().collect())?;
+    check(
+        &services
+            .chain(&loaded.skipped_dependencies)
+            .cloned()
+            .collect(),
+    )?;
     let request = build_request(site, options, &loaded, &ProviderVariables::default())?;
     project::refuse_errors(&findings)?;
     let providers = Providers::of(&loaded);
@@ -211,6 +217,7 @@ fn build_request(
         }
     }
     let mut request = StackRequest::new_at(site, loaded, &project, &DiskFiles::default())?;
+    request.apply_compatibility(loaded);
     let services = match (options.services.is_empty(), options.no_deps) {
         (true, _) => Vec::new(),
         (false, true) => options
@@ -241,6 +248,7 @@ fn build_request(
         stop_options: options.stop.clone(),
         ..request.put
     };
+    (request.put.scale).retain(|name, _| !loaded.skipped_dependencies.contains(name));
     request.put.force_recreate = options.forced(&selected_services(&request.put));
     request.check(site.is_node())?;
     Ok(request)

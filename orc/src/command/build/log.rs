@@ -9,7 +9,8 @@ use crate::project;
 
 /// Prints the output of the last build of each service.
 pub(crate) async fn print_log(services: &[String], global: &Global, output: &Output) -> Outcome {
-    let loaded = project::load_briefly(&project::request(global, services)?, output)?;
+    let request = project::request_without_env_files(global, services)?;
+    let loaded = project::load_briefly(&request, output)?;
     let project = project::project(&loaded)?;
     let mut client = global.connect().await?;
     let named = |name: &&String| services.is_empty() || services.contains(name);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use clap::ArgAction::Set;
 use clap::builder::FalseyValueParser;
-use compose_spec::Loaded;
+use compose_spec::{LoadRequest, Loaded};
 
 use self::one_off::OneOff;
 use super::build::BuildFlags;
@@ -83,7 +83,7 @@ pub(crate) struct Args {
     #[arg(long)]
     use_aliases: bool,
     /// Mount a volume or a host directory: `SOURCE:TARGET[:ro]`
-    #[arg(short, long, value_name = "VOLUME")]
+    #[arg(short, long, alias = "volumes", value_name = "VOLUME")]
     volume: Vec<String>,
     /// Add a Linux capability
     #[arg(long, value_name = "CAP")]
@@ -154,14 +154,20 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let site = global.site()?;
     let to_load = project::request(global, std::slice::from_ref(&args.service))?;
     let mut overrides = overrides(args, global)?;
-    let from_files = variables(&args.env_from_file, &to_load, output)?;
-    overrides.env.splice(..0, from_files);
+    if !args.env_from_file.is_empty() {
+        let request = LoadRequest {
+            env: project::environment(global)?,
+            ..to_load.clone()
+        };
+        let from_files = variables(&args.env_from_file, &request, output)?;
+        overrides.env.splice(..0, from_files);
+    }
     if let Some((one_off, running)) = followed(args, global).await? {
         let spec = of_running_at(site, &running, &to_load, &args.service, &overrides, output)?;
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
-    let (mut loaded, findings) = site.load_runnable(&to_load, &files, &[], output)?;
+    let (mut loaded, findings) = site.load_selected(&to_load, args.no_deps, &files, output)?;
     project::refuse_errors(&findings)?;
     let provided = Providers::of(&loaded).up(output).await?;
     loaded
@@ -286,7 +292,7 @@ pub(super) fn random_suffix() -> Outcome<String> {
 }
 
 fn overrides(args: &Args, global: &Global) -> Outcome<RunOverrides> {
-    let tty = !args.no_tty && !args.detach && terminal::interactive();
+    let tty = !args.no_tty && terminal::interactive();
     Ok(RunOverrides {
         image: args.image.clone(),
         command: args.command.clone(),
@@ -302,7 +308,7 @@ fn overrides(args: &Args, global: &Global) -> Outcome<RunOverrides> {
         pull: args.pull.clone(),
         name: args.name.clone(),
         tty,
-        stdin: args.interactive && !args.detach,
+        stdin: args.interactive,
         service_ports: args.service_ports,
         use_aliases: args.use_aliases,
         auto_remove: args.rm,

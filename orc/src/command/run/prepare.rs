@@ -30,6 +30,7 @@ pub(super) async fn stack(
         return Ok(());
     }
     let mut request = StackRequest::new_at(client.site(), loaded, project, files)?;
+    request.apply_compatibility(loaded);
     let put = &mut request.put;
     put.partial = true;
     put.spec.networks.extend(own.put.spec.networks);

@@ -25,7 +25,9 @@ pub(crate) struct Args {
     /// This implies `--detach`.
     #[arg(long)]
     pub(super) wait: bool,
-    /// With `--wait`, the maximum number of seconds to wait
+    /// Maximum number of seconds to wait; 0 means no limit
+    ///
+    /// Without `--wait`, this limits how long a service waits for its dependencies to become healthy or to complete.
     #[arg(long, value_name = "SECONDS")]
     pub(super) wait_timeout: Option<u64>,
     /// With `--wait`, roll back to the last successful revision if a service fails
@@ -226,7 +228,7 @@ impl Args {
             no_start: self.no_start,
             remove_orphans: self.remove_orphans,
             wait: self.wait,
-            wait_timeout: self.wait_timeout,
+            wait_timeout: self.wait_timeout.filter(|seconds| *seconds > 0),
             rollback: self.rollback,
             stop: grace(self.timeout),
             message: self.message.clone(),

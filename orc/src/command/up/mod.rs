@@ -1,6 +1,7 @@
 //! `orc up`: sends the stack to the engine and shows the progress.
 
 mod args;
+mod dependency_timeout;
 mod last_output;
 mod plan;
 
@@ -58,11 +59,20 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if up.wait_for_rollout(&condition, output).await? {
         return Ok(());
     }
+    let timeout = dependency_timeout::enforce(
+        up.client.clone(),
+        request.put.spec.name.0.clone(),
+        condition.names.clone(),
+        options
+            .wait_timeout
+            .filter(|_| !args.wait && !args.no_start),
+    );
     if args.detach || args.wait || args.no_start {
-        return start_in_background(&mut up, &condition, output).await;
+        return first_result(start_in_background(&mut up, &condition, output), timeout).await;
     }
     let shown = attach_options(args, &request.put, &condition.names, output, since_ms);
     let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
+    let attached = first_result(attached, timeout);
     let Some(watched) = watched else {
         return attached.await;
     };
@@ -85,10 +95,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         super::watch::follow(watched, up.client.clone(), &to_load, &options, output).await
     };
+    first_result(attached, watching).await
+}
+
+/// Returns the result of the operation that ends first, and cancels the other one.
+async fn first_result(
+    main: impl Future<Output = Outcome>,
+    other: impl Future<Output = Outcome>,
+) -> Outcome {
     tokio::select! {
         biased;
-        ended = attached => ended,
-        ended = watching => ended,
+        result = main => result,
+        result = other => result,
     }
 }
 
