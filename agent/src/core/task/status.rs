@@ -97,13 +97,17 @@ impl LocalTask {
 
     /// Returns the networks of a container that Docker's API changes. They change when its interfaces and names are ready.
     fn joined_networks(&self) -> Vec<NetworkName> {
+        let lacks_lan_links = self.lane.waits_for_parent
+            || matches!(self.lane.in_progress, Some((_, super::Step::ConnectLans)));
         match self
             .task
             .as_ref()
             .filter(|task| self.reports_networks || task.spec.standalone().is_some())
         {
             Some(task)
-                if matches!(self.netns, NetnsState::Served(_)) && !self.has_new_endpoints =>
+                if matches!(self.netns, NetnsState::Served(_))
+                    && !self.has_new_endpoints
+                    && !lacks_lan_links =>
             {
                 crate::core::translate::networks(task)
             }
