@@ -44,6 +44,9 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
         })
         .collect();
     details["IPAM"]["Options"] = Value::Null;
+    if let Some(key) = key_in_file(name, &network.stack) {
+        details["Labels"]["com.docker.compose.network"] = json!(key);
+    }
     // Proxies for Swarm ignore the networks of other scopes.
     let has_services = view
         .services
@@ -58,6 +61,13 @@ fn describe(view: &View, name: &str, containers: Vec<Member>) -> Value {
         }),
     );
     details
+}
+
+/// Returns the key of a stack's network or volume in the Compose file, if it has the default name. Docker Compose finds
+/// what it must remove by a label with that key.
+pub(crate) fn key_in_file<'a>(name: &'a str, stack: &cluster::StackName) -> Option<&'a str> {
+    let rest = name.strip_prefix(&stack.0)?;
+    rest.strip_prefix('_').filter(|_| !stack.is_standalone())
 }
 
 fn is_used(view: &View, name: &str) -> bool {

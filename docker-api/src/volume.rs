@@ -31,7 +31,11 @@ fn users(view: &View, name: &VolumeName) -> Vec<String> {
 }
 
 fn labels(volume: &Volume) -> BTreeMap<String, String> {
-    client::docker::labels(&volume.spec.compose.labels, &volume.stack)
+    let mut labels = client::docker::labels(&volume.spec.compose.labels, &volume.stack);
+    if let Some(key) = crate::network::key_in_file(&volume.spec.name.0, &volume.stack) {
+        labels.insert("com.docker.compose.volume".to_owned(), key.to_owned());
+    }
+    labels
 }
 
 impl Call {
