@@ -51,7 +51,6 @@ const IMPURE_WORDS: [&str; 13] = [
 /// The modules that may use `unsafe`.
 const UNSAFE: [&str; 26] = [
     "backup/src/program.rs",
-    "docker-api/src/unread.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
     "host-ops/src/memory.rs",

@@ -23,6 +23,7 @@ mod build;
 pub mod core;
 mod disk;
 mod execute;
+mod forwarding;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
@@ -167,9 +168,10 @@ pub struct Agent {
 ///
 /// Fails if a store, the runtime or the network cannot be opened.
 pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error> {
-    let (containers, runtime, net) = open_host(&config).await?;
-    let store = Store::open(&config.data_dir.join("agent.redb"))?;
     let (events, inbox) = run::channel();
+    let (native, runtime, net) = open_host(&config, &events).await?;
+    let containers = native.runtime;
+    let store = Store::open(&config.data_dir.join("agent.redb"))?;
     let (tracker, outbox) = <(pull_tracker::PullTracker, Arc<Outbox>)>::default();
     let peers = peers::Peers::new(config.member.as_ref().map(|member| member.identity.clone()));
     let heartbeats = Heartbeats::start(&config, &containers, &runtime, (&peers, &net), &events)?;
@@ -207,7 +209,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         stopped: stopped.clone(),
     };
     let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
-    let node = NodeService::new(&tools, builder, &config.data_dir);
+    let node = NodeService::new(&tools, builder, native.forwarders, &config.data_dir);
     let keeper = keeper::Keeper::new(node.clone(), tools, config.member.is_some());
     let mut tasks = vec![host_ops::task::spawn(keeper.clone().run(stopped.clone()))];
     let (known_sender, known) = watch::channel(false);
@@ -238,19 +240,26 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
 /// Opens the containers and networks of this host, and removes what interrupted builds left.
 async fn open_host(
     config: &AgentConfig,
-) -> Result<(runtime::Runtime, backend::Containers, overlay_net::Net), Error> {
+    events: &tokio::sync::mpsc::Sender<run::Event>,
+) -> Result<(backend::Native, backend::Containers, overlay_net::Net), Error> {
     let containers = runtime::Runtime::open(runtime_config(config)).await?;
     let net = overlay_net::Net::open(net_config(config)).await?;
     build::remove_leftovers(&config.data_dir.join("build"), &containers, &net).await;
+    let directory = config.data_dir.join("forwarding");
+    let native = backend::Native {
+        forwarders: forwarding::Forwarders::open(directory, containers.clone(), events.clone())
+            .await,
+        runtime: containers.clone(),
+    };
     let backend: backend::Containers = match &config.docker {
         Some(socket) => Arc::new(backend::docker::Docker::new(
             socket,
             containers.clone(),
             &config.engine_id,
         )?),
-        None => Arc::new(containers.clone()),
+        None => Arc::new(native.clone()),
     };
-    Ok((containers, backend, net))
+    Ok((native, backend, net))
 }
 
 fn machine_of(config: AgentConfig) -> machine::Machine {
@@ -350,6 +359,7 @@ impl Agent {
             // A task that panicked has ended, too.
             let _ = task.await;
         }
+        self.node.log_forwarders.shutdown().await;
         build::flush(self.node.images).await;
         self.node.net.stop_dns();
     }

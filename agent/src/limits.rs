@@ -250,3 +250,48 @@ pub(crate) const SEARCHED_FOR_SOCKETS: usize = 100_000;
 /// How long the log of a failed build stays if its image does not exist.
 pub(crate) const FAILED_BUILD_LOG_AGE: std::time::Duration =
     std::time::Duration::from_secs(7 * 24 * 3_600);
+
+/// The delay before a log collector is tried again.
+pub(crate) const FORWARDING_RETRY: Backoff = Backoff {
+    first_ms: 100,
+    longest_ms: 5_000,
+};
+/// The delay before a TCP socket is asked again whether the collector has acknowledged a batch. No event reports that.
+pub(crate) const FORWARDING_ACK_POLL: Backoff = Backoff {
+    first_ms: 1,
+    longest_ms: 50,
+};
+/// The time for connecting to a log collector.
+pub(crate) const FORWARDING_CONNECT: Duration = Duration::from_secs(10);
+/// The time for sending one batch.
+pub(crate) const FORWARDING_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a new connection is watched for a refusal before its first batch counts as sent.
+pub(crate) const FORWARDING_REFUSAL_WAIT: Duration = Duration::from_millis(100);
+/// How long a collector may be unavailable before users get a warning.
+pub(crate) const FORWARDING_PATIENCE: Duration = Duration::from_secs(5);
+/// How long the warning about lost lines stays.
+pub(crate) const FORWARDING_LOSS_SHOWN: Duration = Duration::from_secs(3_600);
+/// How long an unused connection to a collector stays open.
+pub(crate) const FORWARDING_IDLE: Duration = Duration::from_secs(60);
+/// How long the report of a container's exit waits for its last lines to reach a working collector.
+pub(crate) const FORWARDING_FLUSH: Duration = Duration::from_secs(1);
+/// How long an engine tries to forward the log of a removed container.
+pub(crate) const FORWARDING_AFTER_REMOVAL: Duration = Duration::from_secs(600);
+/// The removed containers whose logs can wait for a collector.
+pub(crate) const FORWARDING_REMOVED_CONTAINERS: usize = 256;
+/// A batch is complete once it has this many messages or bytes.
+pub(crate) const FORWARDING_BATCH_MESSAGES: usize = 2_000;
+pub(crate) const FORWARDING_BATCH_BYTES: usize = 256 << 10;
+/// The size of a batch for Loki, and how long it waits for more lines. Both are the defaults of Grafana's plugin.
+pub(crate) const FORWARDING_LOKI_BATCH_BYTES: usize = 1 << 20;
+pub(crate) const FORWARDING_LOKI_BATCH_WAIT: Duration = Duration::from_secs(1);
+/// The bytes that are sent over UDP between two pauses. A datagram counts as at least 1 KiB.
+pub(crate) const FORWARDING_DATAGRAM_BURST: usize = 32 << 10;
+/// The longest line for the journal and for GELF over UDP.
+pub(crate) const FORWARDING_DATAGRAM_LINE_BYTES: usize = 128 << 10;
+/// The size of the tag, labels and variables that accompany each line.
+pub(crate) const FORWARDING_FIELD_BYTES: usize = 32 << 10;
+/// The bytes that are read of a collector's response.
+pub(crate) const FORWARDING_RESPONSE_BYTES: usize = 8 << 10;
+/// The size of a file with certificates or a key for a collector.
+pub(crate) const FORWARDING_PEM_BYTES: usize = 4 << 20;

@@ -10,6 +10,12 @@ pub fn encode(bytes: &[u8]) -> String {
     HEXLOWER_PERMISSIVE.encode(bytes)
 }
 
+/// Returns bytes in the standard Base64 encoding, with padding.
+#[must_use]
+pub fn base64(bytes: &[u8]) -> String {
+    data_encoding::BASE64.encode(bytes)
+}
+
 /// Returns the SHA-256 digest of bytes in such digits.
 #[must_use]
 pub fn sha256(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {

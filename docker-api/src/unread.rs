@@ -1,35 +1,23 @@
 //! Waits until a client has read everything that was sent to it.
-#![allow(unsafe_code)] // The SIOCOUTQ request of unix(7) has no safe wrapper.
 
-use std::ffi::c_int;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use rustix::ioctl::{Getter, Opcode, ioctl};
-
 use crate::limits::UNREAD_POLL;
-
-/// The request's number on amd64 and arm64. rustix does not export it.
-const SIOCOUTQ: Opcode = 0x5411;
 
 /// Returns when the peer of a Unix socket has read all data or has disconnected, but after `limit` at the latest.
 pub(crate) async fn wait_until_read(socket: BorrowedFd<'_>, limit: Duration) {
     let deadline = Instant::now() + limit;
     // The socket is writable all the time, so readiness does not show that its queue has become empty.
-    while has_unread_data(socket) && Instant::now() < deadline {
+    while host_ops::peer::has_queued_output(socket) && Instant::now() < deadline {
         tokio::time::sleep(UNREAD_POLL).await;
     }
-}
-
-fn has_unread_data(socket: impl AsFd) -> bool {
-    // SAFETY: SIOCOUTQ writes one `int`.
-    let queued = unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) };
-    queued.is_ok_and(|bytes| bytes > 0)
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
+    use std::os::fd::AsFd;
     use std::os::unix::net::UnixStream;
 
     use futures_util::FutureExt;

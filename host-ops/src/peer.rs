@@ -1,4 +1,4 @@
-//! Identifies the process at the other end of a Unix socket.
+//! Asks the kernel about the other end of a socket.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
@@ -11,6 +11,15 @@ pub struct Peer {
     /// `None` if the process is outside of the caller's PID namespace.
     pub pid: Option<Pid>,
     pub uid: Uid,
+}
+
+/// Returns whether a socket has output that its peer has not read (Unix sockets) or not acknowledged (TCP).
+#[allow(unsafe_code)]
+pub fn has_queued_output(socket: impl AsFd) -> bool {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: SIOCOUTQ, which has the number of TIOCOUTQ, writes one `int`.
+    let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    result == 0 && bytes > 0
 }
 
 /// Returns the peer of a connected socket. The kernel reports the PID 0 for a hidden process, which the result of rustix's

@@ -6,7 +6,7 @@ use std::panic::resume_unwind;
 use std::thread::{self, JoinHandle};
 
 use flate2::Compression;
-use flate2::write::GzEncoder;
+use flate2::write::{GzEncoder, ZlibEncoder};
 
 use crate::Digest;
 use crate::digest::Hasher;
@@ -15,6 +15,23 @@ use crate::limits::{GZIP_PART_BYTES, GZIP_THREADS};
 /// The samples of a part are the first KiB of each 31. With a power of two, they would see only the headers of a file in pages.
 const SAMPLE_BYTES: usize = 1024;
 const SAMPLE_STEP: usize = 31;
+
+/// Compresses a short message in the gzip format, at a level from 0 to 9.
+#[must_use]
+pub fn gzip_message(message: &[u8], level: u32) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::new(level));
+    // Writing to a vector cannot fail.
+    let _ = encoder.write_all(message);
+    encoder.finish().unwrap_or_default()
+}
+
+/// Does the same as [`gzip_message`] in the zlib format.
+#[must_use]
+pub fn zlib_message(message: &[u8], level: u32) -> Vec<u8> {
+    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(level));
+    let _ = encoder.write_all(message);
+    encoder.finish().unwrap_or_default()
+}
 
 /// Compresses an archive, and computes the digest of its uncompressed content.
 pub(crate) struct Compressor<'a> {

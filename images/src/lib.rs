@@ -54,6 +54,7 @@ use std::path::PathBuf;
 pub use build::{ImageFiles, NewConfig};
 pub use clock::now_ms;
 pub use commit::CommitOptions;
+pub use compress::{gzip_message, zlib_message};
 pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
 pub use download::{Download, download};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use confinement::{Need, Seccomp, UserNamespace};
 use images::volume::VolumeDevice;
-pub use log::{Forward, LogConfig, LogDriver, SyslogAddress, SyslogFormat};
+pub use log::{LogConfig, LogDriver, LogSource};
 pub use resources::{BlockIo, BlockRate, BlockRateKind, Resources};
 pub use tmpfs::Tmpfs;
 

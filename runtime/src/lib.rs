@@ -47,9 +47,9 @@ pub use images::copy;
 pub use cgroup::unit::leave_unit;
 pub use config::{
     ApiSocket, AttachInput, BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig,
-    Forward, HostNamespaces, InjectedFile, Joined, LogConfig, LogDriver, Mount, MountSource, Need,
-    PreStartCommand, Propagation, Recursive, Resources, RuntimeConfig, Seccomp, SyslogAddress,
-    SyslogFormat, Tmpfs, TtySize, Ulimit, UserNamespace, VolumesFrom,
+    HostNamespaces, InjectedFile, Joined, LogConfig, LogDriver, LogSource, Mount, MountSource,
+    Need, PreStartCommand, Propagation, Recursive, Resources, RuntimeConfig, Seccomp, Tmpfs,
+    TtySize, Ulimit, UserNamespace, VolumesFrom,
 };
 pub use container_dirs::{has_shims, open_any_shim};
 pub use device::gpus::Gpus;

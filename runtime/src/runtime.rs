@@ -346,6 +346,23 @@ impl Runtime {
         blocking(move || to.link(&from)).await
     }
 
+    /// Returns the number of the last record that the container has written, or 0.
+    pub async fn last_log_number(&self, id: &str) -> Result<u64> {
+        let directory = self.log_directory(id);
+        blocking(move || log::last_written(&directory)).await
+    }
+
+    #[must_use]
+    pub fn log_directory(&self, id: &str) -> std::path::PathBuf {
+        self.inner.directories(id).logs()
+    }
+
+    /// Returns the configuration of a container, without the content of injected files.
+    pub async fn config(&self, id: &str) -> Result<Option<ContainerConfig>> {
+        let directories = self.inner.directories(id);
+        blocking(move || Ok(create::stored(&directories)?.map(|stored| stored.config))).await
+    }
+
     fn running(&self, id: &str) -> Result<Started> {
         match &*self.inner.find_entry(id)?.state.borrow() {
             FoundState::Running(started) => Ok(*started),

@@ -1,9 +1,11 @@
-//! Log drivers that write to the logs of the host.
+//! Log drivers that forward to a collector.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use crate::support::Machine;
+use crate::support::{Machine, eventually, eventually_some};
 
 /// The longest time from a container to the log.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -38,7 +40,7 @@ fn lines_reach_syslog_in_the_requested_format() {
     machine.orc(&["up", "-d"]).ok();
     let line = receive_text(|datagram| log.recv(datagram));
     assert!(
-        line.starts_with("<134>1 2") && line.ends_with(" work-box-1 - some words"),
+        line.starts_with("<134>1 2") && line.ends_with(" work-box-1 - some words\n"),
         "{line}"
     );
     machine
@@ -55,7 +57,7 @@ fn lines_reach_syslog_in_the_requested_format() {
     machine.orc(&["up", "-d"]).ok();
     let line = receive_text(|datagram| udp.recv(datagram));
     assert!(
-        line.starts_with("<30>") && line.contains(" shop[") && line.ends_with("]: some words"),
+        line.starts_with("<30>") && line.contains(" shop[") && line.ends_with("]: some words\n"),
         "{line}"
     );
     machine.leaves_nothing();
@@ -126,7 +128,7 @@ fn options_without_a_meaning_for_the_log_driver_are_refused() {
         machine.compose(&service(logging));
         machine.orc(&["up", "-d"])
     };
-    up("{driver: gelf}")
+    up("{driver: awslogs}")
         .exits(1)
         .says("compose.yaml:1:")
         .says("log driver");
@@ -136,8 +138,162 @@ fn options_without_a_meaning_for_the_log_driver_are_refused() {
     up("{driver: journald, options: {syslog-format: rfc3164}}")
         .exits(1)
         .says("`logging.options.syslog-format` is not an option");
-    up("{driver: syslog, options: {syslog-address: 'tcp://x:1'}}")
+    up("{driver: syslog, options: {syslog-address: 'sctp://x:1'}}")
         .exits(1)
         .says("`udp://HOST:PORT`");
+    machine.leaves_nothing();
+}
+
+/// Accepts a connection, and returns its lines.
+fn accept(listener: &TcpListener) -> BufReader<TcpStream> {
+    listener.set_nonblocking(true).expect("it is a socket");
+    let (stream, _) = eventually_some("the engine connects", || listener.accept().ok());
+    stream
+        .set_read_timeout(Some(PATIENCE))
+        .expect("it takes a timeout");
+    BufReader::new(stream)
+}
+
+#[test]
+fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_container() {
+    let machine = Machine::new("log-outage");
+    machine.compose(
+        "services: {box: {image: orc/demo, command: [demo, count, '20'], \
+         logging: {driver: syslog, options: {syslog-address: 'tcp://127.0.0.1:1514'}}}}",
+    );
+    machine.run("up -d").ok();
+    eventually("the outage is reported", || {
+        let why = machine.run("why box").stdout;
+        why.contains("cannot send to `127.0.0.1:1514`: Connection refused")
+    });
+    machine
+        .run("status --format json")
+        .says("logs_not_forwarded");
+    machine.kill_engine();
+    machine.run("stop").ok();
+    let written = machine.run("logs --no-log-prefix").ok().to_owned();
+    machine.run("down").ok();
+    machine.kill_engine();
+    let listener = machine.listen("127.0.0.1:1514");
+    machine.run("up --no-start").ok();
+    // The engine closes the connection when it has sent the whole log.
+    let received = accept(&listener).lines().map(|line| {
+        let line = line.expect("a line");
+        format!("{}\n", line.rsplit(' ').next().unwrap_or_default())
+    });
+    assert_eq!(String::from_iter(received), written);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn loki_gets_a_long_line_whole_and_its_password_is_never_shown() {
+    let machine = Machine::new("loki");
+    let listener = machine.listen("127.0.0.1:3100");
+    let long = "x".repeat(40_000);
+    machine.compose(&format!(
+        "services: {{box: {{image: orc/demo, command: [demo, echo, {long}], labels: {{com.example.team: web}}, \
+         logging: {{driver: loki, options: {{loki-url: 'http://me:hunter2@127.0.0.1:3100/loki/api/v1/push', \
+         labels-regex: example, loki-retries: '2', loki-min-backoff: 1h}}}}}}}}"
+    ));
+    machine
+        .run("up -d")
+        .says("`loki-retries` has no effect")
+        .never_says("hunter2")
+        .ok();
+    let mut connection = accept(&listener);
+    let mut request = Vec::new();
+    while !request.ends_with(long.as_bytes()) {
+        let mut part = [0; 4096];
+        let length = connection.read(&mut part).expect("a request");
+        assert!(length > 0, "the request has no whole line");
+        request.extend(&part[..length]);
+    }
+    let request = String::from_utf8_lossy(&request);
+    for part in [
+        "POST /loki/api/v1/push ",
+        "Basic bWU6aHVudGVyMg==",
+        r#"{com_example_team="web", compose_project="work", compose_service="box", container_name="work-box-1", "#,
+    ] {
+        assert!(request.contains(part), "no {part} in {request:.600}");
+    }
+    let response = b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n";
+    connection
+        .get_mut()
+        .write_all(response)
+        .expect("the engine waits");
+    eventually("the refusal is reported", || {
+        let why = machine.run("why box");
+        why.never_says("hunter2").stdout.contains("HTTP status 401")
+    });
+    let log = std::fs::read_to_string(machine.data().join("engine.log")).expect("a log");
+    assert!(
+        log.contains("HTTP status 401") && !log.contains("hunter2"),
+        "{log}"
+    );
+    machine.leaves_nothing();
+}
+
+const RSYSLOG: &str = r#"
+global(DefaultNetstreamDriverCAFile="cert.pem" DefaultNetstreamDriverCertFile="cert.pem" DefaultNetstreamDriverKeyFile="key.pem")
+module(load="imudp")
+module(load="imptcp")
+module(load="imtcp" StreamDriver.Name="ossl" StreamDriver.Mode="1" StreamDriver.AuthMode="x509/certvalid")
+input(type="imudp" address="127.0.0.1" port="1514")
+input(type="imptcp" address="127.0.0.1" port="1514")
+input(type="imtcp" address="127.0.0.1" port="6514")
+template(name="parsed" type="string" string="%programname% %syslogfacility-text%.%syslogseverity-text% [%msg%]\n")
+action(type="omfile" file="./received" template="parsed")
+"#;
+
+#[test]
+#[ignore = "downloads rsyslog"]
+fn rsyslog_parses_the_lines_that_arrive_over_udp_tcp_and_tls() {
+    let rsyslogd = crate::support::rsyslog();
+    let machine = Machine::new("rsyslog");
+    let work = machine.work().display().to_string();
+    machine
+        .shell(
+            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=logs \
+             -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out cert.pem",
+        )
+        .ok();
+    let tls = "syslog-address: 'tcp+tls://127.0.0.1:6514', syslog-format: rfc5424micro";
+    let identity = format!("syslog-tls-cert: {work}/cert.pem, syslog-tls-key: {work}/key.pem");
+    let ca = format!("syslog-tls-ca-cert: {work}/cert.pem");
+    let mut file = "services:\n".to_owned();
+    for (name, options) in [
+        (
+            "udp",
+            "syslog-address: 'udp://127.0.0.1:1514', syslog-format: rfc3164".to_owned(),
+        ),
+        (
+            "tcp",
+            "syslog-address: 'tcp://127.0.0.1:1514', syslog-facility: local3".to_owned(),
+        ),
+        ("tls", format!("{tls}, {ca}, {identity}")),
+        ("distrusting", format!("{tls}, {identity}")),
+    ] {
+        file += &format!(
+            "  {name}: {{image: orc/demo, command: [demo, echo, some words], \
+             logging: {{driver: syslog, options: {{tag: {name}, {options}}}}}}}\n"
+        );
+    }
+    machine.compose(&file).file("rsyslog.conf", RSYSLOG);
+    machine.run("up -d").ok();
+    let start = format!("{} -n -f rsyslog.conf -i NONE", rsyslogd.display());
+    let pid = machine.shell(&format!("{start} >rsyslog.out 2>&1 & echo $!"));
+    for line in [
+        "udp daemon.info [ some words]",
+        "tcp local3.info [ some words]",
+        "tls daemon.info [some words]",
+    ] {
+        eventually(line, || machine.shell("cat received").stdout.contains(line));
+    }
+    eventually("the unknown certificate is reported", || {
+        let why = machine.run("why distrusting").stdout;
+        why.contains("invalid peer certificate")
+    });
+    machine.shell("cat received").never_says("distrusting");
+    machine.kill(pid.ok().trim().parse().expect("a pid"), "KILL");
     machine.leaves_nothing();
 }

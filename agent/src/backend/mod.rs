@@ -21,6 +21,8 @@ use runtime::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub(crate) use self::native::Native;
+
 /// The back end of this agent.
 pub(crate) type Containers = Arc<dyn Backend>;
 /// The exit of a container, as a future that does not borrow the back end.

@@ -11,15 +11,23 @@ use runtime::{
 
 use super::exec_events::ExecEvents;
 use super::{Attached, Backend, Command, ExitFuture, Files, Input, Lines};
+use crate::forwarding::Forwarders;
+
+/// The built-in runtime, with the forwarding of its containers' logs. Docker has its own log drivers.
+#[derive(Clone)]
+pub(crate) struct Native {
+    pub(crate) runtime: Runtime,
+    pub(crate) forwarders: Forwarders,
+}
 
 #[tonic::async_trait]
-impl Backend for Runtime {
+impl Backend for Native {
     async fn list(&self) -> Result<Vec<Found>> {
-        Runtime::list(self).await
+        self.runtime.list().await
     }
 
     async fn has_oci_runtime(&self, name: &str) -> bool {
-        Runtime::has_oci_runtime(self, name)
+        self.runtime.has_oci_runtime(name)
     }
 
     async fn hold_netns(
@@ -29,93 +37,103 @@ impl Backend for Runtime {
         users: Option<runtime::UserNamespace>,
     ) -> Result<Option<std::path::PathBuf>> {
         match users {
-            Some(wanted) => Runtime::hold_netns(self, id, wanted).await,
+            Some(wanted) => self.runtime.hold_netns(id, wanted).await,
             None => Ok(None),
         }
     }
 
     async fn release_netns(&self, id: &str) -> Result<()> {
-        Runtime::release_netns(self, id).await
+        self.runtime.release_netns(id).await
     }
 
     async fn create(&self, config: ContainerConfig) -> Result<()> {
-        if let Some(reason) = config
-            .log
-            .driver
-            .as_ref()
-            .and_then(|driver| driver.refusal.clone())
-        {
+        let driver = config.log.driver.as_ref();
+        let checked = match driver.and_then(|driver| driver.refusal.clone()) {
+            Some(refusal) => Err(refusal),
+            None => self.forwarders.prepare(&config).await,
+        };
+        if let Err(reason) = checked {
             return Err(runtime::Error::Invalid {
                 id: config.id,
                 reason,
             });
         }
-        Runtime::create(self, config).await
+        self.runtime.create(config).await
     }
 
     async fn check(&self, id: &str, has_final_mounts: bool) -> Result<()> {
-        Runtime::check(self, id, has_final_mounts).await
+        self.runtime.check(id, has_final_mounts).await
     }
 
     async fn start(&self, id: &str) -> Result<Started> {
-        Runtime::start(self, id).await
+        self.forwarders.begin(id).await;
+        self.runtime.start(id).await
     }
 
     fn wait_exit(&self, id: &str) -> Result<ExitFuture> {
-        Ok(Box::pin(Runtime::wait_exit(self, id)?))
+        let exit = self.runtime.wait_exit(id)?;
+        let forwarders = self.forwarders.clone();
+        let id = id.to_owned();
+        Ok(Box::pin(async move {
+            let exit = exit.await?;
+            forwarders.flush(&id).await;
+            Ok(exit)
+        }))
     }
 
     async fn wait_main_process(&self, id: &str) -> Result<()> {
-        Runtime::wait_main_process(self, id).await
+        self.runtime.wait_main_process(id).await
     }
 
     async fn signal(&self, id: &str, signal: i32) -> Result<()> {
-        Runtime::signal(self, id, signal).await
+        self.runtime.signal(id, signal).await
     }
 
     async fn kill_all(&self, id: &str) -> Result<()> {
-        Runtime::kill_all(self, id).await
+        self.runtime.kill_all(id).await
     }
 
     async fn pause(&self, id: &str) -> Result<()> {
-        Runtime::pause(self, id).await
+        self.runtime.pause(id).await
     }
 
     async fn unpause(&self, id: &str) -> Result<()> {
-        Runtime::unpause(self, id).await
+        self.runtime.unpause(id).await
     }
 
     fn is_paused(&self, id: &str) -> bool {
-        Runtime::is_paused(self, id)
+        self.runtime.is_paused(id)
     }
 
     async fn moving(&self, id: &str) -> runtime::Moving {
-        Runtime::moving(self, id).await
+        self.runtime.moving(id).await
     }
 
     async fn prepare_freeze(&self, id: &str) -> Result<runtime::Frozen> {
-        Runtime::prepare_freeze(self, id).await
+        self.runtime.prepare_freeze(id).await
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
-        Runtime::remove(self, id).await
+        self.forwarders.detach(id).await;
+        self.runtime.remove(id).await
     }
 
     async fn run_pre_start(&self, id: &str, before: PreStartCommand) -> Result<Exit> {
-        Runtime::run_pre_start(self, id, before).await
+        self.forwarders.begin(id).await;
+        self.runtime.run_pre_start(id, before).await
     }
 
     async fn set_limits(&self, id: &str, limits: runtime::Resources) -> Result<()> {
-        Runtime::set_limits(self, id, limits).await
+        self.runtime.set_limits(id, limits).await
     }
 
     async fn stop_pre_start(&self, id: &str) -> Result<()> {
-        Runtime::stop_pre_start(self, id).await
+        self.runtime.stop_pre_start(id).await
     }
 
     async fn exec(&self, id: &str, config: ExecConfig) -> Result<Box<dyn Command>> {
         Ok(Box::new(ExecEvents::new(
-            Runtime::exec(self, id, config).await?,
+            self.runtime.exec(id, config).await?,
         )))
     }
 
@@ -127,8 +145,8 @@ impl Backend for Runtime {
         before_start: bool,
     ) -> Result<Attached> {
         let attached = match before_start {
-            true => self.attach_before_start(id, stdin, size)?,
-            false => Runtime::attach(self, id, stdin, size).await?,
+            true => self.runtime.attach_before_start(id, stdin, size)?,
+            false => self.runtime.attach(id, stdin, size).await?,
         };
         let (stdin, stdout, stderr, connection) = attached.into_parts();
         Ok(Attached {
@@ -140,47 +158,47 @@ impl Backend for Runtime {
     }
 
     async fn api_socket(&self, id: &str) -> Result<Option<std::os::unix::net::UnixListener>> {
-        Runtime::api_socket(self, id).await
+        self.runtime.api_socket(id).await
     }
 
     async fn resize(&self, id: &str, size: TtySize) -> Result<()> {
-        Runtime::resize(self, id, size).await
+        self.runtime.resize(id, size).await
     }
 
     fn logs(&self, id: &str, query: LogQuery) -> Lines {
-        Box::pin(Runtime::logs(self, id, query))
+        Box::pin(self.runtime.logs(id, query))
     }
 
     fn search_log(&self, id: &str, query: LogQuery, search: runtime::LogSearch) -> Lines {
-        Box::pin(Runtime::search_log(self, id, query, search))
+        Box::pin(self.runtime.search_log(id, query, search))
     }
 
     async fn copy_log(&self, id: &str, to: runtime::LogCopy) -> Result<()> {
-        Runtime::copy_log(self, id, to).await
+        self.runtime.copy_log(id, to).await
     }
 
     async fn processes(&self, id: &str) -> Result<Vec<ProcessStatus>> {
-        Runtime::processes(self, id).await
+        self.runtime.processes(id).await
     }
 
     async fn stats(&self, ids: Vec<String>) -> BTreeMap<String, Stats> {
-        Runtime::stats(self, ids).await
+        self.runtime.stats(ids).await
     }
 
     async fn files(&self, id: &str) -> Result<Box<dyn Files>> {
-        Ok(Box::new(Runtime::files(self, id).await?))
+        Ok(Box::new(self.runtime.files(id).await?))
     }
 
     async fn owner_of_files(&self, id: &str, root: std::os::fd::OwnedFd) -> Result<(u32, u32)> {
-        Runtime::owner_of_files(self, id, root).await
+        self.runtime.owner_of_files(id, root).await
     }
 
     async fn changes(&self, id: &str) -> Result<Vec<runtime::Change>> {
-        Runtime::changes(self, id).await
+        self.runtime.changes(id).await
     }
 
     async fn commit(&self, id: &str, changes: CommitOptions, pause: bool) -> Result<String> {
-        Runtime::commit(self, id, changes, pause).await
+        self.runtime.commit(id, changes, pause).await
     }
 }
 

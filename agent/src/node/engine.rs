@@ -14,7 +14,12 @@ use crate::execute::Tools;
 use crate::run::Event;
 
 impl NodeService {
-    pub(crate) fn new(tools: &Tools, builder: Arc<Builder>, data_dir: &Path) -> Self {
+    pub(crate) fn new(
+        tools: &Tools,
+        builder: Arc<Builder>,
+        log_forwarders: crate::forwarding::Forwarders,
+        data_dir: &Path,
+    ) -> Self {
         Self {
             data_dir: data_dir.into(),
             runtime: tools.runtime.clone(),
@@ -29,11 +34,18 @@ impl NodeService {
             samples: Arc::default(),
             recording: super::recording::Recording::open(data_dir).into(),
             archive: tools.archive.clone(),
+            log_forwarders,
             forwards: tokio::sync::Semaphore::new(crate::limits::FORWARDS).into(),
             events: tools.events.clone(),
             proxies: tools.proxies.clone(),
             runs: Default::default(),
         }
+    }
+
+    /// Returns whether the logs of containers, which may have been removed, are being sent to a collector.
+    #[must_use]
+    pub fn is_forwarding_logs(&self) -> bool {
+        self.log_forwarders.is_busy()
     }
 
     /// Returns the counters of this node's proxy for each route, and the end of each host's certificate.

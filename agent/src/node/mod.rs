@@ -74,7 +74,9 @@ impl Node for NodeService {
     }
 
     async fn remove_logs(&self, request: Request<StackRequest>) -> Answer<Done> {
-        self.archive.remove_stack(&request.get_ref().stack).await?;
+        let stack = &request.get_ref().stack;
+        self.log_forwarders.remove_stack(stack).await;
+        self.archive.remove_stack(stack).await?;
         Ok(Response::new(Done {}))
     }
 

@@ -29,6 +29,7 @@ pub struct NodeService {
     pub(crate) samples: stats::Samples,
     pub(crate) recording: Arc<super::recording::Recording>,
     pub(crate) archive: crate::archive::Archive,
+    pub(crate) log_forwarders: crate::forwarding::Forwarders,
     /// Has a permit for each further forwarded connection.
     pub(crate) forwards: Arc<tokio::sync::Semaphore>,
     pub(crate) proxies: Arc<crate::routes::Proxies>,

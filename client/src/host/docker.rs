@@ -27,7 +27,12 @@ pub(crate) fn accept_its_drivers(loaded: &Loaded, found: &mut Vec<Diagnostic>) {
         .services
         .keys()
         .filter_map(|name| loaded.place_of(&["services", name, "runtime"]));
-    let places = Vec::from_iter(of_requirements.chain(of_values));
+    // Docker's drivers accept options and templates that orc's forwarder does not.
+    let of_options = project.services.iter().filter_map(|(name, service)| {
+        let option = service.logging.as_ref()?.forwarding().err()?.option;
+        loaded.place_of(&["services", name, "logging", "options", &option])
+    });
+    let places = Vec::from_iter(of_requirements.chain(of_values).chain(of_options));
     found.retain(|finding| {
         !matches!(
             finding.code,

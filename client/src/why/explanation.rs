@@ -60,6 +60,7 @@ impl Explanation {
         match (blocker.stage, blocker.state) {
             ("requested", _) => "is not requested to run",
             ("docker", _) => "needs more access to Docker's API",
+            ("logs", _) => "cannot forward all of its logs",
             ("placed", _) => "is waiting for a node",
             ("dependencies", _) => "is waiting for its dependencies",
             ("update", _) => "is waiting to be replaced",

@@ -118,16 +118,21 @@ impl Explainer<'_> {
         let mut found: Vec<Explanation> = pending.collect();
         found.extend(tasks.into_iter().map(|task| {
             let mut stages = vec![self.requested(self.service.run_of(task.task.slot))];
-            stages.extend(
-                task.task
-                    .warnings()
-                    .map(|text| stage("data", StageState::Ok, text)),
-            );
+            let status = &task.task.status;
+            let of_data = task
+                .task
+                .warning
+                .as_deref()
+                .into_iter()
+                .chain(status.data_warning());
+            stages.extend(of_data.map(|text| stage("data", StageState::Ok, text)));
             let refusal = access::refusal(self.service, task);
             let level = access::text(self.service).filter(|_| refusal.is_none());
             stages.extend(level.map(|text| stage("docker", StageState::Ok, text)));
             self.add_task(task, &mut stages);
             stages.extend(refusal.map(|text| stage("docker", StageState::Failed, text)));
+            let of_logs = status.log_warning();
+            stages.extend(of_logs.map(|text| stage("logs", StageState::Waiting, text)));
             Explanation {
                 name: replica_name(self.name, task.task.slot),
                 stages,

@@ -32,6 +32,7 @@ pub enum Kind {
     ServiceStarting,
     ServicePaused,
     UpdateStalled,
+    LogsNotForwarded,
     RollbackRunning,
     RouteBroken,
     CertificateMissing,
@@ -73,6 +74,7 @@ impl Kind {
             | Self::ServiceStarting
             | Self::ServicePaused
             | Self::UpdateStalled
+            | Self::LogsNotForwarded
             | Self::RollbackRunning
             | Self::BackupMissing
             | Self::RestoreDrill
@@ -110,6 +112,8 @@ impl Kind {
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
             Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::CertificateMissing | Self::RestoreDrill => return None,
+            // A collector is often unavailable for a while, and the lines wait for it.
+            Self::LogsNotForwarded => return None,
             // The events about the service or the commit report the effects of these.
             Self::ImageMissing | Self::SyncFailed | Self::Other => return None,
         };

@@ -1,7 +1,5 @@
 //! Warns about values that Compose accepts but that are probably mistakes.
 
-use std::path::Path;
-
 use crate::diagnostic::report::Report;
 use crate::diagnostic::suggest;
 use crate::diagnostic::{Code, Diagnostic};
@@ -178,8 +176,7 @@ pub fn is_engine_socket(path: &str) -> bool {
     ENGINE_SOCKETS.iter().any(|socket| path.ends_with(socket))
 }
 
-/// Warns about mounts that give a container root access to the host, no matter how it is confined, and about
-/// mounts that expect Docker's files.
+/// Warns about mounts that give a container root access to the host, no matter how it is confined.
 fn check_host_access(service: &Node, report: &mut Report) {
     for volume in service
         .get("volumes")
@@ -204,12 +201,6 @@ fn check_host_access(service: &Node, report: &mut Report) {
                 (volume.get("source").and_then(Node::as_str), read_only)
             }
         };
-        if source.is_some_and(|source| has_docker_logs(Path::new(source))) {
-            let message = "`/var/lib/docker` has no logs of the containers that orc runs itself";
-            let hint = "to collect logs, mount `/var/run/docker.sock` instead, and read them through the Docker API, as Vector's \
-                `docker_logs` and Promtail's `docker_sd_configs` do";
-            report.add(Diagnostic::warning(Code::Suspicious, volume.span, message).hint(hint));
-        }
         let what = match source {
             Some("/") if !read_only => "mount",
             // orc answers at these paths, and only lets the container read. `up` says so if a real Docker is there.
@@ -226,10 +217,6 @@ fn check_host_access(service: &Node, report: &mut Report) {
             .hint("mount only what the container needs"),
         );
     }
-}
-
-fn has_docker_logs(path: &Path) -> bool {
-    path == Path::new("/var/lib/docker") || path.starts_with("/var/lib/docker/containers")
 }
 
 /// Warns about quotes after `=` in a list, because they are part of the value.

@@ -1,148 +1,149 @@
 //! Reads and checks the options of Docker's log drivers in a service's `logging`.
 
 use super::Logging;
-use super::logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_tag};
+use super::log_forwarding::{Address, Forwarding, Protocol, conceal_credentials};
+use super::logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress};
 
-/// Options that every driver has in Docker. They have no effect in orc, because containers never wait for their log.
-const GENERAL: [&str; 2] = ["mode", "max-buffer-size"];
-/// Labels and variables that Docker adds to each record. Only the journal can store them. The container's own log accepts
-/// the options and ignores them, because `docker compose logs` does not show them either.
-const FIELDS: [&str; 4] = ["labels", "labels-regex", "env", "env-regex"];
-/// Facilities of RFC 5424, in the order of their numbers.
-const FACILITIES: [&str; 24] = [
-    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
-    "ftp", "ntp", "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4",
-    "local5", "local6", "local7",
+/// The log drivers that orc has. Grafana's plugin is usually installed under the alias `loki`.
+pub(crate) const DRIVERS: &[&str] = &[
+    "json-file",
+    "local",
+    "none",
+    "syslog",
+    "journald",
+    "gelf",
+    "fluentd",
+    "loki",
+    LOKI_PLUGIN,
 ];
-const DAEMON: u8 = 3;
-/// The socket of the host's syslog.
-const LOCAL_SYSLOG: &str = "/dev/log";
-const SYSLOG_PORT: &str = "514";
+const LOKI_PLUGIN: &str = "grafana/loki-docker-driver";
+
+/// The options of all drivers. An option that starts with a driver's name belongs to that driver.
+///
+/// `mode` and `max-buffer-size` have no effect, because containers never wait for their log. The container's own log
+/// accepts `tag`, `labels` and `env` and ignores them, because `docker compose logs` does not show them either.
+#[rustfmt::skip]
+pub(crate) const OPTIONS: &[&str] = &[
+    "max-size", "max-file", "mode", "max-buffer-size", "tag", "labels", "labels-regex", "env", "env-regex", "compress",
+    "cache-disabled", "cache-max-size", "cache-max-file", "cache-compress",
+    "syslog-address", "syslog-facility", "syslog-format", "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key",
+    "syslog-tls-skip-verify",
+    "gelf-address", "gelf-compression-type", "gelf-compression-level", "gelf-tcp-max-reconnect",
+    "gelf-tcp-reconnect-delay",
+    "fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval",
+    "fluentd-buffer-limit", "fluentd-max-retries", "fluentd-request-ack", "fluentd-retry-wait",
+    "fluentd-sub-second-precision", "fluentd-write-timeout", "fluentd-read-timeout",
+    "loki-url", "loki-external-labels", "loki-tenant-id", "loki-proxy-url", "loki-timeout", "loki-batch-wait",
+    "loki-batch-size", "loki-min-backoff", "loki-max-backoff", "loki-retries", "loki-tls-ca-file", "loki-tls-cert-file",
+    "loki-tls-key-file", "loki-tls-server-name", "loki-tls-insecure-skip-verify", "loki-pipeline-stages",
+    "loki-pipeline-stage-file", "loki-relabel-config", "no-file", "keep-file",
+];
 
 impl Logging {
-    /// Returns whether [`Logging::read`] knows the options of the driver.
-    pub(crate) fn has_known_driver(&self) -> bool {
+    /// Returns the driver without the aliases and the version of a plugin.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn driver_name(&self) -> &str {
         let driver = self.driver.as_deref().unwrap_or_default();
-        matches!(
-            driver,
-            "" | "json-file" | "local" | "none" | "syslog" | "journald"
-        )
+        match driver.split(':').next() {
+            Some("loki" | LOKI_PLUGIN) => "loki",
+            _ if driver.is_empty() => "json-file",
+            _ => driver,
+        }
     }
 
-    /// Reads the options of the driver.
+    /// Returns whether [`Logging::read`] knows the options of the driver.
+    pub(crate) fn has_known_driver(&self) -> bool {
+        DRIVERS.contains(&self.driver_name())
+    }
+
+    /// Reads the options of the driver. For a collector that [`LogTarget`] cannot describe, such as a syslog server behind
+    /// TCP, the target is [`LogTarget::OwnLog`].
     ///
     /// # Errors
     /// Returns the first option that the driver does not have, or whose value is invalid.
     pub fn read(&self) -> Result<LogOptions, LogOptionError> {
-        let driver = self
-            .driver
-            .as_deref()
-            .filter(|driver| !driver.is_empty())
-            .unwrap_or("json-file");
+        let driver = self.driver_name();
         if driver == "none" {
             return Ok(LogOptions {
                 target: LogTarget::Nothing,
                 ..LogOptions::default()
             });
         }
-        self.check_names(driver)?;
-        self.check("compress", "expected `true` or `false`", |text| {
-            is_flag(text).then_some(())
-        })?;
+        if let Some(name) = self.options.keys().find(|name| !has_option(driver, name)) {
+            let reason = format!("is not an option of the log driver `{driver}`");
+            return Err(LogOptionError::of_name(name, &reason));
+        }
+        for option in ["compress", "cache-compress", "cache-disabled"] {
+            self.flag(option)?;
+        }
         self.check("mode", "expected `blocking` or `non-blocking`", |text| {
             matches!(text, "blocking" | "non-blocking").then_some(())
         })?;
-        self.check("max-buffer-size", SIZE, size)?;
-        let target = self.target(driver)?;
-        // Docker accepts any tag for the container's own log, because it does not show it.
-        let shows_tag = target != LogTarget::OwnLog;
-        let tag = self.check(
-            "tag",
-            "expected one word with templates such as `{{.Name}}`",
-            |text| {
-                (!shows_tag || expand_tag(text, |_| "x".to_owned()).is_some())
-                    .then(|| text.to_owned())
-            },
-        )?;
+        self.size("max-buffer-size")?;
+        let files = |option| {
+            self.check(option, "expected a number of at least 1", |text| {
+                text.parse::<u32>().ok().filter(|files| *files > 0)
+            })
+        };
+        let forwarding = self.forwarding()?;
         Ok(LogOptions {
-            target,
-            max_bytes: self.check("max-size", SIZE, size)?,
-            max_files: self.check("max-file", "expected a number of at least 1", |text| {
-                text.parse().ok().filter(|files| *files > 0)
-            })?,
-            tag,
+            target: forwarding.map_or(LogTarget::OwnLog, |forwarding| self.target(forwarding)),
+            max_bytes: self.size("max-size")?.or(self.size("cache-max-size")?),
+            max_files: files("max-file")?.or(files("cache-max-file")?),
+            tag: self.text("tag"),
             labels: self.names("labels"),
             env: self.names("env"),
         })
     }
 
-    /// Returns an error if the driver does not have one of the options.
-    fn check_names(&self, driver: &str) -> Result<(), LogOptionError> {
-        let known: &[&str] = match driver {
-            "syslog" => &[
-                "tag",
-                "labels",
-                "env",
-                "syslog-address",
-                "syslog-facility",
-                "syslog-format",
-            ],
-            "journald" => &["tag", "labels", "env"],
-            _ => &["tag", "compress"],
+    /// Maps forwarding settings to the targets that earlier releases of this crate had.
+    fn target(&self, forwarding: Forwarding) -> LogTarget {
+        let (address, facility) = match (forwarding.protocol, forwarding.address) {
+            (Protocol::Journal, _) => return LogTarget::Journal,
+            (Protocol::Syslog { facility, .. }, Address::UnixDatagram(path)) => {
+                (SyslogAddress::Unix(path), facility)
+            }
+            (Protocol::Syslog { facility, .. }, Address::Udp(endpoint)) => {
+                (SyslogAddress::Udp(endpoint.to_string()), facility)
+            }
+            _ => return LogTarget::OwnLog,
         };
-        let is_own_log = !matches!(driver, "syslog" | "journald");
-        let is_known = |name: &str| {
-            name == "max-size"
-                || name == "max-file"
-                || GENERAL.contains(&name)
-                || known.contains(&name)
-                || is_own_log && FIELDS.contains(&name)
-        };
-        if let Some(name) = self.options.keys().find(|name| !is_known(name)) {
-            let reason = format!("is not an option of the log driver `{driver}`");
-            return Err(LogOptionError {
-                option: name.clone(),
-                value: None,
-                reason,
-            });
+        LogTarget::Syslog {
+            address,
+            format: self.text("syslog-format"),
+            facility,
         }
-        Ok(())
     }
 
-    /// Reads where the driver writes to.
-    fn target(&self, driver: &str) -> Result<LogTarget, LogOptionError> {
-        Ok(match driver {
-            "syslog" => LogTarget::Syslog {
-                address: self
-                    .check(
-                        "syslog-address",
-                        "expected `unixgram://PATH` or `udp://HOST:PORT`",
-                        address,
-                    )?
-                    .unwrap_or_else(|| SyslogAddress::Unix(LOCAL_SYSLOG.to_owned())),
-                format: self.check(
-                    "syslog-format",
-                    "expected `rfc3164`, `rfc5424` or `rfc5424micro`",
-                    |text| {
-                        matches!(text, "rfc3164" | "rfc5424" | "rfc5424micro")
-                            .then(|| text.to_owned())
-                    },
-                )?,
-                facility: self
-                    .check(
-                        "syslog-facility",
-                        "expected a name such as `local0`, or its number",
-                        facility,
-                    )?
-                    .unwrap_or(DAEMON),
-            },
-            "journald" => LogTarget::Journal,
-            _ => LogTarget::OwnLog,
+    fn text(&self, option: &str) -> Option<String> {
+        self.options
+            .get(option)
+            .filter(|text| !text.is_empty())
+            .cloned()
+    }
+
+    /// Reads a boolean in one of the spellings that Go, and therefore Docker, accepts.
+    pub(super) fn flag(&self, option: &str) -> Result<Option<bool>, LogOptionError> {
+        self.check(option, "expected `true` or `false`", |text| match text {
+            "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
+            "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub(super) fn size(&self, option: &str) -> Result<Option<u64>, LogOptionError> {
+        let expected = "expected a size such as `10m`, or `-1` for no limit";
+        self.check(option, expected, |text| {
+            match units::parse_bytes(text.trim()).ok()? {
+                -1 => Some(u64::MAX),
+                bytes => u64::try_from(bytes).ok().filter(|bytes| *bytes > 0),
+            }
         })
     }
 
     /// Returns the value of an option, or `None` if it is missing or empty.
-    fn check<T>(
+    pub(super) fn check<T>(
         &self,
         option: &str,
         reason: &str,
@@ -153,14 +154,14 @@ impl Logging {
         };
         let error = || LogOptionError {
             option: option.to_owned(),
-            value: Some(text.clone()),
+            value: Some(conceal_credentials(option, text)),
             reason: reason.to_owned(),
         };
         read(text).map(Some).ok_or_else(error)
     }
 
     /// Returns the names in an option, which are separated by commas.
-    fn names(&self, option: &str) -> Vec<String> {
+    pub(super) fn names(&self, option: &str) -> Vec<String> {
         let names = self
             .options
             .get(option)
@@ -174,52 +175,28 @@ impl Logging {
     }
 }
 
-const SIZE: &str = "expected a size such as `10m`, or `-1` for no limit";
-
-fn size(text: &str) -> Option<u64> {
-    match units::parse_bytes(text.trim()) {
-        Ok(-1) => Some(u64::MAX),
-        Ok(bytes) => u64::try_from(bytes).ok().filter(|bytes| *bytes > 0),
-        Err(_) => None,
-    }
-}
-
-/// Returns whether Go, and therefore Docker, accepts a text as a boolean.
-fn is_flag(text: &str) -> bool {
-    let known = [
-        "1", "t", "T", "TRUE", "true", "True", "0", "f", "F", "FALSE", "false", "False",
-    ];
-    known.contains(&text)
-}
-
-/// Parses an address such as `unixgram:///dev/log` or `udp://loghost:514`.
-fn address(text: &str) -> Option<SyslogAddress> {
-    match text.split_once("://")? {
-        ("unixgram", path) if path.starts_with('/') => Some(SyslogAddress::Unix(path.to_owned())),
-        ("udp", host) if !host.is_empty() => {
-            // An IPv6 address in brackets contains colons, too.
-            let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
-            let address = if has_port {
-                host.to_owned()
-            } else {
-                format!("{host}:{SYSLOG_PORT}")
-            };
-            Some(SyslogAddress::Udp(address))
+impl LogOptionError {
+    /// Creates an error about an option that is wrong with any value.
+    pub(super) fn of_name(option: &str, reason: &str) -> Self {
+        Self {
+            option: option.to_owned(),
+            value: None,
+            reason: reason.to_owned(),
         }
-        _ => None,
     }
 }
 
-/// Parses the name or number of a facility.
-fn facility(text: &str) -> Option<u8> {
-    let named = FACILITIES
-        .iter()
-        .position(|name| *name == text)
-        .and_then(|at| u8::try_from(at).ok());
-    named.or(text
-        .parse()
-        .ok()
-        .filter(|number| usize::from(*number) < FACILITIES.len()))
+fn has_option(driver: &str, option: &str) -> bool {
+    let is_own_log = matches!(driver, "json-file" | "local");
+    let belongs_to_driver = match option.split('-').next().unwrap_or_default() {
+        prefix @ ("syslog" | "gelf" | "fluentd" | "loki") => prefix == driver,
+        "no" | "keep" => driver == "loki",
+        "tag" => driver != "loki",
+        "compress" => is_own_log,
+        "cache" => !is_own_log,
+        _ => true,
+    };
+    belongs_to_driver && OPTIONS.contains(&option)
 }
 
 #[cfg(test)]
@@ -318,12 +295,12 @@ mod tests {
                 "rfc3164",
                 "is not an option of the log driver `journald`",
             ),
-            ("journald", "tag", "{{.Wat}}", "expected one word"),
+            ("journald", "tag", "{{.Wat}}", "expected a text"),
             ("syslog", "tag", "two words", "expected one word"),
             (
                 "syslog",
                 "syslog-address",
-                "tcp://loghost:514",
+                "sctp://loghost:514",
                 "`udp://HOST:PORT`",
             ),
             ("syslog", "syslog-format", "x", "expected `rfc3164`"),
@@ -341,18 +318,16 @@ mod tests {
 
     #[test]
     fn a_syslog_is_found_by_its_address_and_facility() {
-        let udp = |text: &str| Some(SyslogAddress::Udp(text.to_owned()));
-        assert_eq!(
-            address("unixgram:///run/log"),
-            Some(SyslogAddress::Unix("/run/log".into()))
-        );
-        assert_eq!(address("udp://loghost"), udp("loghost:514"));
-        assert_eq!(address("udp://[::1]"), udp("[::1]:514"));
-        assert_eq!(address("udp://[::1]:5514"), udp("[::1]:5514"));
-        assert_eq!(
-            (facility("local7"), facility("1"), facility("24")),
-            (Some(23), Some(1), None)
-        );
+        let options = [
+            ("syslog-address", "udp://loghost"),
+            ("syslog-facility", "local7"),
+        ];
+        let expected = LogTarget::Syslog {
+            address: SyslogAddress::Udp("loghost:514".to_owned()),
+            format: None,
+            facility: 23,
+        };
+        assert_eq!(read("syslog", &options).unwrap().target, expected);
         let default = read("syslog", &[]).unwrap().target;
         let address = SyslogAddress::Unix("/dev/log".to_owned());
         assert_eq!(

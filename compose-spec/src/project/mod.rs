@@ -16,7 +16,9 @@ pub(crate) mod graph;
 mod hash;
 mod jobs;
 mod load_rules;
-mod log_driver;
+pub(crate) mod log_driver;
+#[doc(hidden)]
+pub mod log_forwarding;
 mod logging;
 mod network;
 mod object;

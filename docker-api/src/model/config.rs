@@ -211,7 +211,7 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
         .unwrap_or(0.0);
     let mut config = object(json!({
         "Binds": null, "Links": null, "VolumesFrom": null, "Devices": [], "Ulimits": null, "PortBindings": bindings, "ConsoleSize": [0, 0],
-        "LogConfig": {"Type": "json-file", "Config": {}}, "AutoRemove": spec.one_off.as_ref().is_some_and(|one_off| one_off.auto_remove),
+        "LogConfig": log_config(compose), "AutoRemove": spec.one_off.as_ref().is_some_and(|one_off| one_off.auto_remove),
         "CapAdd": list(&compose.cap_add), "CapDrop": list(&compose.cap_drop), "GroupAdd": list(&compose.group_add),
         "Dns": compose.dns, "DnsOptions": compose.dns_opt, "DnsSearch": compose.dns_search, "ExtraHosts": list(&compose.extra_hosts),
         "IpcMode": compose.ipc.as_deref().unwrap_or("private"), "PidMode": text(&compose.pid), "UTSMode": text(&compose.uts),
@@ -241,6 +241,16 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
     );
     config.insert("NetworkMode".to_owned(), json!(network_mode(spec)));
     config
+}
+
+/// Returns a service's log driver and its options, without the credentials in URLs.
+fn log_config(service: &compose_spec::Service) -> Value {
+    let logging = service.logging.clone().unwrap_or_default();
+    let mut options = logging.options;
+    for (name, value) in &mut options {
+        *value = compose_spec::log_forwarding::conceal_credentials(name, value);
+    }
+    json!({"Type": logging.driver, "Config": options})
 }
 
 #[cfg(test)]

@@ -96,8 +96,13 @@ impl Services {
         let idle = async {
             match (unused, idle_limit) {
                 (Some(manager), Some(limit)) => {
-                    let is_needed =
-                        || has_metrics || docker.has_clients() || dirs.docker_api_in_use().exists();
+                    let node = self.agent.node_service();
+                    let is_needed = || {
+                        has_metrics
+                            || docker.has_clients()
+                            || dirs.docker_api_in_use().exists()
+                            || node.is_forwarding_logs()
+                    };
                     idle_for(manager.idle(), clients.count(), limit, is_needed).await
                 }
                 _ => std::future::pending().await,

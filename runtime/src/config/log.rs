@@ -1,7 +1,5 @@
 //! The configuration of a container's log.
 
-use std::path::PathBuf;
-
 use serde::{Deserialize, Serialize};
 
 /// How output is logged. The newest `files` files with at most `max_bytes` each are kept.
@@ -12,15 +10,18 @@ pub struct LogConfig {
     pub disabled: bool,
     pub max_bytes: u64,
     pub files: u32,
-    /// A log service that also gets every line.
+    /// Set only for containers of orc 0.3 and earlier, whose shims forwarded lines themselves.
     #[serde(default)]
-    pub forward: Option<Forward>,
+    pub forward: Option<serde_json::Value>,
     /// Writes to the log of this container, which must not write to it at the same time.
     #[serde(default)]
     pub append_to: Option<String>,
-    /// The settings as the user wrote them, for another back end. This runtime does not use them.
+    /// The settings as the user wrote them, for the agent or another back end. This runtime does not use them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver: Option<LogDriver>,
+    /// Set if the agent forwards the log to a collector.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<LogSource>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,36 +32,15 @@ pub struct LogDriver {
     pub refusal: Option<String>,
 }
 
-/// A log service of the host. If it cannot accept a line at once, the line is only in the container's own log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Forward {
-    /// `facility` is that of RFC 5424; `tag` is the program name in each message.
-    Syslog {
-        to: SyslogAddress,
-        format: SyslogFormat,
-        facility: u8,
-        tag: String,
-    },
-    /// systemd's journal. `fields` are added to every line.
-    Journal { fields: Vec<(String, String)> },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SyslogAddress {
-    /// Path of a datagram socket on the host.
-    Unix(PathBuf),
-    /// `host:port`.
-    Udp(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SyslogFormat {
-    /// RFC 3164 without the host name, as local programs send it.
-    Local,
-    Rfc3164,
-    Rfc5424,
-    /// RFC 5424 with microseconds.
-    Rfc5424Micro,
+/// What a log collector learns about a container, in addition to its configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSource {
+    /// The ID by which Docker's tools know the container.
+    pub full_id: String,
+    pub image_name: String,
+    pub created_at_ms: u64,
+    /// The labels that Docker Compose would have added.
+    pub labels: std::collections::BTreeMap<String, String>,
 }
 
 impl Default for LogConfig {
@@ -72,6 +52,7 @@ impl Default for LogConfig {
             forward: None,
             append_to: None,
             driver: None,
+            source: None,
         }
     }
 }

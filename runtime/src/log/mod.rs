@@ -7,7 +7,6 @@
 
 pub(crate) mod copy;
 mod follow;
-mod forward;
 pub(crate) mod read;
 pub(crate) mod search;
 mod tail;
@@ -37,6 +36,13 @@ fn files(directory: &Path) -> Result<Vec<(u64, PathBuf)>> {
     let mut files: Vec<(u64, PathBuf)> = numbered.collect();
     files.sort();
     Ok(files)
+}
+
+/// Returns the number of the last record that was written, even if rotation has removed it, or 0.
+pub(crate) fn last_written(directory: &Path) -> Result<u64> {
+    let newest_file = files(directory)?.pop();
+    let before = newest_file.map_or(0, |(first, _)| first.saturating_sub(1));
+    Ok(tail::last_number(directory)?.max(before))
 }
 
 fn file(directory: &Path, first: u64) -> PathBuf {

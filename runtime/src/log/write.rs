@@ -4,7 +4,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::forward::Forwarder;
 use super::{PREFIX_BYTES, file, files, head, parse};
 use crate::config::LogConfig;
 use crate::error::{Error, Result};
@@ -22,7 +21,6 @@ pub(crate) struct Writer {
     next: u64,
     /// Output after the last line feed, by stream.
     pending: [Vec<u8>; 2],
-    forwarder: Option<Forwarder>,
 }
 
 impl Writer {
@@ -39,7 +37,6 @@ impl Writer {
             .open(&path)
             .map_err(Error::file("cannot open", &path))?;
         let (next, length) = resume(&mut file, first).map_err(Error::file("cannot read", &path))?;
-        let forwarder = limits.forward.as_ref().map(Forwarder::open).transpose()?;
         let (directory, limits, pending) =
             (directory.to_owned(), limits.clone(), Default::default());
         Ok(Writer {
@@ -49,7 +46,6 @@ impl Writer {
             length,
             next,
             pending,
-            forwarder,
         })
     }
 
@@ -107,9 +103,6 @@ impl Writer {
             seq: self.next,
             partial,
         };
-        if let Some(forwarder) = &self.forwarder {
-            forwarder.send(&line, bytes);
-        }
         batch.extend_from_slice(head(&line).as_bytes());
         batch.extend_from_slice(bytes);
         batch.push(b'\n');

@@ -56,6 +56,11 @@ pub(super) fn create(inner: &Inner, entry: &Entry, config: ContainerConfig) -> R
     if matches!(*entry.state.borrow(), FoundState::Running(_)) {
         let mut kept = config.clone();
         kept.files.iter_mut().for_each(|file| file.content.clear());
+        // Earlier releases described the forwarding of the same log in other fields.
+        if let Some(previous) = &previous {
+            kept.log.forward.clone_from(&previous.config.log.forward);
+            kept.log.source.clone_from(&previous.config.log.source);
+        }
         return match previous.is_some_and(|previous| previous.config == kept) {
             true => config
                 .files

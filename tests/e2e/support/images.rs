@@ -145,6 +145,15 @@ pub(crate) fn conda(packages: &[&str]) -> PathBuf {
         .unwrap_or_else(|| skip::needs(&format!("`{}` from conda-forge", packages[0])))
 }
 
+/// Returns the path of this distribution's `rsyslogd`.
+pub(crate) fn rsyslog() -> PathBuf {
+    let script = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/e2e/support/install-rsyslog"
+    ));
+    create(script, "rsyslog").unwrap_or_else(|| skip::needs("rsyslog from apt"))
+}
+
 impl super::Machine {
     /// Writes the context `box`, whose image has a shell, `vi` and the other tools of BusyBox.
     pub(crate) fn with_box(&self) -> &Self {

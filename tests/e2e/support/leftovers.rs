@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 20] = [
+const KEPT_FILES: [&str; 21] = [
     "agent.redb",
     "blobs",
     "build",
@@ -22,6 +22,7 @@ const KEPT_FILES: [&str; 20] = [
     "engine.log",
     "engine.log.1",
     "format-1",
+    "forwarding",
     "images",
     "jobs",
     "logs",
@@ -35,7 +36,8 @@ const KEPT_FILES: [&str; 20] = [
 ];
 
 /// Directories in the data directory that must be empty.
-const EMPTY_DIRECTORIES: [&str; 10] = [
+const EMPTY_DIRECTORIES: [&str; 11] = [
+    "forwarding",
     "git",
     "jobs",
     "logs",

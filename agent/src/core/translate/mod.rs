@@ -300,7 +300,7 @@ pub(super) fn container(
         tty: compose.tty,
         stdin_open: compose.stdin_open,
         stop_signal: Some(origin.stop_signal.to_string()),
-        log: logging::log(task, &origin.image)?,
+        log: logging::log(task),
         labels,
         // These depend on other containers and are added by the `sharing` module.
         joined: Joined::default(),
