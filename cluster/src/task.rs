@@ -3,12 +3,15 @@
 //! Each field has one writer: `spec` comes from the user, `desired`, `gate` and `generation` from the manager, and
 //! `status` from the agent.
 
+mod container;
 pub(crate) mod pre_stop;
+mod warnings;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::container::{CheckResult, ContainerState, ContainerStatus, Exit, Health, SentSignal};
 use crate::{Endpoint, NodeId, ServiceKey, ServiceSpec, TaskId, Timestamp, Version};
 
 /// The assignment of a slot to a node. The agent restarts a container in place when it exits. The manager creates a
@@ -150,7 +153,7 @@ pub struct TaskStatus {
     /// The anonymous volumes of the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<crate::VolumeName>,
-    /// Set if a commit has replaced files that a container wrote. Otherwise it can hold a [`crate::PreStopReport`].
+    /// Holds [`TaskStatus::data_warning`], [`TaskStatus::log_warning`] and a [`crate::PreStopReport`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The ports that the image exposes, such as `80/tcp`. Proxies on other nodes need them.
@@ -173,118 +176,12 @@ pub struct Problem {
     pub retry_at: Option<Timestamp>,
 }
 
-/// The status of a container.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ContainerStatus {
-    /// The current state.
-    pub state: ContainerState,
-    /// The task's generation at the last start.
-    pub generation: u64,
-    /// The pid of the main process in the node's own pid namespace. The log does not hold it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pid: Option<u32>,
-    /// When the container was last started.
-    pub started_at: Option<Timestamp>,
-    /// How often the restart policy has restarted the container in this generation.
-    pub restarts: u32,
-    /// The last exit, if any.
-    pub exit: Option<Exit>,
-    /// The last signal that was sent to the main process.
-    #[serde(default)]
-    pub signal: Option<SentSignal>,
-    /// The result of the health checks.
-    pub health: Health,
-    /// The last health checks when the result last changed, oldest first. The log does not hold them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub checks: Vec<CheckResult>,
-    /// The digest of the image's configuration (`sha256:...`).
-    pub image: String,
-}
-
-/// A signal that a user or the engine sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SentSignal {
-    /// The signal's number: 15 for SIGTERM.
-    pub number: i32,
-    /// When it was sent.
-    pub at: Timestamp,
-}
-
-/// The state of an existing container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ContainerState {
-    /// The container was not started in this generation.
-    Created,
-    /// The main process is alive.
-    Running,
-    /// All processes are frozen.
-    Paused,
-    /// The container has exited, and its restart policy will restart it.
-    Restarting {
-        /// The time of the restart.
-        at: Timestamp,
-    },
-    /// A stop signal was sent, and the main process is still alive.
-    Stopping,
-    /// The container has exited and will not be restarted.
-    Exited,
-}
-
-/// The exit of a container.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exit {
-    /// The exit code as a shell reports it: 128 + signal after a signal, 127 for a missing command, 126 for one that
-    /// cannot be executed.
-    pub code: i32,
-    /// Whether the kernel killed a process of the container because memory ran out.
-    pub oom: bool,
-    /// Why the container could not be started, if that was the reason.
-    pub error: Option<String>,
-    /// Whether the agent stopped the container because its health checks failed. The restart policy then restarts it.
-    #[serde(default)]
-    pub unhealthy: bool,
-    /// When the container exited.
-    pub at: Timestamp,
-}
-
-/// The result of a container's health checks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Health {
-    /// The container has no health check.
-    #[default]
-    None,
-    /// No check has decided whether the container is healthy.
-    Starting,
-    /// The last check succeeded.
-    Healthy,
-    /// `retries` checks failed in a row.
-    Unhealthy {
-        /// The number of consecutive failures.
-        failing_streak: u32,
-        /// The output of the last check, cut to a limit.
-        output: String,
-    },
-}
-
-/// The result of a single health check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckResult {
-    /// When the check started.
-    pub began_at: Timestamp,
-    /// When the check finished.
-    pub ended_at: Timestamp,
-    /// The exit code; 0 means success.
-    pub code: i32,
-    /// The output, cut to a limit.
-    pub output: String,
-}
-
 impl Task {
-    /// Returns what users must know about the task's data.
+    /// Returns what users must know about the task's data and its log.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
-        self.warning.iter().chain(self.status.data_warning())
+        let of_agent = self.status.warning.iter();
+        let of_agent = of_agent.filter(|_| self.status.pre_stop_text().is_none());
+        self.warning.iter().chain(of_agent)
     }
 
     /// Returns whether the container has a living process, of any generation: running, paused or stopping.
@@ -384,15 +281,5 @@ impl Task {
         (container.state == ContainerState::Exited)
             .then_some(container.exit.as_ref())
             .flatten()
-    }
-}
-
-impl ContainerStatus {
-    /// Returns whether there is a living process: running, paused or stopping.
-    pub fn is_alive(&self) -> bool {
-        matches!(
-            self.state,
-            ContainerState::Running | ContainerState::Paused | ContainerState::Stopping
-        )
     }
 }

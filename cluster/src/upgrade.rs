@@ -76,6 +76,8 @@ impl ClusterVersion {
     pub(crate) const ONE_OWNER: Self = Self(0, 4);
     /// Adds the network drivers `macvlan` and `ipvlan`.
     pub(crate) const LAN_NETWORKS: Self = Self(0, 4);
+    /// Adds the log drivers `gelf`, `fluentd` and `loki`, syslog over connections, and more options and templates.
+    pub(crate) const LOG_FORWARDING: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -165,7 +167,9 @@ impl crate::ServiceSpec {
         let names_dump_mounts = self
             .backup()
             .is_some_and(|rule| !rule.dump_covers.is_empty());
+        let has_new_logging = self.compose.logging.iter().any(needs_log_forwarder);
         highest([
+            (has_new_logging, ClusterVersion::LOG_FORWARDING),
             (names_dump_mounts, ClusterVersion::CHECKED_BACKUPS),
             (is_confined, ClusterVersion::BOUNDARIES),
             (has_several, ClusterVersion::PLATFORMS),
@@ -179,6 +183,20 @@ impl crate::ServiceSpec {
             (self.follows_load(), ClusterVersion::LOAD),
         ])
     }
+}
+
+/// Returns whether the shims of 0.3, which sent datagrams to syslog or the journal, could not forward this log.
+fn needs_log_forwarder(logging: &compose_spec::Logging) -> bool {
+    let Ok(Some(settings)) = logging.forwarding() else {
+        return false;
+    };
+    let is_new_option = |name: &String| {
+        name.starts_with("cache-") || name.starts_with("syslog-tls-") || name.ends_with("-regex")
+    };
+    !matches!(logging.driver_name(), "syslog" | "journald")
+        || !settings.address.is_datagram()
+        || logging.options.keys().any(is_new_option)
+        || compose_spec::expand_tag(&settings.tag, str::to_owned).is_none()
 }
 
 impl crate::jobs::Action {

@@ -87,7 +87,7 @@ pub(crate) async fn info(call: Call) -> Answer {
         "Containers": all, "ContainersRunning": running, "ContainersPaused": paused, "ContainersStopped": all - running - paused, "Images": images,
         "Driver": "overlay2", "DriverStatus": [], "LoggingDriver": "json-file", "DockerRootDir": config.dirs.data, "Swarm": swarm,
         "CgroupDriver": "cgroupfs", "CgroupVersion": if is_unified { "2" } else { "1" }, "DefaultRuntime": "runc", "Runtimes": {"runc": {}},
-        "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], "Log": ["journald", "json-file", "local", "syslog"]},
+        "Plugins": {"Volume": ["local"], "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], "Log": ["fluentd", "gelf", "journald", "json-file", "local", "loki", "syslog"]},
         "MemoryLimit": true, "SwapLimit": true, "CpuCfsPeriod": true, "CpuCfsQuota": true, "CPUShares": true, "CPUSet": true, "PidsLimit": true,
         "Debug": false, "ExperimentalBuild": false, "IPv4Forwarding": true, "LiveRestoreEnabled": true, "SecurityOptions": ["name=seccomp,profile=builtin"],
         "RegistryConfig": registry_config(insecure_registries),

@@ -41,6 +41,8 @@ pub enum Input {
     Signalled(TaskId, i32),
     /// Docker's API has refused this request of a task's container.
     Refused(TaskId, String),
+    /// Why a container's output does not reach its log collector, or `None` if it does again.
+    LogWarning(TaskId, Option<String>),
     /// These exclusive tasks may start within this number of milliseconds.
     Leased(BTreeSet<TaskId>, u64),
     /// No manager is in reach, and these nodes do not answer either.

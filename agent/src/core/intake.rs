@@ -49,6 +49,9 @@ impl AgentCore {
                     .refused
                     .get_or_insert(request);
             }),
+            Input::LogWarning(task, warning) => {
+                self.update_task(task, |local| local.report.log_warning = warning)
+            }
             Input::Leased(tasks, ms) => {
                 self.touched.tasks.extend(&tasks);
                 self.leased = (tasks, now.plus_ms(ms));

@@ -11,6 +11,7 @@ use super::reader::Reader;
 use super::store::JobDirectory;
 use super::transport::{NO_RESPONSE, SendError, Transport};
 use crate::chain;
+use crate::core::Input;
 use crate::limits::{
     FORWARDING_AFTER_REMOVAL, FORWARDING_BATCH_MESSAGES, FORWARDING_IDLE, FORWARDING_LOSS_SHOWN,
     FORWARDING_PATIENCE,
@@ -240,7 +241,11 @@ impl Reporter {
         let warning = self.failure.as_ref().or(loss).cloned();
         if let Some(task) = self.task.filter(|_| warning != self.shown) {
             self.shown.clone_from(&warning);
-            tracing::debug!(%task, is_closed = self.events.is_closed(), "{warning:?}");
+            // The receiver is dropped only when the agent stops.
+            let _ = self
+                .events
+                .send(Event::News(Input::LogWarning(task, warning)))
+                .await;
         }
     }
 }

@@ -2,6 +2,7 @@
 //! anything starts. The engine checks host ports, because it knows its own.
 
 pub(crate) mod abilities;
+pub(crate) mod collectors;
 pub(crate) mod docker;
 mod findings;
 pub(crate) mod labels;
@@ -17,13 +18,10 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use compose_spec::{LogTarget, Project, Service, SyslogAddress, is_device_name};
+use compose_spec::{Project, Service, is_device_name};
 
 /// Directories with device descriptions; see the Container Device Interface.
 const DEVICE_DESCRIPTIONS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-
-/// The socket of the systemd journal.
-const JOURNAL: &str = "/run/systemd/journal/socket";
 
 /// Returns the requirements that this host, or the engine of this user, lacks.
 pub(crate) fn check_all(project: &Project) -> Findings {
@@ -155,28 +153,7 @@ fn is_installed(runtime: &str) -> bool {
 
 /// Checks log drivers and runtimes that need a program on the host.
 fn programs(name: &str, service: &Service, findings: &mut Findings) {
-    let target = service
-        .logging
-        .as_ref()
-        .and_then(|logging| logging.read().ok())
-        .map(|options| options.target);
-    let socket = match &target {
-        Some(LogTarget::Journal) => Some(JOURNAL),
-        Some(LogTarget::Syslog {
-            address: SyslogAddress::Unix(path),
-            ..
-        }) => Some(path.as_str()),
-        _ => None,
-    };
-    if let Some(socket) = socket.filter(|socket| !Path::new(socket).exists()) {
-        let message = format!("service `{name}`: nothing receives logs at `{socket}` on this host");
-        findings.error(
-            name,
-            &["logging", "driver"],
-            message,
-            "use the driver `json-file`, or start the log service",
-        );
-    }
+    collectors::check_files(name, service, findings);
     if let Some(runtime) = service
         .runtime
         .as_deref()

@@ -41,6 +41,8 @@ impl Site {
                 host::docker::accept_its_drivers(loaded, &mut findings);
             }
             findings.extend(host::docker::refusals(project).place(loaded));
+        } else {
+            findings.extend(host::collectors::warnings(project).place(loaded));
         }
         // The nodes of a cluster are usually alike. Each writes to its log what it cannot apply.
         if self.is_node() && self.remote().is_none() {
@@ -202,7 +204,8 @@ mod tests {
         let (native, docker) = (Site::assumed(Target::Node), with_docker(Target::Node));
         let tmpfs = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}";
         for (service, rest, of_native, of_docker) in [
-            ("logging: {driver: gelf}", "", "does not have this log", ""),
+            ("logging: {driver: awslogs}", "", "not have this log", ""),
+            ("logging: {driver: gelf}", "", "is required", ""),
             ("use_api_socket: true", "", "", "support `use_api_socket`"),
             ("pre_start: [{command: id}]", "", "", "support `pre_start`"),
             (
@@ -285,7 +288,8 @@ mod tests {
             |is_restricted| with_docker(Target::Node).for_source("/repo".as_ref(), is_restricted);
         let syslog = "logging: {driver: syslog, options: {syslog-address: 'udp://a:1'}}";
         for (service, of_free, of_restricted) in [
-            ("logging: {driver: gelf}", "", "does not have this log"),
+            ("logging: {driver: awslogs}", "", "does not have this log"),
+            ("logging: {driver: fluentd}", "", "`logging.driver` can"),
             ("privileged: true", "", "`privileged` can give access"),
             (
                 "security_opt: [apparmor=unconfined]",

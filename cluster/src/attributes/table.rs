@@ -124,8 +124,9 @@ classify! { |at|
         privileged => [] [] [whole(*privileged)];
     }
     Logging {
-        everywhere: driver;
+        everywhere: ;
         limited:
+        driver => [] [] [values("`gelf`, `fluentd` and `loki`", connects_from_host(driver))];
         options => [] [] [Some((Limit::Key("syslog-address"), options.contains_key("syslog-address")))];
     }
     Port {
@@ -237,6 +238,15 @@ fn foreign(mode: &Option<String>) -> Rule {
 pub(super) fn is_foreign(mode: &Option<String>) -> bool {
     mode.iter()
         .any(|mode| mode == "host" || mode.starts_with("container:"))
+}
+
+/// Returns whether a log driver always makes the engine connect to an address.
+fn connects_from_host(driver: &Option<String>) -> bool {
+    let logging = Logging {
+        driver: driver.clone(),
+        ..Logging::default()
+    };
+    matches!(logging.driver_name(), "gelf" | "fluentd" | "loki")
 }
 
 fn negative_score(score: Option<i64>) -> Rule {

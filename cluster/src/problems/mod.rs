@@ -5,7 +5,6 @@
 mod crashes;
 mod jobs;
 mod kind;
-mod logs;
 mod nodes;
 mod routes;
 mod services;
@@ -20,7 +19,6 @@ use serde::{Deserialize, Serialize};
 pub use self::crashes::Crashes;
 pub(crate) use self::crashes::is_crash;
 pub use self::kind::{Alert, Kind};
-pub use self::logs::join_warnings;
 pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;
 pub use self::state::Observations;

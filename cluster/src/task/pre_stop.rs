@@ -1,11 +1,11 @@
 //! The result of a container's `pre_stop` hooks.
 //!
-//! It is stored as text in [`TaskStatus::warning`], because that released type cannot gain a field. The first line is a
+//! It is stored as text in [`crate::TaskStatus::warning`]. The first line is a
 //! summary, and the other lines are the hooks' output.
 
-use super::{Task, TaskStatus};
+use super::Task;
 
-const PREFIX: &str = "`pre_stop` hook ";
+pub(super) const PREFIX: &str = "`pre_stop` hook ";
 const SUCCEEDED: &str = "succeeded";
 const TIMED_OUT: &str = "did not finish within the stop grace period";
 
@@ -59,7 +59,7 @@ impl PreStopReport {
         &self.output
     }
 
-    /// Returns the text for [`TaskStatus::warning`], or `None` if there is nothing to report.
+    /// Returns the text for [`crate::TaskStatus::warning`], or `None` if there is nothing to report.
     #[must_use]
     pub fn to_text(&self) -> Option<String> {
         match (&self.problem, self.output.as_str()) {
@@ -70,20 +70,11 @@ impl PreStopReport {
     }
 }
 
-impl TaskStatus {
-    /// Returns [`TaskStatus::warning`], unless it holds a [`PreStopReport`].
-    #[must_use]
-    pub fn data_warning(&self) -> Option<&String> {
-        let warning = self.warning.as_ref();
-        warning.filter(|text| !text.starts_with(PREFIX))
-    }
-}
-
 impl Task {
     /// Returns what the `pre_stop` hooks have done since the container last started.
     #[must_use]
     pub fn pre_stop_report(&self) -> Option<PreStopReport> {
-        let text = self.status.warning.as_deref()?;
+        let text = self.status.pre_stop_text()?;
         let (summary, output) = text.split_once('\n').unwrap_or((text, ""));
         let has_problem = summary.strip_prefix(PREFIX)? != SUCCEEDED;
         Some(PreStopReport {

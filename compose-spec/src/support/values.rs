@@ -1,6 +1,7 @@
 //! The status of single values and of free keys, where it differs from that of their attribute.
 
 use super::Support::{self, Planned, Refused, Requires};
+use crate::project::log_driver;
 
 /// Values whose status differs from that of their attribute.
 pub(super) const VALUES: &[(&str, &str, Support)] = &[
@@ -78,7 +79,7 @@ pub(super) const ALLOWED: &[(&str, &[&str], Support)] = &[
     ),
     (
         "services.*.logging.driver",
-        &["json-file", "local", "none", "syslog", "journald"],
+        log_driver::DRIVERS,
         Planned("orc does not have this log driver"),
     ),
     (
@@ -174,21 +175,7 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
     ),
     (
         "services.*.logging.options",
-        &[
-            "max-size",
-            "max-file",
-            "tag",
-            "labels",
-            "labels-regex",
-            "env",
-            "env-regex",
-            "compress",
-            "mode",
-            "max-buffer-size",
-            "syslog-address",
-            "syslog-facility",
-            "syslog-format",
-        ],
+        log_driver::OPTIONS,
         Refused("no log driver has such an option"),
     ),
     (

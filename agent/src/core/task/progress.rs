@@ -115,6 +115,8 @@ pub(crate) struct Report {
     pub(crate) blocked: Option<Problem>,
     /// See `TaskStatus::warning`.
     pub(crate) warning: Option<String>,
+    /// See `TaskStatus::log_warning`.
+    pub(crate) log_warning: Option<String>,
     /// The last signal that was sent to the main process.
     pub(crate) signal: Option<SentSignal>,
     /// Set if the container has the socket of orc.

@@ -45,7 +45,8 @@ impl LocalTask {
         if let Some(text) = &mut pre_stop {
             task.spec.mask(text, &self.preparation.secrets);
         }
-        let data_warning = self.report.warning.as_ref().or(sent.data_warning());
+        let data_warning = self.report.warning.as_deref().or(sent.data_warning());
+        let log_warning = self.report.log_warning.as_deref();
         let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
@@ -60,7 +61,7 @@ impl LocalTask {
             },
             is_pulling: self.is_pulling(),
             volumes: self.kept_volumes(),
-            warning: data_warning.cloned().or(pre_stop),
+            warning: TaskStatus::join_warnings(data_warning, log_warning, pre_stop.as_deref()),
             exposed: self
                 .origin
                 .as_ref()
