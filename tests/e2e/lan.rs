@@ -147,7 +147,7 @@ fn services_join_a_network_that_was_created_by_hand() {
         "services:\n  a: {{{WEB}, network_mode: lan, ports: ['8080:80']}}\n  b: {{{WEB}, networks: [lan], ports: ['8080:80']}}\nnetworks: {{lan: {{external: true}}}}\n"
     ));
     machine
-        .run("up -d")
+        .run("up -d a")
         .exits(1)
         .says("external network `lan` does not exist");
     machine.run("network create -d macvlan lan").ok();
