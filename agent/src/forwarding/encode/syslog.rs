@@ -9,7 +9,7 @@ impl Encoder {
     pub(super) fn syslog(&self, line: &LogLine, format: SyslogFormat, facility: u8) -> Vec<u8> {
         let priority = u32::from(facility) * 8 + u32::from(severity(line));
         let (host, tag, pid) = (&self.hostname, &self.tag, std::process::id());
-        let time = timestamp(line.at_ms).to_zoned(self.time_zone.clone());
+        let time = timestamp(line.at_ms).to_zoned_datetime(self.time_zone.clone());
         let short_time = time.strftime("%b %e %T");
         let rfc_5424 = |pattern: &str| {
             let time = time.strftime(pattern).to_string().replace("+00:00", "Z");
