@@ -207,9 +207,7 @@ impl Machine {
                 Outcome::Done
             }
             Action::SetBalance(_) => Outcome::Balanced(Vec::new()),
-            Action::ServeDns(_) | Action::ConnectLans(_) | Action::DisconnectLans(_) => {
-                Outcome::Done
-            }
+            Action::ServeDns(_) => Outcome::Done,
             Action::SaveRecord(task, record) => {
                 match record {
                     Some(record) => self.records.insert(*task, record.clone()),
@@ -247,6 +245,7 @@ impl Machine {
             Action::Check(task, _) => Err(no_such_container(*task)),
             Action::Start(task) => self.start(*task, now, rng),
             Action::Drain(..) => Ok(Outcome::Done),
+            Action::ConnectLans(_) | Action::DisconnectLans(_) => Ok(Outcome::Done),
             Action::Watch(task) | Action::WatchProxy(task) => {
                 match self.containers.get(task).map(|container| &container.state) {
                     Some(FoundState::Exited(exit)) => Ok(Outcome::Exited(exit.clone())),
