@@ -100,7 +100,8 @@ impl LocalTask {
                     report.add_failure(number, &format!("it exited with code {}", result.code));
                 }
             }
-            Err(failure) if matches!(failure.kind, FailureKind::Gone) => {}
+            // The container has exited, or is exiting and has dropped the connection to its shim.
+            Err(failure) if matches!(failure.kind, FailureKind::Gone | FailureKind::Transient) => {}
             Err(failure) => report.add_failure(number, &failure.message),
         }
     }
