@@ -36,24 +36,6 @@ pub(crate) fn text(service: &ServiceView) -> Option<&'static str> {
     )
 }
 
-/// Says that a service has read-only access although it mounts the socket without `:ro`, when it has new containers.
-pub(crate) fn read_only_note(
-    name: &str,
-    service: &ServiceView,
-    before: Option<&ServiceView>,
-) -> Option<String> {
-    let mut mounts = service.spec.compose.volumes.iter();
-    let may_write = mounts.any(|mount| cluster::mounts_api_socket(mount) && !mount.read_only);
-    let is_new = |view: &&TaskView| before.is_none_or(|old| !old.tasks.contains_key(&view.task.id));
-    let mut new = service.tasks.values().filter(is_new);
-    (may_write && new.any(|view| level(service, view) == Some(Access::Read))).then(|| {
-        format!(
-            "`{name}` has read-only access to Docker's API; if it must manage containers, run `orc docker grant {name}`, \
-             and otherwise add `:ro` to the mount"
-        )
-    })
-}
-
 /// Explains the request that a task's level did not allow, unless its level has been raised since.
 pub(crate) fn refusal(service: &ServiceView, view: &TaskView) -> Option<String> {
     let request = view.task.status.docker_api.as_ref()?.refused.as_ref()?;

@@ -1,6 +1,6 @@
 //! Projects whose containers come from both orc and the real Docker Compose.
 
-use crate::support::Machine;
+use crate::support::{Machine, eventually};
 
 /// `cache` keeps its data in an anonymous volume.
 const PROJECT: &str = "
@@ -47,7 +47,9 @@ fn orc_takes_over_the_containers_of_compose_with_their_data() {
             "cache running shop-db-1 running"
         );
         assert_eq!(machine.docker(read).ok(), "committedcached", "{command}");
-        machine.answers("127.0.0.1:8080");
+        eventually("the port is published", || {
+            machine.get("127.0.0.1:8080", "/healthz").is_ok()
+        });
     }
 
     machine.docker("orc down -v; docker volume prune -f").ok();
@@ -74,13 +76,13 @@ services:
     );
     machine
         .run("up -d")
-        .says("run `orc docker grant master`")
+        .says("read-only access")
         .ok();
     let connect = "docker network create apps
         docker network connect --alias control apps aio-master-1
         docker run -d --name app --network apps orc/demo demo store";
     machine.docker(connect).ok();
-    machine.run("up -d").never_says("read-only").ok();
+    machine.run("up -d").says("unchanged").ok();
     let ask_app = "exec -T master demo get http://app/healthz";
     machine.run(ask_app).ok();
     machine

@@ -26,7 +26,6 @@ use compose_spec::Loaded;
 use super::images::NeededImages;
 use super::wait::{self, WaitCondition};
 use crate::convergence::Goal;
-use crate::docker::access;
 use crate::failure::Outcome;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
@@ -246,13 +245,6 @@ impl Up {
                 view.task
                     .warnings()
                     .for_each(|text| output.warning(&format!("{}: {text}", view.container_name)));
-            }
-            let before = self
-                .before
-                .as_ref()
-                .and_then(|view| view.services.get(name));
-            if let Some(text) = service.and_then(|own| access::read_only_note(name, own, before)) {
-                output.note(&text);
             }
             let mut exits = tasks.filter_map(|task| task.task.final_exit());
             if let Some(exit) = exits.find(|exit| exit.code != 0) {
