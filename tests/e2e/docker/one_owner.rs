@@ -74,10 +74,7 @@ services:
   master: {image: orc/demo, command: [demo, store], volumes: ['/run/docker.sock:/run/docker.sock']}
 ",
     );
-    machine
-        .run("up -d")
-        .says("read-only access")
-        .ok();
+    machine.run("up -d").says("read-only access").ok();
     let connect = "docker network create apps
         docker network connect --alias control apps aio-master-1
         docker run -d --name app --network apps orc/demo demo store";
