@@ -282,8 +282,9 @@ pub(crate) const FORWARDING_REMOVED_CONTAINERS: usize = 256;
 /// A batch is complete once it has this many messages or bytes.
 pub(crate) const FORWARDING_BATCH_MESSAGES: usize = 2_000;
 pub(crate) const FORWARDING_BATCH_BYTES: usize = 256 << 10;
-/// The size of a batch for Loki, and how long it waits for more lines. Both are the defaults of Grafana's plugin.
-pub(crate) const FORWARDING_LOKI_BATCH_BYTES: usize = 1 << 20;
+/// The size of a batch for Loki. With one more long line, a request stays below the 1 MiB that nginx accepts by default.
+pub(crate) const FORWARDING_LOKI_BATCH_BYTES: usize = 512 << 10;
+/// How long such a batch waits for more lines, as with Grafana's plugin.
 pub(crate) const FORWARDING_LOKI_BATCH_WAIT: Duration = Duration::from_secs(1);
 /// The bytes that are sent over UDP between two pauses. A datagram counts as at least 1 KiB.
 pub(crate) const FORWARDING_DATAGRAM_BURST: usize = 32 << 10;

@@ -166,9 +166,10 @@ fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_contai
         let why = machine.run("why box").stdout;
         why.contains("cannot send to `127.0.0.1:1514`: Connection refused")
     });
-    machine
-        .run("status --format json")
-        .says("logs_not_forwarded");
+    eventually("the outage is a problem", || {
+        let status = machine.run("status --format json").stdout;
+        status.contains("logs_not_forwarded")
+    });
     machine.kill_engine();
     machine.run("stop").ok();
     let written = machine.run("logs --no-log-prefix").ok().to_owned();
@@ -280,7 +281,7 @@ fn rsyslog_parses_the_lines_that_arrive_over_udp_tcp_and_tls() {
     }
     machine.compose(&file).file("rsyslog.conf", RSYSLOG);
     machine.run("up -d").ok();
-    let start = format!("{} -n -f rsyslog.conf -i NONE", rsyslogd.display());
+    let start = format!("{} -n -C -f rsyslog.conf -i NONE", rsyslogd.display());
     let pid = machine.shell(&format!("{start} >rsyslog.out 2>&1 & echo $!"));
     for line in [
         "udp daemon.info [ some words]",

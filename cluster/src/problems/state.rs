@@ -70,6 +70,7 @@ fn is_clearly_healthy(state: &State, key: &ServiceKey, service: &Service) -> boo
     let is_healthy = |task: &Task| {
         task.is_ready_or_completed()
             && task.problem().is_none()
+            && task.status.log_warning().is_none()
             && task
                 .container()
                 .is_some_and(|container| container.restarts == 0)
