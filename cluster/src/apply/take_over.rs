@@ -160,8 +160,11 @@ impl Step<'_> {
     /// removes a stack's containers one by one, and then expects to be able to remove its networks and volumes.
     pub(super) fn remove_absent_users(&mut self, users: Vec<ServiceKey>) -> Result<(), Refusal> {
         let is_absent = |key: &ServiceKey| {
+            // `orc run` stores its service without replicas. So does a scheduled job, which must stay.
+            let is_idle = |service: &Service| service.replicas == 0 && !service.spec.has_jobs();
             let service = self.state.service(key);
-            service.is_some_and(|service| service.run == RunState::Absent)
+            service.is_some_and(|service| service.run == RunState::Absent || is_idle(service))
+                && self.state.owner_of(&key.stack).is_none()
         };
         if !self.state.has_one_owner() || !users.iter().all(is_absent) {
             return Ok(());
