@@ -54,8 +54,6 @@ impl ClusterVersion {
     pub const JOBS: Self = Self(0, 3);
     /// Lets `failure_action: rollback` return to the image that a name had before.
     pub const IMAGE_ROLLBACK: Self = Self(0, 3);
-    /// Adds the container names of `--compatibility`.
-    const UNDERSCORE_NAMES: Self = Self(0, 4);
     /// Adds [`crate::jobs::Rollback`]. A database stays stopped if a restore may have emptied it.
     pub const DATA_ROLLBACK: Self = Self(0, 4);
     /// Managers of this release report a lost quorum.
@@ -175,10 +173,6 @@ impl crate::ServiceSpec {
             (has_several, ClusterVersion::PLATFORMS),
             (self.has_routes(), ClusterVersion::ROUTES),
             (self.has_jobs(), ClusterVersion::JOBS),
-            (
-                self.has_underscore_names(),
-                ClusterVersion::UNDERSCORE_NAMES,
-            ),
             (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
             (self.follows_load(), ClusterVersion::LOAD),
         ])
