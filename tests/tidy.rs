@@ -49,7 +49,7 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 26] = [
+const UNSAFE: [&str; 25] = [
     "backup/src/program.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
