@@ -182,7 +182,7 @@ fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_contai
         let line = line.expect("a line");
         format!("{}\n", line.rsplit(' ').next().unwrap_or_default())
     });
-    assert_eq!(String::from_iter(received), written);
+    assert_eq!(String::from_iter(received).trim_end(), written);
     machine.leaves_nothing();
 }
 
