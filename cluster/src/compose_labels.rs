@@ -33,7 +33,8 @@ impl ServiceSpec {
     /// Returns the place of a standalone container in a Compose project, if it has one.
     #[must_use]
     pub fn compose_labels(&self) -> Option<ComposeLabels> {
-        self.standalone()?;
+        // A worker could otherwise place its own containers and data in any stack of the cluster.
+        self.standalone().filter(|_| self.brought_by().is_none())?;
         let label = |name: &str| {
             let value = self.compose.labels.get(name);
             value.filter(|value| !value.is_empty())
@@ -169,7 +170,7 @@ impl ComposeContainer<'_> {
 
 impl State {
     /// Returns the standalone containers of the Compose project that has a stack's name.
-    pub(crate) fn compose_containers<'a>(
+    pub fn compose_containers<'a>(
         &'a self,
         stack: &StackName,
     ) -> impl Iterator<Item = ComposeContainer<'a>> + use<'a> {

@@ -22,6 +22,7 @@ mod follow;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
+mod idle_services;
 mod image;
 mod image_archive;
 mod json;

@@ -246,12 +246,14 @@ async fn remove_network(call: &Call, name: &str) -> Result {
     for (user, _) in &users {
         call.disconnect(user, &key).await?;
     }
+    let uses = |spec: &cluster::ServiceSpec| spec.networks.contains_key(&key);
+    let had_users = call.remove_idle_users(uses).await? || !users.is_empty();
     match call
         .change(&ResourceAction::RemoveNetwork(key.clone()))
         .await
     {
         // The network of a removed stack goes with its last container.
-        Err(error) if error.is_not_found() && !users.is_empty() => {}
+        Err(error) if error.is_not_found() && had_users => {}
         removed => removed?,
     }
     call.soon(|view| {

@@ -90,6 +90,8 @@ impl Call {
                 users.join(", ")
             )));
         }
+        self.remove_idle_users(|spec| spec.volumes.values().any(|own| own == name))
+            .await?;
         self.change(&ResourceAction::RemoveVolume(name.clone()))
             .await?;
         self.soon(|view| {

@@ -183,11 +183,11 @@ pub(crate) fn check(
     pending
 }
 
-/// Keeps a service from creating or starting tasks until the containers that Docker Compose created for it are gone.
-/// These have its names and ports, and write to its volumes.
+/// Keeps a service from creating or starting tasks until the containers that its stack has displaced are gone. These
+/// may have its names and ports, and write to its volumes, also if the service has been renamed since.
 pub(crate) fn check_displaced(state: &State, key: &ServiceKey) -> Result<(), WaitReason> {
-    let mut replicas = state.compose_replicas(key);
-    match replicas.find(|replica| replica.service.removing) {
+    let mut containers = state.compose_containers(&key.stack);
+    match containers.find(|found| found.service.removing && !found.labels.is_one_off) {
         Some(replica) => Err(WaitReason::transient(format!(
             "stopping container `{}`, which Docker Compose created",
             replica.name()

@@ -13,16 +13,8 @@ impl Step<'_> {
         match action {
             ResourceAction::CreateNetwork(spec) => self.create_network(*spec),
             ResourceAction::CreateVolume(spec) => self.create_volume(*spec),
-            ResourceAction::RemoveNetwork(name) => {
-                self.remove_absent_users(self.state.users_of_network(&name))?;
-                self.remove_network(&name)
-            }
-            ResourceAction::RemoveVolume(name) => {
-                self.refuse_moving(&name)?;
-                self.volume(&name)?;
-                self.remove_absent_users(self.state.users_of_volume(&name))?;
-                self.remove_volume(&name)
-            }
+            ResourceAction::RemoveNetwork(name) => self.remove_network(&name),
+            ResourceAction::RemoveVolume(name) => self.remove_volume(&name),
             ResourceAction::CreateFile { key, file } => self.create_file(key, file),
             ResourceAction::UpdateFile { key, file, author } => {
                 self.update_file(&key, file, &author)

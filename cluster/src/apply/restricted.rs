@@ -68,8 +68,13 @@ impl State {
         built.collect()
     }
 
-    /// Returns whether a stack has data that outlives it, or containers that Docker Compose created.
+    /// Returns whether a stack has data that outlives it.
     pub(super) fn has_leftovers(&self, stack: &StackName) -> bool {
+        self.volumes.values().any(|volume| volume.stack == *stack)
+    }
+
+    /// Returns whether a new stack with this name would take over volumes, or containers that Docker Compose created.
+    fn would_inherit(&self, stack: &StackName) -> bool {
         self.volumes.values().any(|volume| self.owns(stack, volume))
             || self.compose_containers(stack).next().is_some()
     }
@@ -192,7 +197,7 @@ impl Guest<'_> {
         let mut needs = BTreeSet::new();
         // Only `--adopt` lets a source apply a stack that runs already.
         let is_new = !stack.is_standalone() && !state.stacks.contains_key(stack);
-        if is_new && !self.owns(stack) && state.has_leftovers(stack) {
+        if is_new && !self.owns(stack) && state.would_inherit(stack) {
             needs.insert(Permit::new(Kind::Stack, &stack.0));
         }
         let volumes = spec.volumes.values();
@@ -207,7 +212,7 @@ impl Guest<'_> {
         let built = state.images_built_by_others(self.name);
         let containers = state.tasks.values();
         let containers = containers.filter(|task| task.service.stack != *stack);
-        let containers = BTreeSet::from_iter(containers.map(|task| task.container_name()));
+        let containers = BTreeSet::from_iter(containers.map(|task| task.standard_name()));
         for (name, service) in &spec.services {
             let declared = |name: &&_| spec.volumes.values().any(|own| own.name == **name);
             let undeclared = service.volumes.values().filter(|name| !declared(name));
@@ -296,7 +301,7 @@ impl Guest<'_> {
                 .tasks_in(network)
                 .filter(|task| !self.owns(&task.service.stack));
             let replicas = replicas.filter(|task| task.service.stack != key.stack);
-            taken.extend(replicas.map(|task| task.container_name().to_lowercase()));
+            taken.extend(replicas.map(|task| task.standard_name().to_lowercase()));
             let own = dns_names(key, spec, network).into_iter();
             contested.extend(own.filter(|name| name.contains('.') || taken.contains(name)));
         }
@@ -310,7 +315,7 @@ fn dns_names(key: &ServiceKey, spec: &ServiceSpec, network: &NetworkName) -> Vec
     let aliases = aliases.flat_map(|attachment| attachment.aliases.iter().cloned());
     let hosts =
         (compose.hostname.iter()).flat_map(|name| host_names(name, compose.domainname.as_deref()));
-    let own = [key.service.clone(), spec.container_name(key, 1)];
+    let own = [key.service.clone(), spec.standard_name(key, 1)];
     let all = aliases.chain(hosts).chain(own);
     all.map(|name| name.to_lowercase()).collect()
 }

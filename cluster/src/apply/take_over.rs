@@ -156,32 +156,6 @@ impl Step<'_> {
         }
     }
 
-    /// Removes the services that use a network or volume, if none of them has containers any more. `docker compose down`
-    /// removes a stack's containers one by one, and then expects to be able to remove its networks and volumes.
-    pub(super) fn remove_absent_users(&mut self, users: Vec<ServiceKey>) -> Result<(), Refusal> {
-        let is_absent = |key: &ServiceKey| {
-            // `orc run` stores its service without replicas. So does a scheduled job, which must stay.
-            let is_idle = |service: &Service| service.replicas == 0 && !service.spec.has_jobs();
-            let service = self.state.service(key);
-            service.is_some_and(|service| service.run == RunState::Absent || is_idle(service))
-                && self.state.owner_of(&key.stack).is_none()
-        };
-        if !self.state.has_one_owner() || !users.iter().all(is_absent) {
-            return Ok(());
-        }
-        for key in users {
-            if let Some(mut service) = self.state.service(&key).cloned() {
-                service.removing = true;
-                self.store_service(&key, service);
-            }
-            let stack = self.state.stacks.get(&key.stack);
-            if stack.is_some_and(|own| own.services.values().all(|service| service.removing)) {
-                self.remove_stack(&key.stack, false, None, &Default::default())?;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the networks that Docker Compose created for the project with a stack's name.
     pub(super) fn compose_networks(&self, stack: &StackName) -> Vec<NetworkName> {
         let networks = self.state.networks.values();

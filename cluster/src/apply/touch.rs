@@ -87,9 +87,7 @@ impl Step<'_> {
                 .extend(dependencies.map(|name| ServiceKey::new(&key.stack, name)));
             // A stack's tasks may be waiting for a container that Docker Compose created.
             if let Some(labels) = service.spec.compose_labels() {
-                let dependents = state.lookup.dependents_of(&labels.service);
-                touched.services.extend(dependents.cloned());
-                touched.services.insert(labels.service);
+                self.touch_services_of(&labels.service.stack);
             }
         }
     }

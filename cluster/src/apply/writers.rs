@@ -51,22 +51,23 @@ impl State {
                 })
             }),
             ChangeKind::SetRun { services, action } if needs_container(action) => {
-                services.iter().try_for_each(|key| self.check_start(key))
+                let mut started = services.iter();
+                started.try_for_each(|key| self.check_start(key, services))
             }
             ChangeKind::SetReplicaRun { replicas, action }
                 if needs_container(action) && self.has_one_owner() =>
             {
                 replicas
                     .iter()
-                    .try_for_each(|(key, _)| self.check_start(key))
+                    .try_for_each(|(key, _)| self.check_start(key, &[]))
             }
             ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
             _ => Ok(()),
         }
     }
 
-    /// Checks the start of an existing container.
-    fn check_start(&self, key: &ServiceKey) -> Result<(), Refusal> {
+    /// Checks the start of an existing container. The same request starts the containers in `together`.
+    fn check_start(&self, key: &ServiceKey, together: &[ServiceKey]) -> Result<(), Refusal> {
         let Some(spec) = self.service(key).map(|service| &*service.spec) else {
             return Ok(());
         };
@@ -75,7 +76,7 @@ impl State {
             return self.check_no_one_off(key, spec);
         };
         let rival = self
-            .servers_of(&labels.service, spec)
+            .servers_of(&labels.service, spec, together)
             .find(|(other, _)| other != key);
         match rival.filter(|_| self.is_server(&labels.service, spec)) {
             Some((_, name)) => refuse_beside(&labels.service, spec, &name),
@@ -97,17 +98,18 @@ impl State {
             labels.is_some_and(|labels| selects(&labels))
         };
         let rival = self
-            .servers_of(key, spec)
+            .servers_of(key, spec, &[])
             .find(|(other, _)| is_selected(other));
         rival.map_or(Ok(()), |(_, name)| refuse_beside(key, spec, &name))
     }
 
-    /// Returns the containers that may be running a service's database on the files that a spec has, whoever created
+    /// Returns the containers that are starting or may be running a service's database on the files that a spec has, whoever created
     /// them. Each has its key and its name.
     fn servers_of<'a>(
         &'a self,
         key: &'a ServiceKey,
         spec: &ServiceSpec,
+        starting: &'a [ServiceKey],
     ) -> impl Iterator<Item = (ServiceKey, String)> + use<'a> {
         let files = |spec: &ServiceSpec| Some(spec.describe_source(spec.database_mount()?));
         let own_files = files(spec);
@@ -122,7 +124,8 @@ impl State {
         let standalone = standalone.filter(|found| found.labels.service == *key);
         let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
         keys.into_iter().filter_map(move |other| {
-            let task = self.tasks_of(&other).find(|task| may_run(task))?;
+            let is_started = starting.contains(&other);
+            let task = self.tasks_of(&other).find(|task| is_started || may_run(task))?;
             let is_rival = own_files.is_some()
                 && files(&task.spec) == own_files
                 && self.is_server(key, &task.spec);
@@ -210,7 +213,7 @@ impl State {
 }
 
 fn refuse_beside(key: &ServiceKey, spec: &ServiceSpec, running: &str) -> Result<(), Refusal> {
-    refuse_second(key, spec, &format!("stop container `{running}` first"))
+    refuse_second(key, spec, &format!("stop or remove container `{running}` first"))
 }
 
 fn refuse_second(key: &ServiceKey, spec: &ServiceSpec, hint: &str) -> Result<(), Refusal> {

@@ -275,6 +275,11 @@ impl Task {
     pub fn container_name(&self) -> String {
         self.spec.container_name(&self.service, self.slot)
     }
+
+    /// See [`ServiceSpec::standard_name`].
+    pub(crate) fn standard_name(&self) -> String {
+        self.spec.standard_name(&self.service, self.slot)
+    }
 }
 
 impl ServiceSpec {
@@ -282,16 +287,21 @@ impl ServiceSpec {
     /// named after their service (`shop-web-run-1f0c`).
     #[must_use]
     pub fn container_name(&self, service: &ServiceKey, slot: u32) -> String {
+        if self.compose.container_name.is_some() || !self.has_underscore_names() {
+            return self.standard_name(service, slot);
+        }
+        let one_off = service.service.rsplit_once("-run-");
+        match one_off.filter(|_| self.one_off.is_some()) {
+            Some((name, suffix)) => format!("{}_{name}_run_{suffix}", service.stack),
+            None => format!("{}_{}_{slot}", service.stack, service.service),
+        }
+    }
+
+    /// Returns a container's name without the effect of `--compatibility`. The rules that managers of 0.3 also apply
+    /// must use this name, so that all managers reach the same result.
+    pub(crate) fn standard_name(&self, service: &ServiceKey, slot: u32) -> String {
         match &self.compose.container_name {
             Some(name) => name.clone(),
-            None if self.has_underscore_names() => {
-                let one_off =
-                    (service.service.rsplit_once("-run-")).filter(|_| self.one_off.is_some());
-                match one_off {
-                    Some((name, suffix)) => format!("{}_{name}_run_{suffix}", service.stack),
-                    None => format!("{}_{}_{slot}", service.stack, service.service),
-                }
-            }
             None if self.one_off.is_some() => format!("{}-{}", service.stack, service.service),
             None => format!("{}-{}-{slot}", service.stack, service.service),
         }

@@ -119,20 +119,25 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         whole: args.no_trunc,
     };
     let objects = || rows.iter().map(|row| about.object(row)).collect::<Vec<_>>();
-    match &format {
-        Form::Table if global.as_compose => output.data(&compose_table(&objects()).render()),
-        Form::Table => {
+    let as_table = || match global.as_compose {
+        true => compose_table(&objects()).render(),
+        false => {
             let width = output.width().filter(|_| !args.no_trunc);
             let table = table(&rows, &pending, now).without_empty_columns();
-            output.data(&table.render_within(width));
+            table.render_within(width)
         }
+    };
+    match &format {
+        Form::Table => output.data(&as_table()),
         Form::Template(template) => {
             let labels = Vec::from_iter(rows.iter().map(|row| about.labels(row)));
-            let text = template.render(&objects(), &labels);
-            output.data(&text.map_err(|failure| match args.format.0 {
-                Some(_) => failure,
-                None => failure.while_doing("cannot use `psFormat` from Docker's `config.json`"),
-            })?);
+            match template.render(&objects(), &labels) {
+                Err(_) if args.format.0.is_none() => {
+                    output.warning("ignoring `psFormat` in Docker's `config.json`: it uses a field that orc lacks");
+                    output.data(&as_table());
+                }
+                text => output.data(&text?),
+            }
         }
         format => format.objects(&objects(), output)?,
     }

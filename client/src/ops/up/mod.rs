@@ -183,18 +183,7 @@ impl Up {
         }
         let mut put = put.clone();
         let prepared = self.prepare_take_over(&mut put, output).await?;
-        let client = &mut self.client;
-        let mut reply = client.send_stack(&put, false).await;
-        // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
-        if reply
-            .as_ref()
-            .is_err_and(|status| Kind::of(status) == Kind::Conflict)
-            && let Ok(places) = client.unwritten_places(&put).await
-            && !places.is_empty()
-        {
-            put.without_data.extend(places);
-            reply = client.send_stack(&put, false).await;
-        }
+        let reply = self.send(&mut put, false).await;
         // After any other error, the engine may have applied the request.
         if reply
             .as_ref()
@@ -206,6 +195,25 @@ impl Up {
         self.watch.wait_for_version(reply.version).await?;
         orphans::warn(self.watch.view(), output);
         Ok(())
+    }
+
+    async fn send(
+        &mut self,
+        put: &mut ApplyStack,
+        dry_run: bool,
+    ) -> Result<tonic::Response<api::control::ApplyStackReply>, tonic::Status> {
+        let reply = self.client.send_stack(put, dry_run).await;
+        // The state refuses to leave any place that a container could write to. Only its node knows whether one did.
+        if reply
+            .as_ref()
+            .is_err_and(|status| Kind::of(status) == Kind::Conflict)
+            && let Ok(places) = self.client.unwritten_places(put).await
+            && !places.is_empty()
+        {
+            put.without_data.extend(places);
+            return self.client.send_stack(put, dry_run).await;
+        }
+        reply
     }
 
     /// Returns the state to wait for after [`Up::apply`].

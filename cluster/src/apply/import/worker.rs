@@ -76,7 +76,7 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
         &shared.0,
         uses_shared && state.networks.contains_key(&shared),
     );
-    let containers = BTreeSet::from_iter(state.tasks.values().map(|task| task.container_name()));
+    let containers = BTreeSet::from_iter(state.tasks.values().map(|task| task.standard_name()));
     for (key, service) in services(import) {
         taken("container", &key.service, state.service(&key).is_some());
         if let Err(refusal) = check_replicas(&key, &service.spec, service.replicas) {
@@ -86,7 +86,7 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
             .specs()
             .flat_map(|spec| (1..=service.replicas).map(move |slot| (spec, slot)));
         for (spec, slot) in slots {
-            let name = spec.container_name(&key, slot);
+            let name = spec.standard_name(&key, slot);
             taken("container", &name, containers.contains(&name));
             for (_, name) in Templates::of_slot(&key, spec, slot).volumes() {
                 taken("volume", &name.0, state.volumes.contains_key(&name));
