@@ -81,8 +81,9 @@ impl Import {
         if declared.chain(existing).any(crate::NetworkSpec::is_lan) {
             return ClusterVersion::LAN_NETWORKS;
         }
-        if services().any(|service| service.spec.needed_version() >= ClusterVersion::BOUNDARIES) {
-            return ClusterVersion::BOUNDARIES;
+        let needed = services().map(|service| service.spec.needed_version()).max();
+        if let Some(version) = needed.filter(|version| *version >= ClusterVersion::BOUNDARIES) {
+            return version;
         }
         if services().any(|service| service.spec.follows_load()) {
             return ClusterVersion::LOAD;

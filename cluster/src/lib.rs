@@ -36,6 +36,7 @@ mod id;
 mod import;
 mod index;
 pub mod jobs;
+#[doc(hidden)] // Only for orc's own crates.
 pub mod lan;
 pub mod limits;
 pub mod load;

@@ -159,8 +159,9 @@ impl Build {
             .await
             .map_err(|error| failed(step, &error))?;
         let (network, taken) = found.ok_or_else(|| {
-            problem("does not exist on this host")
-                .hint("first start the service that the build uses: `orc up -d SERVICE`")
+            problem("does not exist on this host").hint(
+                "first start the service that the build uses: `orc up -d SERVICE`; builds cannot use `macvlan` or `ipvlan` networks",
+            )
         })?;
         let address = network.v4.and_then(|v4| spare_address(v4, &taken));
         let address = address

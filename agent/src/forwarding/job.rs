@@ -147,7 +147,10 @@ fn journal_fields(values: &TemplateValues, tag: &str) -> Fields {
         ("IMAGE_NAME", values.image_name.as_str()),
         ("SYSLOG_IDENTIFIER", tag),
     ];
-    with_attributes(&own, values, journal_name)
+    let mut fields = with_attributes(&own, values, journal_name);
+    // A label must not make the lines pass for those of another container.
+    fields.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    fields
 }
 
 /// Returns a field name that the journal accepts: capitals, digits and `_`, but no `_` at the start.

@@ -118,13 +118,17 @@ impl Forwarders {
     /// Lets the worker of a container that is about to be removed continue with links to the log files. Can be repeated.
     pub(crate) async fn detach(&self, id: &str) {
         let is_removed = |worker: &WorkerHandle| *worker.is_removed.borrow();
-        if self.workers().get(id).is_none_or(is_removed) {
-            return;
+        let is_detached = self.workers().get(id).map(is_removed);
+        match is_detached {
+            Some(true) => return,
+            Some(false) => {}
+            // The directory may remain from a job that could not be resumed.
+            None => return self.directory(id).remove(),
         }
         let removed = self
             .workers()
             .values()
-            .filter(|own| is_removed(own))
+            .filter(|worker| is_removed(worker))
             .count();
         let linked = match removed < FORWARDING_REMOVED_CONTAINERS {
             true => self.directory(id).link_log(&self.0.runtime, id).await,
@@ -170,6 +174,9 @@ impl Forwarders {
         let Ok(Some(config)) = runtime.config(id).await else {
             return Ok(());
         };
+        if config.log.driver.is_none() && config.log.forward.is_some() {
+            return Err("orc 0.1 created the container; run `orc up -d --force-recreate`".to_owned());
+        }
         let Some(job) = Job::of(&config, &runtime.log_directory(id))? else {
             return Ok(());
         };
@@ -232,11 +239,11 @@ impl Forwarders {
         Ok(())
     }
 
-    async fn discard_removed(&self, is_meant: impl Fn(&str, &WorkerHandle) -> bool) {
-        let meant = |(id, worker): (&String, &WorkerHandle)| {
-            (*worker.is_removed.borrow() && is_meant(id, worker)).then(|| id.clone())
+    async fn discard_removed(&self, should_discard: impl Fn(&str, &WorkerHandle) -> bool) {
+        let discarded_id = |(id, worker): (&String, &WorkerHandle)| {
+            (*worker.is_removed.borrow() && should_discard(id, worker)).then(|| id.clone())
         };
-        let ids = Vec::from_iter(self.workers().iter().filter_map(meant));
+        let ids = Vec::from_iter(self.workers().iter().filter_map(discarded_id));
         for id in ids {
             self.discard(&id).await;
         }

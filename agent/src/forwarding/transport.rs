@@ -128,8 +128,8 @@ impl Transport {
     ) -> Result<(), SendError> {
         let settings = &self.settings;
         // Nothing else would show that a name has a new address, or that a port leads to a new container.
-        let of_udp = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
-        let longest_age = settings.tuning.connection_age.or(of_udp);
+        let udp_max_age = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
+        let longest_age = settings.tuning.connection_age.or(udp_max_age);
         let is_young = |opened: Instant| longest_age.is_none_or(|age| opened.elapsed() < age);
         let kept = self
             .connection
@@ -142,6 +142,12 @@ impl Transport {
                 let connecting = timeout(FORWARDING_CONNECT, connect(settings, failures));
                 (connecting.await.map_err(no_response)??, Instant::now())
             }
+        };
+        // A stream to a slow collector is not given up, because each new connection would repeat the batch's beginning.
+        // TCP itself detects a host that is gone.
+        let default_limit = match connection {
+            Connection::Stream(_) => Duration::MAX,
+            _ => FORWARDING_TIMEOUT,
         };
         let sending = async {
             match &mut connection {
@@ -164,7 +170,7 @@ impl Transport {
             }
             Ok::<(), SendError>(())
         };
-        let limit = settings.tuning.timeout.unwrap_or(FORWARDING_TIMEOUT);
+        let limit = settings.tuning.timeout.unwrap_or(default_limit);
         timeout(limit, sending).await.map_err(no_response)??;
         self.connection = Some((connection, opened));
         Ok(())

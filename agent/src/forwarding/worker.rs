@@ -89,11 +89,11 @@ impl Worker {
         {
             let now = Instant::now();
             let is_urgent = due_at.is_some_and(|(first, _)| first <= *self.flush_to.borrow());
-            let can_tidy = self.transport.is_connected() || self.reporter.loss.is_some();
+            let needs_idle_timer = self.transport.is_connected() || self.reporter.loss.is_some();
             let wake_at = match due_at {
                 Some(_) if is_urgent => Some(now),
                 Some((_, at)) => Some(at),
-                None => can_tidy.then(|| now + FORWARDING_IDLE),
+                None => needs_idle_timer.then(|| now + FORWARDING_IDLE),
             };
             let record = tokio::select! {
                 biased;
@@ -193,7 +193,8 @@ impl Reporter {
             events,
             failure: None,
             loss: None,
-            shown: None,
+            // Unknown, so that the first success withdraws the warning of an earlier attempt to begin.
+            shown: Some(String::new()),
         }
     }
 

@@ -263,6 +263,17 @@ fn check_network(state: &State, request: &ApplyStack, spec: &NetworkSpec) -> Res
                 "give it another `name`, or encrypt all networks with `orc cluster set --encrypted`",
             ))
         }
+        // Otherwise the containers would be on the LAN, outside the host's firewall, without the file asking for it.
+        Some(found)
+            if found.stack != request.spec.name
+                && found.spec.is_lan()
+                && !(spec.is_lan() || spec.compose.external) =>
+        {
+            Err(conflict_with_hint(
+                format!("network `{name}` already exists as a `macvlan` or `ipvlan` network"),
+                "choose another `name`, or add `external: true` to join it",
+            ))
+        }
         // An existing network of another stack is used as it is.
         Some(found) if found.stack != request.spec.name => Ok(()),
         None if spec.compose.external => Err(conflict_with_hint(

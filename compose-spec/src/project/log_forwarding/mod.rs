@@ -90,7 +90,7 @@ pub struct Loki {
 pub struct Tuning {
     pub first_retry: Option<Duration>,
     pub longest_retry: Option<Duration>,
-    /// The time for connecting, and for sending one batch.
+    /// The time for sending one batch.
     pub timeout: Option<Duration>,
     /// The time for the collector's acknowledgment.
     pub ack_timeout: Option<Duration>,

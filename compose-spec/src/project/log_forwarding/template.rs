@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 /// The length of a short container or image ID.
 const SHORT_ID: usize = 12;
 
+/// Expansion stops at this many bytes, so that a template cannot exhaust the memory. The engine refuses far less.
+const LONGEST_TEXT: usize = 1 << 20;
+
 /// The facts about a container that templates can refer to.
 #[derive(Clone, Debug, Default)]
 pub struct TemplateValues {
@@ -33,6 +36,9 @@ impl TemplateValues {
             let first = self.evaluate(commands.next()?)?;
             text += &commands.try_fold(first, |value, function| call(function, &value))?;
             text += rest;
+            if text.len() > LONGEST_TEXT {
+                break;
+            }
         }
         Some(text)
     }
