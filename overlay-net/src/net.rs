@@ -117,6 +117,10 @@ impl Net {
         let id = id.to_owned();
         let remove = move |host: &mut Host| {
             host.forget_member(&id);
+            // Other containers may still be in the namespace of a VPN client, and must lose their connection at once.
+            if host.is_router(&id) {
+                host.attach(&id, Vec::new())?;
+            }
             host.remove_netns(&id)
         };
         self.worker.run(remove).await
@@ -228,9 +232,9 @@ impl Net {
             return Ok(());
         }
         let id = netns_id.to_owned();
-        let open = move |host: &mut Host| Ok((host.open_dns(&id)?, host.lan_member(&id)));
-        let (sockets, lan_member) = self.worker.run(open).await?;
-        self.dns.serve(netns_id, sockets, lan_member)
+        let open = move |host: &mut Host| Ok((host.open_dns(&id)?, host.own_resolver(&id)));
+        let (sockets, inside) = self.worker.run(open).await?;
+        self.dns.serve(netns_id, sockets, inside)
     }
 
     /// Returns the process that uses a port of this host, or `None` if the port is free or this engine publishes it.

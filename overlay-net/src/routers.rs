@@ -42,6 +42,12 @@ impl Host {
         self.tables.update(changes)
     }
 
+    /// Returns whether the container that owns a namespace has `NET_ADMIN`.
+    pub(crate) fn is_router(&self, netns: &str) -> bool {
+        let mut endpoints = self.wanted.endpoints.get(netns).into_iter().flatten();
+        endpoints.any(|endpoint| endpoint.is_router)
+    }
+
     fn routers_entry(&mut self) -> Result<Option<Entry>> {
         let mut entry = Entry::default();
         for (netns, endpoints) in &self.wanted.endpoints {

@@ -72,7 +72,7 @@ struct Client {
     bucket: Mutex<Bucket>,
     /// Limits the number of forwarded queries.
     forwards: Arc<Semaphore>,
-    /// Asks the servers that a member of a `macvlan` or `ipvlan` network names. The host may have no way to them.
+    /// Asks the servers that the container names, from inside its namespace. See [`crate::host::Host::own_resolver`].
     own_forwarder: Option<Forwarder>,
 }
 
@@ -116,7 +116,7 @@ impl Dns {
         &self,
         netns: &str,
         sockets: Sockets,
-        lan_member: Option<Inside>,
+        inside: Option<Inside>,
     ) -> Result<()> {
         let failed = |source| Error::system(format!("serve names in {netns}"), source);
         let _context = self.runtime.enter();
@@ -127,7 +127,7 @@ impl Dns {
             shared: self.shared.clone(),
             bucket: Mutex::new(Bucket::new(self.shared.started.elapsed())),
             forwards: Arc::new(Semaphore::new(limits::DNS_FORWARDS)),
-            own_forwarder: lan_member.map(Forwarder::from_inside),
+            own_forwarder: inside.map(Forwarder::from_inside),
         });
         let tasks = [
             self.runtime

@@ -199,10 +199,11 @@ impl Host {
         std::mem::replace(&mut self.lans.networks.get_mut(id)?.parent_index, index)
     }
 
-    /// Returns the namespace if it is a member.
-    pub(crate) fn lan_member(&self, netns: &str) -> Option<Inside> {
-        let is_member = self.lans.members.contains_key(netns);
-        is_member.then(|| self.inside(netns))
+    /// Returns the namespace if queries to its own DNS servers must leave from inside. The host may have no way to the
+    /// servers of a member, and must not bypass the tunnel or the firewall of a VPN client.
+    pub(crate) fn own_resolver(&self, netns: &str) -> Option<Inside> {
+        let is_needed = self.lans.members.contains_key(netns) || self.is_router(netns);
+        is_needed.then(|| self.inside(netns))
     }
 
     /// Returns the endpoint that has the default route of a namespace, if it is in one of these networks. It wins against

@@ -71,10 +71,21 @@ impl AgentCore {
             .any(|(owner, run)| match self.tasks.get(&owner) {
                 None => self.synced,
                 Some(owner) if matches!(owner.goal(self.synced), Goal::Removed(_)) => true,
+                Some(owner) if self.will_renew_netns(owner) => true,
                 Some(owner) => run
                     .zip(owner.current_run())
                     .is_some_and(|(joined, current)| joined != current),
             })
+    }
+
+    /// Returns whether a task is about to start in a new network namespace, or uses the network of one that is.
+    fn will_renew_netns(&self, local: &LocalTask) -> bool {
+        let owner_of = |user: &&LocalTask| {
+            let id = user.join_state.as_ref()?.config.joined.network.as_ref()?;
+            self.tasks.get(&id.parse().ok()?)
+        };
+        let mut chain = std::iter::successors(Some(local), owner_of).take(self.tasks.len());
+        chain.any(|owner| owner.renews_netns() && !owner.is_running() && owner.will_run(self.synced))
     }
 
     /// Wakes all tasks that share with a task if its state has changed.

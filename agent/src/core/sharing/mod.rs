@@ -1,8 +1,8 @@
 //! Containers that use the network, the IPC or PID namespace, or the mounts of another container, their *owner*.
 //!
-//! IPC and PID namespaces end with the run of their owner, a network namespace with its task. A container in a
-//! namespace that ended, or is about to, is restarted in the owner's next one. An owner that must be removed waits
-//! until no container uses its namespaces.
+//! IPC and PID namespaces end with the run of their owner. A network namespace ends with its task, unless the owner
+//! has `NET_ADMIN`. A container in a namespace that ended, or is about to, is restarted in the owner's next one. An
+//! owner waits until no container uses its namespaces before it is removed, or starts in a new network namespace.
 
 mod lookup;
 
@@ -275,6 +275,9 @@ impl LocalTask {
     pub(super) fn wait_for_owner(&mut self, todo: Todo, context: &TaskContext<'_>) -> Todo {
         let starts = todo.as_ref().is_err_and(Pending::is_start);
         match context.sharing.blocker().filter(|_| starts) {
+            None if starts && context.sharing.is_shared && self.renews_netns() => {
+                Err(Pending::OtherTask)
+            }
             None => todo,
             Some(blocker) => {
                 self.report.blocked = match blocker {

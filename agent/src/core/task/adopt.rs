@@ -15,6 +15,7 @@ impl LocalTask {
         let origin = origin.map(|origin| origin.with_mounts(&found.config.mounts));
         if !matches!(found.state, FoundState::Created) {
             self.preparation.files = Files::Current;
+            self.has_used_netns = true;
         }
         self.preparation.found_texts = found.texts;
         let generation = origin.as_ref().map_or(0, |origin| origin.generation);

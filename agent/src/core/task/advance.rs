@@ -65,6 +65,9 @@ impl LocalTask {
             Goal::Unknown => Ok(()),
             // This comes from stored assignments, and the manager may have removed the task since.
             _ if !context.synced && !self.has_container() => Ok(()),
+            _ if !running && self.has_used_netns && self.renews_netns() => {
+                Step::RemoveNetns.with(Action::RemoveNetns(self.id))
+            }
             Goal::Removed(_) if context.sharing.is_shared => Err(Pending::OtherTask),
             Goal::Removed(options) | Goal::Stopped(options) if running => {
                 self.stop_container(options, context, now)

@@ -48,6 +48,8 @@ pub(crate) struct LocalTask {
     pub(super) origin: Option<Origin>,
     pub(super) container: Container,
     pub(super) netns: NetnsState,
+    /// Whether the container has run in `netns`.
+    has_used_netns: bool,
     /// Whether the interfaces in `netns` must be set again.
     pub(super) has_new_endpoints: bool,
     /// Whether Docker's API has connected or disconnected a network, and waits for the report of that.
@@ -177,6 +179,7 @@ impl LocalTask {
             origin: None,
             container: Container::Absent,
             netns: NetnsState::Absent,
+            has_used_netns: false,
             has_new_endpoints: false,
             reports_networks: false,
             lan_links: LanLinks::Unknown,
@@ -190,6 +193,11 @@ impl LocalTask {
             stop: None,
             report: Report::default(),
         }
+    }
+
+    /// See [`translate::renews_netns`].
+    pub(super) fn renews_netns(&self) -> bool {
+        self.task.as_ref().is_some_and(translate::renews_netns)
     }
 
     pub(crate) fn has_container(&self) -> bool {

@@ -71,7 +71,7 @@ impl LocalTask {
             }
             (Step::Start, Outcome::Started(started)) => self.started(&started, now),
             (Step::RemoveContainer, _) => self.lose_container(),
-            (Step::RemoveNetns, _) => self.netns = NetnsState::Absent,
+            (Step::RemoveNetns, _) => (self.netns, self.has_used_netns) = (NetnsState::Absent, false),
             (Step::RemoveOwnVolume(name), _) => {
                 self.preparation.own_volumes.remove(&name);
                 self.preparation.removed_volumes.push(name);
@@ -109,6 +109,7 @@ impl LocalTask {
             main_process_exited: false,
             paused: false,
         };
+        self.has_used_netns = true;
         self.report.phase = self.report.phase.max(Phase::Started);
         self.starts.is_next_recorded = false;
         self.stop = None;

@@ -77,6 +77,26 @@ fn only_shared_namespaces_end_with_the_run_of_their_owner() {
 }
 
 #[test]
+fn the_network_of_a_vpn_client_ends_with_its_run() {
+    let mut bench = Bench::new();
+    bench.task("web", 1, json!({"cap_add": ["NET_ADMIN"]}));
+    let side = bench.task("side", 2, json!({"network_mode": "service:web"}));
+    side.endpoints.clear();
+    bench.up();
+    bench.clear();
+    bench.exit(1, 1);
+    bench.work();
+    assert!(bench.has_seen("do remove netns 1") && !bench.has_seen("do signal 2"));
+
+    bench.change(1, |task| task.generation = 2);
+    bench.work();
+    assert!(bench.has_seen("do signal 2 15") && !bench.has_seen("do start 1"));
+    bench.exit(2, 0);
+    bench.work();
+    assert!(bench.has_seen("do start 1") && bench.has_seen("do start 2"));
+}
+
+#[test]
 fn a_missing_owner_is_reported() {
     let mut bench = Bench::new();
     bench

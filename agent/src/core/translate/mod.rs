@@ -23,7 +23,7 @@ pub(super) use mounts::{
     Devices, Volumes, checkouts, copies, mounted_images, volume_labels, writable_copies,
 };
 pub(crate) use network::{SHORTENED, network_id};
-pub(super) use network::{endpoints, network_spec, protocol};
+pub(super) use network::{endpoints, network_spec, protocol, renews_netns};
 
 use security::Security;
 pub(super) use security::user_namespace;

@@ -126,6 +126,13 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
     Ok(specs)
 }
 
+/// Returns whether each run of a task gets a new network namespace. Its routes, addresses and firewall rules must end with
+/// the process that has set them, and the containers behind a VPN client must not outlive its tunnel.
+pub(crate) fn renews_netns(task: &Task) -> bool {
+    let has_netns = !task.endpoints.is_empty() || super::is_isolated(task);
+    has_netns && has_net_admin(&task.spec.compose)
+}
+
 fn has_net_admin(service: &cluster::compose_spec::Service) -> bool {
     let grants = |name: &String| {
         let name = name.to_uppercase();
