@@ -15,7 +15,7 @@ use crate::json::{Object, time};
 use crate::limits::DETAIL_WAIT;
 use crate::model::config::{command, config, hide_values, host_config};
 use crate::model::networks::prefix_length;
-use crate::model::{Container, View, ids};
+use crate::model::{Container, View, ids, recreate};
 use crate::state::locked;
 
 pub(crate) async fn inspect(call: Call) -> Answer {
@@ -56,6 +56,10 @@ async fn describe(call: &Call) -> Result<Value> {
     if call.access == Access::Read && state["Error"] != "" {
         state["Error"] = json!(cluster::HIDDEN_TEXT);
     }
+    let (mounts, mut host_config) = (mounts(call, container, &config), host_config(&task.spec));
+    if !container.is_standalone() {
+        host_config.extend(recreate::host_config(&task, &mounts));
+    }
     let log = call
         .api
         .config
@@ -68,8 +72,8 @@ async fn describe(call: &Call) -> Result<Value> {
         "State": state, "RestartCount": container.status.restarts, "Image": container.status.image,
         "ResolvConfPath": "", "HostnamePath": "", "HostsPath": "", "LogPath": log, "MountLabel": "", "ProcessLabel": "", "AppArmorProfile": "",
         "Driver": "overlay2", "Platform": "linux", "GraphDriver": {"Name": "overlay2", "Data": {}},
-        "ExecIDs": locked(&call.api.execs).running_in(task.id), "HostConfig": host_config(&task.spec),
-        "Mounts": mounts(call, container, &config), "NetworkSettings": network_settings(&view, container, &config), "Config": config,
+        "ExecIDs": locked(&call.api.execs).running_in(task.id), "HostConfig": host_config,
+        "Mounts": mounts, "NetworkSettings": network_settings(&view, container, &config), "Config": config,
     }))
 }
 

@@ -42,8 +42,9 @@ pub(crate) fn config(task: &Task, image: Option<&Object>) -> Object {
         "WorkingDir": compose.working_dir.as_deref().unwrap_or_default(),
     }));
     let exposed = Value::from_iter(ports.chain(exposed).map(|port| (port, json!({}))));
+    let stop_timeout = nanos(compose.stop_grace_period).map(|nanos| nanos / 1_000_000_000);
     config.extend(object(without_zeros(
-        json!({"ExposedPorts": exposed, "Healthcheck": check, "StopSignal": compose.stop_signal}),
+        json!({"ExposedPorts": exposed, "Healthcheck": check, "StopSignal": compose.stop_signal, "StopTimeout": stop_timeout}),
     )));
     match (task.spec.standalone(), image) {
         (Some(request), _) => config.extend(

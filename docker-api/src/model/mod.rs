@@ -6,6 +6,7 @@ pub(crate) mod execs;
 pub(crate) mod ids;
 pub(crate) mod journal;
 pub(crate) mod networks;
+pub(crate) mod recreate;
 mod view;
 
 pub(crate) use container::Container;

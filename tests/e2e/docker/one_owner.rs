@@ -65,6 +65,16 @@ fn orc_takes_over_the_containers_of_compose_with_their_data() {
 
 #[test]
 #[ignore = "downloads Docker"]
+fn an_updater_finds_the_mounts_of_a_container_in_its_host_config() {
+    let machine = Machine::new("docker-updater");
+    machine.compose(PROJECT);
+    machine.run("up -d db").ok();
+    let binds = machine.docker("docker inspect -f '{{json .HostConfig.Binds}}' shop-db-1");
+    assert_eq!(binds.ok(), r#"["shop_data:/data:rw"]"#);
+}
+
+#[test]
+#[ignore = "downloads Docker"]
 fn a_service_joins_the_network_of_the_containers_that_it_starts() {
     let machine = Machine::new("docker-connect");
     machine.compose(
