@@ -192,7 +192,10 @@ pub(crate) fn check_displaced(state: &State, key: &ServiceKey) -> Result<(), Wai
             "stopping container `{}`, which Docker Compose created",
             replica.name()
         ))),
-        None => Ok(()),
+        None => state.stopping_server(key).map_or(Ok(()), |name| {
+            let text = format!("stopping container `{name}`, which has the same database files");
+            Err(WaitReason::transient(text))
+        }),
     }
 }
 

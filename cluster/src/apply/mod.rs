@@ -27,6 +27,7 @@ mod migration;
 mod new_task;
 mod node;
 mod one_off;
+mod renamed_server;
 mod replica;
 mod report;
 mod resource;

@@ -1,5 +1,6 @@
 //! Refuses changes that would start a second server on the files of a database.
 
+use super::renamed_server::RenamedServer;
 use super::run::{may_run, needs_container};
 use crate::{
     ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, Refusal, RevisionOrigin, ServiceKey,
@@ -39,6 +40,7 @@ impl State {
                     spec.check_writers(name, size)?;
                     let key = ServiceKey::new(&request.spec.name, name);
                     self.check_no_compose_server(&key, spec, |labels| !request.displaces(labels))?;
+                    self.check_no_orphan_server(&key, spec, request)?;
                     self.check_no_one_off(&key, spec)
                 })
             }
@@ -78,10 +80,38 @@ impl State {
         let rival = self
             .servers_of(&labels.service, spec, together)
             .find(|(other, _)| other != key);
+        let renamed = || self.renamed_servers(&labels.service, spec).next();
+        let rival = rival.map(|(_, name)| name);
+        let rival = rival.or_else(|| Some(renamed()?.task.container_name()));
         match rival.filter(|_| self.is_server(&labels.service, spec)) {
-            Some((_, name)) => refuse_beside(&labels.service, spec, &name),
+            Some(name) => refuse_beside(&labels.service, spec, &name),
             None => Ok(()),
         }
+    }
+
+    /// Refuses to start a database while an orphan that the request keeps is running it under its former name.
+    fn check_no_orphan_server(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+        request: &ApplyStack,
+    ) -> Result<(), Refusal> {
+        if request.remove_orphans || request.no_start || !request.knows_all_services() {
+            return Ok(());
+        }
+        let is_orphan = |server: &RenamedServer<'_>| {
+            !server.is_removing
+                && !request.spec.services.contains_key(&server.service)
+                && !request.declared_services.contains(&server.service)
+        };
+        let Some(orphan) = self.renamed_servers(key, spec).find(is_orphan) else {
+            return Ok(());
+        };
+        let hint = format!(
+            "service `{}` is no longer in the file, but still runs on these files; add `--remove-orphans` to remove it first",
+            orphan.service
+        );
+        refuse_second(key, spec, &hint)
     }
 
     /// Refuses to start a service's database while Docker Compose runs it in one of the selected containers.

@@ -60,12 +60,7 @@ impl ServiceSpec {
     #[must_use]
     pub fn is_database_path(&self, target: &str) -> bool {
         let target = std::path::Path::new(target);
-        let image = self.compose.image.as_deref().unwrap_or_default();
-        let name = image
-            .split('@')
-            .next()
-            .and_then(|name| name.rsplit('/').next());
-        let name = name.and_then(|name| name.split(':').next());
+        let name = self.image_name();
         let chosen = self
             .compose
             .environment
@@ -76,6 +71,12 @@ impl ServiceSpec {
             .any(|known| target.starts_with(known))
             || chosen.is_some_and(|data| std::path::Path::new(data).starts_with(target))
             || target == "/data" && name.is_some_and(|name| lists(IMAGES, name))
+    }
+
+    /// Returns the last part of the image's name, without its tag and digest.
+    pub(crate) fn image_name(&self) -> Option<&str> {
+        let reference = self.compose.image.as_deref()?.split('@').next()?;
+        reference.rsplit('/').next()?.split(':').next()
     }
 
     /// Returns the usual paths of such mounts, including those that only an image may declare.

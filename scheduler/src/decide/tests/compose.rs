@@ -233,6 +233,31 @@ fn compose_can_replace_a_container_that_has_a_fixed_name() {
 }
 
 #[test]
+fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
+    let renamed = |remove_orphans| {
+        let mut request = project("data", json!({}));
+        let spec = request.spec.services.remove("db").unwrap();
+        request.spec.services.insert("pg".to_owned(), spec);
+        request.declared_services = ["pg".to_owned()].into();
+        request.remove_orphans = remove_orphans;
+        request
+    };
+    let mut bench = bench();
+    bench.up(project("data", json!({}))).unwrap();
+    bench.converge();
+    assert!(refusal(bench.up(renamed(false))).contains("a second container would corrupt"));
+
+    bench.up(renamed(true)).unwrap();
+    bench.decide();
+    assert!(bench.state.tasks_of(&key("pg")).next().is_none());
+    bench.converge();
+    assert_eq!(running(&bench), ["hello/hello-pg-1"]);
+
+    let of_compose = run(&mut bench, "hello-db-1", Some("False"), project("data", json!({})));
+    assert!(refusal(of_compose).contains("a second container would corrupt"));
+}
+
+#[test]
 fn a_connection_lasts_until_the_container_is_replaced() {
     let mut bench = bench();
     let network = NetworkName("extra".to_owned());

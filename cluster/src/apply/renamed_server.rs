@@ -1,0 +1,62 @@
+//! Finds the containers that run a service's database under another service name, as after a rename in the file.
+
+use super::run::may_run;
+use crate::{ServiceKey, ServiceSpec, State, Task};
+
+/// A running container of another service with the same program and the same database files.
+pub(super) struct RenamedServer<'a> {
+    pub(super) service: String,
+    pub(super) task: &'a Task,
+    pub(super) is_removing: bool,
+}
+
+impl State {
+    /// Returns the name of a container that is being removed, and must be gone before a service starts its database.
+    #[must_use]
+    pub fn stopping_server(&self, key: &ServiceKey) -> Option<String> {
+        let mut servers = self.renamed_servers(key, &self.service(key)?.spec);
+        let server = servers.find(|server| server.is_removing && self.is_up(server.task.node))?;
+        Some(server.task.container_name())
+    }
+
+    /// Returns these containers in the project of a service, whichever tool has created them.
+    pub(super) fn renamed_servers<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+        spec: &'a ServiceSpec,
+    ) -> impl Iterator<Item = RenamedServer<'a>> {
+        let mut candidates = Vec::new();
+        if self.has_one_owner() && !key.stack.is_standalone() && spec.database_mount().is_some() {
+            let stored = self.stacks.get(&key.stack).into_iter();
+            let stored = stored.flat_map(|stack| &stack.services);
+            let stored = stored.filter(|(_, service)| service.spec.one_off.is_none());
+            candidates.extend(stored.map(|(name, service)| {
+                (name.clone(), ServiceKey::new(&key.stack, name), service)
+            }));
+            let replicas = self.compose_containers(&key.stack);
+            let replicas = replicas.filter(|found| !found.labels.is_one_off);
+            candidates
+                .extend(replicas.map(|found| (found.labels.service.service, found.key, found.service)));
+        }
+        let others = candidates.into_iter().filter(|(name, ..)| *name != key.service);
+        others.filter_map(move |(name, other, service)| {
+            let is_rival = |task: &&Task| may_run(task) && is_same_server(spec, &task.spec);
+            let task = self.tasks_of(&other).find(is_rival)?;
+            Some(RenamedServer {
+                service: name,
+                task,
+                is_removing: service.removing,
+            })
+        })
+    }
+}
+
+/// Returns whether two specs run the same command of the same image, in any version, on the same database files. A backup
+/// tool that mounts these files differs in one of them.
+fn is_same_server(first: &ServiceSpec, second: &ServiceSpec) -> bool {
+    let files = |spec: &ServiceSpec| Some(spec.describe_source(spec.database_mount()?));
+    files(first) == files(second)
+        && first.image_name() == second.image_name()
+        && first.compose.entrypoint == second.compose.entrypoint
+        && first.compose.command == second.compose.command
+}
