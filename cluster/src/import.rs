@@ -81,7 +81,9 @@ impl Import {
         if declared.chain(existing).any(crate::NetworkSpec::is_lan) {
             return ClusterVersion::LAN_NETWORKS;
         }
-        let needed = services().map(|service| service.spec.needed_version()).max();
+        let needed = services()
+            .map(|service| service.spec.needed_version())
+            .max();
         if let Some(version) = needed.filter(|version| *version >= ClusterVersion::BOUNDARIES) {
             return version;
         }

@@ -39,8 +39,9 @@ impl Call {
             words = [translate_docker_options(&words[..position]), rest].concat();
         }
         let as_compose = has_compose_name || position.is_some();
-        if as_compose && (words == ["--version"] || words == ["-v"]) {
-            words = vec!["version".into()];
+        let asks_for_version = |word: &OsString| word == "--version" || word == "-v";
+        if as_compose && words.first().is_some_and(asks_for_version) {
+            words[0] = "version".into();
         }
         Self {
             words,
@@ -127,6 +128,7 @@ mod tests {
             (false, false, "logs compose", "logs compose"),
             (false, false, "-v", "-v"),
             (true, false, "-v", "version"),
+            (true, false, "--version --short", "version --short"),
             (true, false, "logs compose", "logs compose"),
             (true, true, "compose logs compose", "logs compose"),
             (true, true, "compose --version", "version"),

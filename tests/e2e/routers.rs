@@ -69,7 +69,9 @@ networks:
     ip("vpn", "route add 10.8.0.0/24 via 10.77.8.50");
 
     machine.run("kill vpn").ok();
-    eventually("the interface is gone", || !ip("app", "link").contains("eth0"));
+    eventually("the interface is gone", || {
+        !ip("app", "link").contains("eth0")
+    });
 
     machine.run("start vpn").ok();
     assert!(!ip("vpn", "route").contains("10.8.0.0/24"));

@@ -175,7 +175,9 @@ impl Forwarders {
             return Ok(());
         };
         if config.log.driver.is_none() && config.log.forward.is_some() {
-            return Err("orc 0.1 created the container; run `orc up -d --force-recreate`".to_owned());
+            return Err(
+                "orc 0.1 created the container; run `orc up -d --force-recreate`".to_owned(),
+            );
         }
         let Some(job) = Job::of(&config, &runtime.log_directory(id))? else {
             return Ok(());

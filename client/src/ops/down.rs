@@ -19,7 +19,7 @@ use crate::progress::{Renderer, Status, Step, Widths, step};
 use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
-use crate::{Client, Site};
+use crate::{Client, Site, compose_containers};
 
 pub use part::remove_orphans;
 
@@ -273,6 +273,15 @@ async fn volumes_to_remove(
         return Ok(Vec::new());
     }
     let (stack, mut to_remove) = (&scope.stack, Vec::new());
+    // These are still there in a dry run.
+    let standalone = client.standalone().await?;
+    let containers = compose_containers::of_project(standalone.as_ref(), &stack.name);
+    let is_removed = |user: &ServiceKey| match user.stack.is_standalone() {
+        true => containers
+            .iter()
+            .any(|found| *found.handle == user.service && !kept.contains(found.service())),
+        false => user.stack.0 == stack.name && !kept.contains(&user.service),
+    };
     for VolumeView { volume, users } in client.resources().await?.volumes {
         let is_of_stack = volume.belongs_to(&StackName(stack.name.clone()));
         let name = volume.spec.name;
@@ -290,8 +299,7 @@ async fn volumes_to_remove(
             }
             (None, None) => is_of_stack,
         };
-        let stays = |user: &&ServiceKey| user.stack.0 != stack.name || kept.contains(&user.service);
-        match users.iter().find(stays) {
+        match users.iter().find(|user| !is_removed(user)) {
             _ if !own && is_of_stack && volume.tracking.owner.is_none() && !volume.removing => {
                 output.note(&format!(
                     "volume `{name}` is kept: no enabled service of the file uses it"

@@ -30,15 +30,20 @@ impl State {
             let stored = self.stacks.get(&key.stack).into_iter();
             let stored = stored.flat_map(|stack| &stack.services);
             let stored = stored.filter(|(_, service)| service.spec.one_off.is_none());
-            candidates.extend(stored.map(|(name, service)| {
-                (name.clone(), ServiceKey::new(&key.stack, name), service)
-            }));
+            candidates.extend(
+                stored.map(|(name, service)| {
+                    (name.clone(), ServiceKey::new(&key.stack, name), service)
+                }),
+            );
             let replicas = self.compose_containers(&key.stack);
             let replicas = replicas.filter(|found| !found.labels.is_one_off);
-            candidates
-                .extend(replicas.map(|found| (found.labels.service.service, found.key, found.service)));
+            candidates.extend(
+                replicas.map(|found| (found.labels.service.service, found.key, found.service)),
+            );
         }
-        let others = candidates.into_iter().filter(|(name, ..)| *name != key.service);
+        let others = candidates
+            .into_iter()
+            .filter(|(name, ..)| *name != key.service);
         others.filter_map(move |(name, other, service)| {
             let is_rival = |task: &&Task| may_run(task) && is_same_server(spec, &task.spec);
             let task = self.tasks_of(&other).find(is_rival)?;

@@ -155,7 +155,9 @@ impl State {
         let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
         keys.into_iter().filter_map(move |other| {
             let is_started = starting.contains(&other);
-            let task = self.tasks_of(&other).find(|task| is_started || may_run(task))?;
+            let task = self
+                .tasks_of(&other)
+                .find(|task| is_started || may_run(task))?;
             let is_rival = own_files.is_some()
                 && files(&task.spec) == own_files
                 && self.is_server(key, &task.spec);
@@ -243,7 +245,11 @@ impl State {
 }
 
 fn refuse_beside(key: &ServiceKey, spec: &ServiceSpec, running: &str) -> Result<(), Refusal> {
-    refuse_second(key, spec, &format!("stop or remove container `{running}` first"))
+    refuse_second(
+        key,
+        spec,
+        &format!("stop or remove container `{running}` first"),
+    )
 }
 
 fn refuse_second(key: &ServiceKey, spec: &ServiceSpec, hint: &str) -> Result<(), Refusal> {

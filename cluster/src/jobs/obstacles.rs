@@ -46,6 +46,14 @@ impl crate::State {
                 {
                     "its data is being restored"
                 }
+                Work::Backup(_) | Work::Restore(_)
+                    if matches!(cause, Cause::Command | Cause::Restore(..))
+                        && self
+                            .compose_replicas(&key.service)
+                            .any(|found| !found.service.removing) =>
+                {
+                    "Docker Compose has replaced the service's container; run `orc up -d` first"
+                }
                 Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
                 Work::Verify(_)
                     if self.stacks.contains_key(&stack.copy())

@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Err(client.explain_refusal(doing, Failure::new(doing)).await);
     }
     let problems = client.problems().await?;
-    let views = client.list(None).await?;
+    let views = client.projects().await?;
     let mut stacks = Vec::from_iter(views.iter().map(|view| StackSummary::of(view, &problems)));
     stacks.sort_by_key(|stack| (stack.worst.is_none(), stack.worst));
     let cluster = match client.site().is_node() {

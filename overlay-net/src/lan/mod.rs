@@ -172,7 +172,11 @@ impl Host {
     pub(crate) fn repair_lans(&mut self) {
         for id in Vec::from_iter(self.lans.networks.keys().cloned()) {
             let members = self.lans.members.iter().filter(|(_, member)| {
-                member.is_connected && member.endpoints.iter().any(|endpoint| endpoint.network == id)
+                member.is_connected
+                    && member
+                        .endpoints
+                        .iter()
+                        .any(|endpoint| endpoint.network == id)
             });
             let members = Vec::from_iter(members.map(|(netns, _)| netns.clone()));
             if members.is_empty() {

@@ -91,7 +91,9 @@ fn forget_surplus_slots(
 ) {
     let is_surplus = |(number, slot): &(&u32, &cluster::Slot)| {
         let is_remembered = slot.node.is_some() && service.spec.is_global();
-        let keeps_address = *service.run_of(**number) == RunState::Absent;
+        // The container with which Docker Compose replaces a replica may need its fixed address.
+        let keeps_address = *service.run_of(**number) == RunState::Absent
+            && round.state.compose_replicas(key).next().is_none();
         !service.wants_slot(**number) && !is_remembered && !keeps_address && !service.removing
     };
     let surplus = service.slots.iter().filter(is_surplus);

@@ -71,7 +71,9 @@ impl LocalTask {
             }
             (Step::Start, Outcome::Started(started)) => self.started(&started, now),
             (Step::RemoveContainer, _) => self.lose_container(),
-            (Step::RemoveNetns, _) => (self.netns, self.has_used_netns) = (NetnsState::Absent, false),
+            (Step::RemoveNetns, _) => {
+                (self.netns, self.has_used_netns) = (NetnsState::Absent, false)
+            }
             (Step::RemoveOwnVolume(name), _) => {
                 self.preparation.own_volumes.remove(&name);
                 self.preparation.removed_volumes.push(name);

@@ -74,9 +74,9 @@ impl Up {
         if let Some(container) = containers.iter().find(is_ignored) {
             let name = container.name();
             let reason = format!("replacing container `{name}` needs orc 0.4 on all nodes");
-            return Err(Failure::new(reason).while_doing(&doing).hint(
-                "Docker Compose created that container; upgrade, or run `orc down` first",
-            ));
+            return Err(Failure::new(reason)
+                .while_doing(&doing)
+                .hint("Docker Compose created that container; upgrade, or run `orc down` first"));
         }
         let services = containers.iter().map(|found| found.service().to_owned());
         self.pull_missing(put, &services.collect(), output).await?;

@@ -104,7 +104,10 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
             taken("volume", &name.0, state.volumes.contains_key(name));
         }
     }
-    let lans = import.networks.values().filter(|network| network.spec.is_lan());
+    let lans = import
+        .networks
+        .values()
+        .filter(|network| network.spec.is_lan());
     found.extend(lans.filter_map(|network| network.spec.options().err()));
     let networks = import.networks.values();
     found.extend(networks.filter_map(|network| subnet_conflict(state, node, network)));

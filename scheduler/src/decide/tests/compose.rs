@@ -208,7 +208,10 @@ fn two_stopped_servers_cannot_start_together() {
     }
     let action = RunAction::Start;
     let found = refusal(bench.apply(ChangeKind::SetRun { services, action }));
-    assert!(found.contains("a second container would corrupt"), "{found}");
+    assert!(
+        found.contains("a second container would corrupt"),
+        "{found}"
+    );
 }
 
 #[test]
@@ -253,7 +256,12 @@ fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
     bench.converge();
     assert_eq!(running(&bench), ["hello/hello-pg-1"]);
 
-    let of_compose = run(&mut bench, "hello-db-1", Some("False"), project("data", json!({})));
+    let of_compose = run(
+        &mut bench,
+        "hello-db-1",
+        Some("False"),
+        project("data", json!({})),
+    );
     assert!(refusal(of_compose).contains("a second container would corrupt"));
 }
 
