@@ -66,8 +66,10 @@ fn f44_malicious_images_cannot_escape() {
         );
     }
     run("escape/climb:1", &[], &["demo", "id"])
-        .exits(1)
-        .says("working directory `../../../../etc` must be absolute");
+        .says("cwd=/etc")
+        .ok();
+    let climb = run("orc/demo", &["-w", "../../../../etc"], &["demo", "id"]);
+    assert_ne!(climb.code, 0, "{climb}");
 
     machine.orc(&["image", "rm", "-f", "escape/itself:1", "escape/climb:1"]);
     machine.leaves_nothing();

@@ -85,7 +85,8 @@ impl AgentCore {
             self.tasks.get(&id.parse().ok()?)
         };
         let mut chain = std::iter::successors(Some(local), owner_of).take(self.tasks.len());
-        chain.any(|owner| owner.renews_netns() && !owner.is_running() && owner.will_run(self.synced))
+        chain
+            .any(|owner| owner.renews_netns() && !owner.is_running() && owner.will_run(self.synced))
     }
 
     /// Wakes all tasks that share with a task if its state has changed.
