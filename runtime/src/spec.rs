@@ -274,7 +274,7 @@ mod tests {
                 .as_array()
                 .unwrap()
                 .len(),
-            13
+            14
         );
         assert_eq!(all["process"]["capabilities"]["effective"], json!([]));
         assert_eq!(all["linux"]["seccomp"]["defaultAction"], "SCMP_ACT_ERRNO");

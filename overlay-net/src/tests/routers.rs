@@ -72,6 +72,10 @@ fn a_router_has_a_free_address_until_a_container_gets_it() {
         app_and_router(machine).await;
         add_addresses(machine, "vpn", &["10.1.0.99", "fd10:1::99"]);
         assert_eq!(machine.ask("app", "10.1.0.99:80").await, "vpn 10.1.0.10");
+        // A bridge has no link-local address, from which it could search for the neighbor.
+        configure(machine, "app", |requests, eth0| {
+            requests.route("fd10:1::99/128".parse().unwrap(), None, eth0, None);
+        });
         assert_eq!(
             machine.ask("app", "[fd10:1::99]:80").await,
             "vpn fd10:1::10"
