@@ -168,11 +168,10 @@ impl Tools {
             Action::Check(task, is_final) => {
                 of_runtime(runtime.check(&task.to_string(), is_final).await)
             }
-            Action::Start(task) => runtime
-                .start(&task.to_string())
-                .await
-                .map(Outcome::Started)
-                .map_err(|e| runtime_failure(&e)),
+            Action::Start(task) => {
+                let started = runtime.start(&task.to_string()).await;
+                Ok(Outcome::Started(started.map_err(|e| runtime_failure(&e))?))
+            }
             Action::Watch(task) => self.watch_with_socket(id, task).await,
             Action::WatchProxy(task) => self.watch_proxy(id, task).await,
             Action::Drain(pid, proxies, ms) => routes::drain(pid, proxies, ms).await,

@@ -204,11 +204,8 @@ pub(crate) async fn create(call: Call) -> Answer {
     let key = spec.name.clone();
     call.change(&ResourceAction::CreateNetwork(Box::new(spec)))
         .await?;
-    if call
-        .soon(|view| view.networks.contains_key(&key).then_some(Ok(())))
-        .await
-        .is_err()
-    {
+    let appears = call.soon(|view| view.networks.contains_key(&key).then_some(Ok(())));
+    if appears.await.is_err() {
         call.change(&ResourceAction::RemoveNetwork(key)).await?;
         return Err(Error::failed(
             "all predefined address pools have been fully subnetted",

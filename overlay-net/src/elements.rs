@@ -90,14 +90,10 @@ fn endpoint_entry(
         .filter(|_| network.enable_icc)
     {
         let own = own(&Datum::ip(ip));
-        entry.bridge.insert(Element::new(
-            names(ip).allowed_sources,
-            own.clone(),
-            Value::None,
-        ));
-        entry
-            .bridge
-            .insert(Element::new(names(ip).link, own, Value::None));
+        for set in [names(ip).allowed_sources, names(ip).link] {
+            let element = Element::new(set, own.clone(), Value::None);
+            entry.bridge.insert(element);
+        }
     }
     for ip in endpoint.addresses() {
         let reach = if ip.is_ipv4() {

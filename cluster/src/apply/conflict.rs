@@ -7,8 +7,8 @@ pub(super) use self::subnets::{check_subnets, node_conflict};
 use crate::apply::claims::Claims;
 use crate::apply::{address, check_version, conflict, conflict_with_hint, lan};
 use crate::{
-    ApplyStack, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec,
-    State, Version, limits,
+    ApplyStack, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec, State,
+    Version, limits,
 };
 
 /// Checks a whole request. Nothing is changed before all checks have passed.

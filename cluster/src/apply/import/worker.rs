@@ -104,12 +104,9 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
             taken("volume", &name.0, state.volumes.contains_key(name));
         }
     }
-    let lans = import
-        .networks
-        .values()
-        .filter(|network| network.spec.is_lan());
-    found.extend(lans.filter_map(|network| network.spec.options().err()));
     let networks = import.networks.values();
+    let lans = networks.clone().filter(|network| network.spec.is_lan());
+    found.extend(lans.filter_map(|network| network.spec.options().err()));
     found.extend(networks.filter_map(|network| subnet_conflict(state, node, network)));
     found.into_iter().collect()
 }
