@@ -126,7 +126,15 @@ impl Mixed<'_> {
             let network = network_of(&container.config);
             !self.before.networks.contains_key(network)
         });
+        // Compose creates a renamed network only if the old one has its own checksum as a label.
+        let misses_rename = self.file.applied(command).into_iter().any(|index| {
+            let config = self.file.config(index, command);
+            let network = network_of(&config);
+            !self.before.networks.contains_key(network)
+                && says(&format!("network {network} not found"))
+        });
         let is_explained = is_name_taken
+            || !is_by_orc(command) && misses_rename
             || command.verb == "start" && lacks_container
             || command.verb == "unpause" && says("is not paused")
             || has_paused && says("paused")
